@@ -1,4 +1,4 @@
-"""The controller manager's informers: its views of built-in kinds, and every custom kind."""
+"""The controller manager's informers: its views of built-in kinds, and all other kinds."""
 
 import asyncio
 from contextlib import suppress
@@ -8,6 +8,7 @@ from typing import Any, Final
 from msgspec.structs import asdict
 
 from wherry.api.kinds import (
+    API_SERVICE,
     CLUSTER_TRUST_BUNDLE,
     CUSTOM_RESOURCE_DEFINITION,
     POD_CERTIFICATE_REQUEST,
@@ -16,6 +17,7 @@ from wherry.api.kinds import (
 from wherry.client.api import Api
 from wherry.client.informer import Informer, Listener
 from wherry.control.caches import InformerSet
+from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, AggregatedKind
 from wherry.controllers.custom_kinds import (
     EVERY_CUSTOM_KIND,
     GROUP_KIND,
@@ -24,8 +26,10 @@ from wherry.controllers.custom_kinds import (
     Unserved,
     group_kind_index,
 )
+from wherry.controllers.discovery import Discovery
 from wherry.controllers.views import VIEWS
 
+_Defining = Definition | AggregatedKind
 _CUSTOM_SYNC_S: Final = 5.0
 """How long controllers wait for custom kinds. A conversion webhook may need them to start, and
 during an upgrade an API server may have no CustomResourceDefinitions yet."""
@@ -36,7 +40,7 @@ _DRAIN_S: Final = 30.0
 
 
 class SharedInformers(InformerSet):
-    """Starts and stops the informers of custom kinds as their definitions come and go."""
+    """Starts and stops the informers of custom and aggregated kinds as these come and go."""
 
     def __init__(self, api: Api, rng: Random) -> None:
         super().__init__(api, rng, VIEWS)
@@ -46,7 +50,10 @@ class SharedInformers(InformerSet):
         self._custom_listeners: list[Listener[Any]] = []
 
     def want(self, kind: Kind) -> Informer[Any]:
-        """Return the informer of `kind`; that of the definitions is followed."""
+        """Return the informer of `kind`; those of the definitions and of discovery are followed."""
+        if kind == AGGREGATED_KIND and kind not in self:
+            self._informers[kind] = Discovery(self._api, self.want(API_SERVICE), self._rng)
+            self._informers[kind].add_listener(self._follow_definition)
         if kind == CUSTOM_RESOURCE_DEFINITION and kind not in self:
             definitions = super().want(kind)
             definitions.add_index(GROUP_KIND, group_kind_index)
@@ -61,8 +68,8 @@ class SharedInformers(InformerSet):
         else:
             super().listen(kind, listener)
 
-    def _follow_definition(self, old: Definition | None, new: Definition | None) -> None:
-        """Start, replace or stop the informer of a custom kind."""
+    def _follow_definition(self, old: _Defining | None, new: _Defining | None) -> None:
+        """Start, replace or stop the informer of a custom or aggregated kind."""
         before, after = (None if each is None else each.served() for each in (old, new))
         if before == after or not self._custom_listeners:
             return
@@ -108,7 +115,7 @@ class SharedInformers(InformerSet):
 
     @property
     def _required(self) -> list[Informer[Any]]:
-        optional = {*_YOUNG_KINDS, *self._custom}
+        optional = {*_YOUNG_KINDS, AGGREGATED_KIND, *self._custom}
         return [informer for kind, informer in self._informers.items() if kind not in optional]
 
     async def wait_synced(self) -> None:

@@ -9,7 +9,7 @@ from wherry.control.framework import Caches
 from wherry.kinds.catalogue import BUILT_IN
 
 EVERY_CUSTOM_KIND: Final = Kind("*", "*", "*", "*")
-"""As the kind of a `Source`: the objects of all custom kinds, as `CustomObject`."""
+"""As the kind of a `Source`: the objects of all custom and aggregated kinds, as `CustomObject`."""
 GROUP_KIND: Final = "groupKind"
 _BUILT_IN: Final = frozenset(kind.qualified for kind in BUILT_IN)
 

@@ -5,5 +5,6 @@ availability    the condition Available
 discovery       adds the APIs to the discovery and OpenAPI documents
 front_proxy     how an aggregated server learns who the user is
 publisher       the ConfigMap that tells it which front proxies to trust
+forwarder       the metadata of aggregated objects for the garbage collector, which speaks gRPC
 adapters        custom and external metrics for the autoscaler, which speaks gRPC
 """

@@ -26,26 +26,33 @@ from wherry.api.errors import (
     StatusError,
     UnavailableError,
 )
-from wherry.api.objects import Service
+from wherry.api.kinds import Kind
+from wherry.api.objects import ObjectMeta, Service
+from wherry.api.objects.aggregated import AGGREGATED_API, AggregatedApi, AggregatedResource
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.apiserver.aggregation import availability
 from wherry.apiserver.aggregation.availability import Availability, Object
-from wherry.apiserver.aggregation.discovery import ApiResourceList, Discovered
+from wherry.apiserver.aggregation.discovery import ApiResource, ApiResourceList, Discovered
 from wherry.apiserver.aggregation.front_proxy import HEADER_PREFIX, FrontProxyFlags, user_headers
 from wherry.apiserver.aggregation.publisher import keep_published
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.tunnel.outbound import API_SERVER, Backend
+from wherry.apiserver.tunnel.outbound import API_SERVER, Backend, Headers
 from wherry.apiserver.tunnel.proxy.rewrite import forwarded_headers
 from wherry.apiserver.tunnel.proxy.target import decode_slice, unreachable
-from wherry.apiserver.verbs import ApiRequest, User
+from wherry.apiserver.verbs import ApiRequest, ListOptions, User
 from wherry.client.backoff import Backoff
 from wherry.http.client import Answer, exchange
 from wherry.http.message import JSON, Request
 from wherry.kinds import metrics
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom.version import priority
+from wherry.kinds.resource import Resource
 
 log = logging.getLogger(__name__)
+AGGREGATED: Final = "aggregated"
+"""`Resource.answered_by` of what `forwarder` serves."""
+_FORWARDED: Final = ("delete", "get", "list", "patch", "watch")
+_DISCOVERY: Final = Resource(AGGREGATED_API, verbs=("list",), answered_by=AGGREGATED)
 _API_SERVICE: Final = BUILT_IN[kinds.API_SERVICE]
 _AGGREGATOR: Final = User("system:kube-aggregator", ("system:masters",))
 _METRICS: Final = (metrics.GROUP, metrics.VERSION)
@@ -102,6 +109,44 @@ class Aggregator(Collector):
                 return api if replaces or not self._is_local(api.found) else None
         return None
 
+    def resource(self, group: str, version: str, plural: str) -> Resource | None:
+        """Return the row of a resource that the catalogue lacks, if `forwarder` answers for it.
+
+        An API that is not available may have any resource: a client would take a 404 for a deletion.
+        """
+        own = AGGREGATED_API
+        if (group, version, plural) == (own.group, own.version, own.plural):
+            return _DISCOVERY
+        api = self.find(group, version)
+        if api is None or "/" in plural:
+            return None
+        known = api.found.resources
+        for each in (ApiResource(plural, namespaced=True),) if known is None else known:
+            if each.name == plural:
+                kind = Kind(group, version, each.kind, plural, each.namespaced)
+                return Resource(kind, verbs=_FORWARDED, answered_by=AGGREGATED)
+        return None
+
+    async def offered(self) -> list[AggregatedApi]:
+        """Return the APIs of all APIServices, read linearizably; one that is not checked yet is unavailable."""
+        request = ApiRequest("list", _API_SERVICE, user=API_SERVER)
+        page = await self._registry.list(request, ListOptions())
+        apis = [api for raw in page.items if "service" in (api := _api(orjson.loads(raw))).spec]
+        return [self._offered(api) for api in _by_priority(apis) if not self._is_local(api.found)]
+
+    def _offered(self, api: Api) -> AggregatedApi:
+        """Leave out subresources, and kinds that another version of the group serves locally."""
+        group, version = api.found.group, api.found.version
+        checked, resources = self.find(group, version), None
+        if checked is not None and checked.found.resources is not None:
+            local = {r.kind.kind for r in self._registry.catalogue.rows if r.kind.group == group}
+            resources = tuple(
+                AggregatedResource(each.name, each.kind, each.namespaced, each.verbs or ())
+                for each in checked.found.resources
+                if "/" not in each.name and each.kind not in local
+            )
+        return AggregatedApi(ObjectMeta(name=api.name), group, version, resources)
+
     async def forward(self, parts: Sequence[str], request: Request, user: User) -> Answer | None:
         """Send an authorized request on, and return the head of the answer; None if it is for us.
 
@@ -139,9 +184,30 @@ class Aggregator(Collector):
 
     async def get(self, api: Api, target: str, user: User, timeout_s: float) -> tuple[int, bytes]:
         """Read JSON as a user; return status and body, or raise `UnavailableError`."""
-        headers = [("Accept", JSON), *user_headers(user)]
+        return await self.fetch(api, "GET", target, user, [("Accept", JSON)], timeout_s=timeout_s)
+
+    async def fetch(
+        self,
+        api: Api,
+        method: str,
+        target: str,
+        user: User,
+        headers: Headers,
+        body: bytes = b"",
+        *,
+        timeout_s: float,
+    ) -> tuple[int, bytes]:
+        """As `get`, for any request that may be repeated."""
+        headers = [*headers, *user_headers(user)]
         outbound, backend = self._registry.outbound, self._backend(api)
-        return await outbound.fetch(backend, "GET", target, headers, timeout_s=timeout_s)
+        return await outbound.fetch(backend, method, target, headers, body, timeout_s=timeout_s)
+
+    async def open(self, api: Api, target: str, user: User, headers: Headers) -> Answer:
+        """Begin a long GET as a user, on a connection of its own; or raise `UnavailableError`."""
+        backend = self._backend(api)
+        headers = [("Host", backend.authority), *headers, *user_headers(user)]
+        connection = await self._registry.outbound.connect(backend)
+        return await exchange(connection, "GET", target, headers)
 
     def _backend(self, api: Api) -> Backend:
         return replace(Backend.of(api.spec), identity=self._identity)

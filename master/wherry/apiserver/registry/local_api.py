@@ -9,23 +9,36 @@ from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, Page, User, WatchOptions
+from wherry.apiserver.verbs import (
+    ApiRequest,
+    DeleteOptions,
+    ListOptions,
+    Page,
+    User,
+    Verbs,
+    WatchOptions,
+)
 from wherry.client import warnings
 from wherry.client.api import ObjectList, PatchType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.resource import Resource
 
 
 class LocalApi:
     """Implements `wherry.client.api.Api`; every call is made as `user`, who may do anything."""
 
     def __init__(self, verbs: Registry, user: User) -> None:
-        self._verbs = verbs
+        self._verbs: Verbs = verbs
+        self._catalogue = verbs.catalogue
         self._user = user
+
+    def _row(self, kind: Kind) -> Resource | None:
+        return BUILT_IN.get(kind) or self._catalogue.at(kind.group, kind.version, kind.plural)
 
     def _request(
         self, verb: str, kind: Kind, namespace: str, name: str = "", subresource: str = ""
     ) -> ApiRequest:
-        row = BUILT_IN.get(kind) or self._verbs.catalogue.at(kind.group, kind.version, kind.plural)
+        row = self._row(kind)
         if row is None:
             raise refusal.not_defined()
         return ApiRequest(verb, row, namespace, name, subresource, self._user)

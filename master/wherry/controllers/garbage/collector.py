@@ -1,6 +1,6 @@
 """Garbage collector: deletes objects whose owners are gone. Pure.
 
-`owner_graph` finds the dependents of an owner, custom resources included. For one object:
+`owner_graph` finds the dependents of an owner, custom and aggregated ones too. For one object:
 
     being deleted, finalizer `foregroundDeletion`  its dependents are deleted (their pass);
                                                    when none blocks it any more: finalizer off
@@ -21,16 +21,20 @@ foreground: of a circle in which all wait, each may go.
 
 An owner of a kind that is not served counts as solid, unless a watch has reported its deletion.
 That its definition is gone proves nothing: the object may still be stored, and return with it.
+While an aggregated API is not available, the read of an owner in it fails, and only the pass of that
+owner's dependent is repeated.
 Source: kubernetes `pkg/controller/garbagecollector`.
 """
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final
 
-from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, Kind
-from wherry.api.objects import ObjectMeta, OwnerReference
+from wherry.api.errors import StatusError
+from wherry.api.kinds import API_SERVICE, CUSTOM_RESOURCE_DEFINITION, EVENT, Kind
+from wherry.api.objects import Meta, ObjectMeta, OwnerReference
 from wherry.control.framework import (
     Action,
     Caches,
@@ -44,7 +48,13 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
+from wherry.controllers.aggregated_kinds import (
+    AGGREGATED_KIND,
+    aggregated_kind,
+    discovered,
+    live_aggregated_apis,
+)
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds, group_kind
 from wherry.controllers.garbage.owner_graph import OwnerGraph, owner_uids
 from wherry.controllers.live import BEHIND, live_custom_kinds
 from wherry.controllers.workload.ownership import without_owners
@@ -193,10 +203,28 @@ def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -
     return False
 
 
-async def _knows_all_kinds(env: Environment, meta: ObjectMeta) -> bool:
-    """Tell whether the cache has every definition that is older than this version of an object."""
-    revision = env.caches[CUSTOM_RESOURCE_DEFINITION].revision
-    return revision >= int(meta.resource_version) or await live_custom_kinds(env) is not None
+def _is_behind(caches: Caches, cached: Kind, kind: Kind, meta: ObjectMeta) -> bool:
+    """Tell whether a cache may lack an object that is older than this version of another one."""
+    elsewhere = aggregated_kind(caches, group_kind(kind.api_version, kind.kind)) is not None
+    return elsewhere or caches[cached].revision < int(meta.resource_version)
+
+
+async def _knows_all_kinds(env: Environment, kind: Kind, meta: ObjectMeta) -> bool:
+    behind = _is_behind(env.caches, CUSTOM_RESOURCE_DEFINITION, kind, meta)
+    return not behind or await live_custom_kinds(env) is not None
+
+
+async def _aggregated_objects(env: Environment, namespace: str) -> dict[Kind, Sequence[Meta]]:
+    """List the aggregated objects that can have an owner in a namespace; "" is none.
+
+    A server that fails is skipped, as upstream: it would hold up every orphaning in the cluster.
+    """
+    found: dict[Kind, Sequence[Meta]] = {}
+    for each in discovered(await live_aggregated_apis(env)).values():
+        if each.served() and (each.kind.namespaced or not namespace):
+            with suppress(StatusError):
+                found[each.kind] = await env.fetch_all(each.kind, namespace)
+    return found
 
 
 class GarbageCollector:
@@ -214,6 +242,7 @@ class GarbageCollector:
         self.sources = (
             *(Source(kind, self._keys(kind)) for kind in (*self._kinds, EVERY_CUSTOM_KIND)),
             Source(CUSTOM_RESOURCE_DEFINITION, lambda *_: sorted(self._unresolved)),
+            Source(AGGREGATED_KIND, lambda *_: sorted(self._unresolved)),
         )
 
     def _keys(self, kind: Kind) -> Keys:
@@ -290,9 +319,9 @@ class GarbageCollector:
         if not all(self._graph.kind_of(env.caches, ref) for ref in meta.owner_references):
             self._unresolved.add(key)
         if meta.deleting:
-            if ORPHAN in meta.finalizers and not await _knows_all_kinds(env, meta):
+            if ORPHAN in meta.finalizers and not await _knows_all_kinds(env, kind, meta):
                 return BEHIND
-            return reconcile(kind, meta, (), await self._left(env, meta))
+            return reconcile(kind, meta, (), await self._left(env, kind, meta))
         if all(self._looks_solid(env.caches, meta, ref) for ref in meta.owner_references):
             return Result()
         if not kind.namespaced and (lost := self._namespaced_owners(env.caches, meta)):
@@ -310,7 +339,7 @@ class GarbageCollector:
         kind, owner = self._cached(caches, meta, ref)
         return kind is not None and owner is None
 
-    async def _left(self, env: Environment, meta: ObjectMeta) -> list[Dependent]:
+    async def _left(self, env: Environment, kind: Kind, meta: ObjectMeta) -> list[Dependent]:
         """Return the dependents of an object that is being deleted.
 
         Dependents to be orphaned are read from the server, because a cache may not show them yet
@@ -320,17 +349,22 @@ class GarbageCollector:
         if ORPHAN not in meta.finalizers:
             return found
         known = {dependent.meta.uid for dependent in found}
-        revisions = {k: env.caches[k].revision for k in (*self._kinds, *custom_kinds(env.caches))}
-        for kind, revision in revisions.items():
-            possible = kind.namespaced or not meta.namespace
-            if not possible or revision >= int(meta.resource_version):
-                continue
-            found += [
-                Dependent(kind, obj.metadata, blocks=True)
-                for obj in await env.fetch_all(kind, meta.namespace)
-                if meta.uid in owner_uids(obj) and obj.metadata.uid not in known
-            ]
-        return found
+        behind = [
+            other
+            for other in (*self._kinds, *custom_kinds(env.caches))
+            if (other.namespaced or not meta.namespace)
+            and _is_behind(env.caches, other, kind, meta)
+        ]
+        services = env.caches[API_SERVICE]
+        ask = bool(services.values()) or _is_behind(env.caches, API_SERVICE, kind, meta)
+        live = {other: await env.fetch_all(other, meta.namespace) for other in behind}
+        live |= await _aggregated_objects(env, meta.namespace) if ask else {}
+        return found + [
+            Dependent(other, obj.metadata, blocks=True)
+            for other, objects in live.items()
+            for obj in objects
+            if meta.uid in owner_uids(obj) and obj.metadata.uid not in known
+        ]
 
     def _looks_solid(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
         kind, owner = self._cached(caches, meta, ref)

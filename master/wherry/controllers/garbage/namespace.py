@@ -13,15 +13,21 @@ A list names the namespace, and the name may belong to a successor by then:
 
 So the namespace is read *after* its content. If it is still the terminating one, all that was
 listed is its own, and each object is deleted by its uid. A deletecollection cannot carry one.
+
+An aggregated API that is not available may have objects in the namespace. All else is deleted, and
+the namespace waits until that API answers or its APIService is deleted.
 Source: kubernetes `pkg/controller/namespace/deletion`.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from wherry.api.conditions import find, to_json, transition_time, without
-from wherry.api.kinds import EVENT, NAMESPACE, POD, Kind
+from wherry.api.errors import MethodNotAllowedError, StatusError
+from wherry.api.kinds import API_SERVICE, EVENT, NAMESPACE, POD, Kind
 from wherry.api.objects import Condition, Meta
+from wherry.api.objects.aggregated import AggregatedApi
 from wherry.control.framework import (
     Action,
     Caches,
@@ -32,8 +38,10 @@ from wherry.control.framework import (
     Patch,
     Result,
     Source,
+    nobody,
     own_key,
 )
+from wherry.controllers.aggregated_kinds import discovered, live_aggregated_apis, unavailable
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND
 from wherry.controllers.live import BEHIND, live_custom_kinds, same_spec
 from wherry.controllers.views import Namespace
@@ -43,6 +51,8 @@ FINALIZER: Final = "kubernetes"
 AGAIN_S: Final = 5.0
 """When to check content that is slow to be deleted again; a deletion wakes the pass sooner."""
 _WAKE_S: Final = 0.05
+_AGGREGATED_PAUSE_S: Final = 0.5
+"""An aggregated server may confirm a deletion and go on listing the object."""
 _RETRIED: Final = 64
 """Deletions of each kind that are tried after a refusal: a dead webhook would refuse thousands."""
 _FINE: Final = {
@@ -65,6 +75,8 @@ _FINE: Final = {
     ),
 }
 """Every condition, with its reason and message where nothing is wrong."""
+_Wrong = dict[str, tuple[str, str]]
+"""Reason and message of each condition that holds."""
 
 
 def reconcile(
@@ -72,6 +84,8 @@ def reconcile(
     content: Mapping[Kind, Sequence[Meta]],
     *,
     failure: str = "",
+    undiscovered: Sequence[str] = (),
+    unlisted: Sequence[str] = (),
     now: float,
 ) -> Result:
     """Decide for a namespace that is being deleted.
@@ -80,6 +94,8 @@ def reconcile(
         namespace: It has a deletionTimestamp.
         content: What is to go next, by kind, as the server has it: pods, or else the rest.
         failure: Why the last deletion of content was refused.
+        undiscovered: `GROUP/VERSION` of the aggregated APIs that are not available.
+        unlisted: Why lists of aggregated kinds failed.
         now: The date.
 
     Returns:
@@ -97,21 +113,21 @@ def reconcile(
         ]
     if deletions and not failure:
         return Result(deletions, again_s=0.0)
-    stays = remaining or len(namespace.spec.finalizers) > 1 or meta.finalizers
-    told = _told(namespace, remaining, failure, now) if stays or namespace.status.conditions else []
-    if remaining:
+    waits = remaining or undiscovered or unlisted
+    stays = waits or len(namespace.spec.finalizers) > 1 or meta.finalizers
+    wrong = _wrong(remaining, [*filter(None, [failure]), *unlisted], undiscovered)
+    told = _told(namespace, wrong, now) if stays or namespace.status.conditions else []
+    if waits:
         return Result([*told, *deletions], AGAIN_S)
     if FINALIZER in namespace.spec.finalizers:
         return Result([*told, Finalize(meta.name, meta.uid)])
     return Result(told)
 
 
-def _told(
-    namespace: Namespace, remaining: Mapping[Kind, Sequence[Meta]], failure: str, now: float
-) -> list[Action]:
+def _told(namespace: Namespace, wrong: _Wrong, now: float) -> list[Action]:
     """Return the patch that brings the namespace's status up to date, if it differs."""
     status = namespace.status
-    conditions = _conditions(status.conditions, remaining, failure, now)
+    conditions = _conditions(status.conditions, wrong, now)
     if conditions == status.conditions and status.phase == "Terminating":
         return []
     body = {"phase": "Terminating", "conditions": [to_json(c) for c in conditions]}
@@ -119,11 +135,8 @@ def _told(
     return [Patch(NAMESPACE, "", meta.name, {"status": body}, subresource="status", uid=meta.uid)]
 
 
-def _conditions(
-    old: Sequence[Condition], remaining: Mapping[Kind, Sequence[Meta]], failure: str, now: float
-) -> list[Condition]:
+def _conditions(old: Sequence[Condition], wrong: _Wrong, now: float) -> list[Condition]:
     """Return all conditions; each keeps its date as long as its status does."""
-    wrong = _wrong(remaining, failure)
     conditions = list(old)
     for type_, fine in _FINE.items():
         status, (reason, message) = ("True", wrong[type_]) if type_ in wrong else ("False", fine)
@@ -135,11 +148,20 @@ def _conditions(
     return conditions
 
 
-def _wrong(remaining: Mapping[Kind, Sequence[Meta]], failure: str) -> dict[str, tuple[str, str]]:
-    """Return reason and message of each condition that holds."""
-    wrong: dict[str, tuple[str, str]] = {}
-    if failure:
-        message = f"Failed to delete all resource types, 1 remaining: {failure}"
+def _wrong(
+    remaining: Mapping[Kind, Sequence[Meta]], failures: Sequence[str], undiscovered: Sequence[str]
+) -> _Wrong:
+    wrong: _Wrong = {}
+    if undiscovered:
+        why = ", ".join(f"{api}: stale GroupVersion discovery: {api}" for api in undiscovered)
+        message = (
+            f"Discovery failed for some groups, {len(undiscovered)} failing: "
+            f"unable to retrieve the complete list of server APIs: {why}"
+        )
+        wrong["NamespaceDeletionDiscoveryFailure"] = ("DiscoveryFailed", message)
+    if failures:
+        why = ", ".join(sorted(failures))
+        message = f"Failed to delete all resource types, {len(failures)} remaining: {why}"
         wrong["NamespaceDeletionContentFailure"] = ("ContentDeletionFailed", message)
     if remaining:
         counts = sorted(
@@ -171,6 +193,22 @@ def _emptied(caches: Caches, old: Any, new: Any) -> Sequence[str]:
     return (old.metadata.namespace,) if deleting else ()
 
 
+async def _aggregated_content(
+    env: Environment, apis: Sequence[AggregatedApi], namespace: str
+) -> tuple[dict[Kind, Sequence[Meta]], list[str]]:
+    """Return a namespace's aggregated objects, and the errors of the lists that failed."""
+    content, errors = {}, []
+    for each in discovered(apis).values():
+        if each.kind.namespaced and each.verbs >= {"delete", "list"}:
+            try:
+                content[each.kind] = await env.fetch_all(each.kind, namespace)
+            except MethodNotAllowedError:
+                continue
+            except StatusError as error:
+                errors.append(error.message)
+    return content, errors
+
+
 class NamespaceController:
     """Empties and finalizes namespaces."""
 
@@ -182,6 +220,7 @@ class NamespaceController:
         watched = (kind for kind in self._kinds if kind != EVENT)
         self.sources = (
             Source(NAMESPACE, own_key),
+            Source(API_SERVICE, nobody),
             Source(EVERY_CUSTOM_KIND, _emptied, _WAKE_S),
             *(Source(kind, _emptied, _WAKE_S) for kind in watched),
         )
@@ -192,6 +231,9 @@ class NamespaceController:
         if namespace is None or not namespace.metadata.deleting:
             return Result()
         content = {POD: await env.fetch_all(POD, key)}
+        ask = not content[POD] or env.caches[API_SERVICE].values()
+        apis = await live_aggregated_apis(env) if ask else []
+        aggregated, unlisted = await _aggregated_content(env, [] if content[POD] else apis, key)
         if not content[POD]:
             custom = await live_custom_kinds(env)
             if custom is None:
@@ -200,4 +242,12 @@ class NamespaceController:
             content = {kind: await env.fetch_all(kind, key) for kind in kinds}
         if not await same_spec(env, NAMESPACE, namespace.metadata):
             return BEHIND
-        return reconcile(namespace, content, failure=env.failure, now=env.now)
+        result = reconcile(
+            namespace,
+            content | aggregated,
+            failure=env.failure,
+            undiscovered=unavailable(apis),
+            unlisted=unlisted,
+            now=env.now,
+        )
+        return replace(result, pause_s=_AGGREGATED_PAUSE_S) if any(aggregated.values()) else result

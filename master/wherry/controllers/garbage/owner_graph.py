@@ -10,6 +10,7 @@ from typing import Any
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta, OwnerReference
 from wherry.control.framework import Caches
+from wherry.controllers.aggregated_kinds import aggregated_kind
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, Unserved, custom_kind, group_kind
 from wherry.kinds.catalogue import BUILT_IN, KINDS
 
@@ -21,13 +22,17 @@ def _served_kinds() -> dict[tuple[str, str], Kind]:
     return {(shown.api_version, shown.kind): kind for shown, kind in stored.items()}
 
 
+def _other_kind(caches: Caches, name: str) -> Kind | None:
+    return custom_kind(caches, name) or aggregated_kind(caches, name)
+
+
 def owner_uids(obj: Any) -> set[str]:
     """Return the uid of every owner of an object, which may be None."""
     return set() if obj is None else {ref.uid for ref in obj.metadata.owner_references}
 
 
 class OwnerGraph:
-    """The owners and dependents among these built-in kinds and all custom kinds."""
+    """The owners and dependents among these built-in kinds and all custom and aggregated kinds."""
 
     def __init__(self, kinds: Iterable[Kind]) -> None:
         self._by_name = {kind.qualified: kind for kind in kinds}
@@ -60,8 +65,8 @@ class OwnerGraph:
     def get(self, caches: Caches, key: str) -> tuple[Kind, Any] | None:
         """Return the object of a key, with its kind."""
         name, _, object_key = key.partition(":")
-        kind = self._by_name.get(name) or custom_kind(caches, name)
-        if kind is None or (obj := caches[kind].get(object_key)) is None:
+        kind = self._by_name.get(name) or _other_kind(caches, name)
+        if kind is None or kind not in caches or (obj := caches[kind].get(object_key)) is None:
             return None
         return kind, obj
 
@@ -77,4 +82,4 @@ class OwnerGraph:
     def kind_of(self, caches: Caches, ref: OwnerReference) -> Kind | None:
         """Return the kind of an owner, None if it is not served."""
         address = ref.api_version, ref.kind
-        return self._built_in.get(address) or custom_kind(caches, group_kind(*address))
+        return self._built_in.get(address) or _other_kind(caches, group_kind(*address))

@@ -1,0 +1,303 @@
+"""`Forwarder`: the metadata of aggregated objects for controllers, which speak gRPC.
+
+The garbage collector and the namespace controller get, list, watch, patch and delete such objects.
+Each call becomes a REST request in the name of its user, and the answer is cut down to apiVersion,
+kind and metadata, as by client-go's metadata client.
+
+An aggregated server is a stranger's program, so its failures must not be taken for something else:
+
+    no answer, 401, 503      500, because the client would doubt this API server or its own certificate
+    404 that names nothing   500, because the client would conclude that the object is gone
+    a resourceVersion that   0; an informer then lists again after each watch
+    is no number
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from wherry.api.errors import (
+    BadGatewayError,
+    StatusError,
+    UnavailableError,
+    UnclassifiedError,
+    error_from_status,
+)
+from wherry.api.kinds import Kind
+from wherry.api.objects import ObjectMeta
+from wherry.api.objects.aggregated import AGGREGATED_API
+from wherry.apiserver.aggregation.aggregator import AGGREGATED, Aggregator, Api
+from wherry.apiserver.verbs import (
+    ApiRequest,
+    DeleteOptions,
+    ListOptions,
+    Page,
+    Push,
+    Verbs,
+    WatchOptions,
+    Written,
+)
+from wherry.client.api import EventType, PatchType, WatchEvent
+from wherry.http.message import JSON
+
+Object = dict[str, Any]
+_ANSWER_S: Final = 4.0
+"""`GrpcApi` waits 5 s."""
+_WATCH_S: Final = 120
+"""A watch ends after this time, so that a server whose node has died is noticed."""
+_MOST_BYTES: Final = 16 << 20
+"""Of one event, or of a refusal."""
+_ONE: Final = f"{JSON};as=PartialObjectMetadata;g=meta.k8s.io;v=v1,{JSON}"
+_MANY: Final = f"{JSON};as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,{JSON}"
+_PASSED_ON: Final = frozenset({400, 403, 405, 409, 410, 415, 422, 429})
+
+
+class _Item(msgspec.Struct):
+    metadata: Object = {}
+
+
+class _ListMetadata(msgspec.Struct):
+    revision: str = msgspec.field(default="", name="resourceVersion")
+    continue_token: str = msgspec.field(default="", name="continue")
+
+
+class _List(msgspec.Struct):
+    items: list[_Item] | None
+    metadata: _ListMetadata = msgspec.field(default_factory=_ListMetadata)
+
+
+class _Event(msgspec.Struct):
+    type: str
+    object: msgspec.Raw
+
+
+class _Cause(msgspec.Struct):
+    reason: str = ""
+    message: str = ""
+    field: str = ""
+
+
+class _Details(msgspec.Struct):
+    name: str = ""
+    causes: list[_Cause] | None = None
+
+
+class _Status(msgspec.Struct):
+    code: int = 0
+    reason: str = ""
+    message: str = ""
+    details: _Details | None = None
+
+
+class Forwarder:
+    """Implements `Verbs`; requests for other resources than `Aggregator.resource`'s go to `verbs`."""
+
+    def __init__(self, verbs: Verbs, aggregator: Aggregator) -> None:
+        self._verbs = verbs
+        self._aggregator = aggregator
+        self.create, self.update = verbs.create, verbs.update
+        self.delete_collection = verbs.delete_collection
+
+    def get(self, request: ApiRequest, revision: str = "") -> Coroutine[Any, Any, bytes]:
+        """See `Verbs.get`."""
+        if request.resource.answered_by != AGGREGATED:
+            return self._verbs.get(request, revision)
+        return self._object(request, "GET", {})
+
+    def list(self, request: ApiRequest, options: ListOptions) -> Coroutine[Any, Any, Page]:
+        """See `Verbs.list`."""
+        if request.resource.answered_by != AGGREGATED:
+            return self._verbs.list(request, options)
+        return self._list(request, options)
+
+    def watch(
+        self, request: ApiRequest, options: WatchOptions, push: Push | None = None
+    ) -> AsyncIterator[Sequence[WatchEvent]]:
+        """See `Verbs.watch`."""
+        if request.resource.answered_by != AGGREGATED:
+            return self._verbs.watch(request, options, push)
+        return self._watch(request, options)
+
+    def patch(
+        self, request: ApiRequest, patch: Any, patch_type: PatchType
+    ) -> Coroutine[Any, Any, Written]:
+        """See `Verbs.patch`."""
+        if request.resource.answered_by != AGGREGATED:
+            return self._verbs.patch(request, patch, patch_type)
+        query = {
+            "fieldManager": request.field_manager,
+            "force": "true" if request.force else "",
+            "dryRun": "All" if request.dry_run else "",
+        }
+        return _written(self._object(request, "PATCH", query, patch, patch_type))
+
+    def delete(self, request: ApiRequest, options: DeleteOptions) -> Coroutine[Any, Any, Written]:
+        """See `Verbs.delete`."""
+        if request.resource.answered_by != AGGREGATED:
+            return self._verbs.delete(request, options)
+        body = {
+            "apiVersion": "meta.k8s.io/v1",
+            "kind": "DeleteOptions",
+            "preconditions": {
+                "uid": options.uid or None,
+                "resourceVersion": options.revision or None,
+            },
+            "gracePeriodSeconds": options.grace_s,
+            "propagationPolicy": options.propagation or None,
+            "dryRun": ["All"] if request.dry_run else None,
+        }
+        return _written(self._object(request, "DELETE", {}, body))
+
+    async def _object(
+        self,
+        request: ApiRequest,
+        method: str,
+        query: Mapping[str, object],
+        body: Any = None,
+        media: str = JSON,
+    ) -> bytes:
+        sent = b"" if method == "GET" else msgspec.json.encode(body)
+        headers = [("Accept", _ONE)]
+        if sent:
+            headers += [("Content-Type", media), ("Content-Length", str(len(sent)))]
+        kind = request.resource.kind
+        with _failures(kind):
+            answer = await self._fetch(request, method, query, headers, sent)
+            item = msgspec.json.decode(answer, type=_Item)
+            if method != "DELETE" and item.metadata.get("name") != request.name:
+                raise UnavailableError(f"the answer is not the object {request.name!r}")
+            return _metadata(kind, item)
+
+    async def _list(self, request: ApiRequest, options: ListOptions) -> Page:
+        kind = request.resource.kind
+        if kind == AGGREGATED_API:
+            return Page([msgspec.json.encode(api) for api in await self._aggregator.offered()], 0)
+        query = _selectors(options) | {"limit": options.limit, "continue": options.continue_token}
+        with _failures(kind):
+            answer = await self._fetch(request, "GET", query, [("Accept", _MANY)])
+            found = msgspec.json.decode(answer, type=_List)
+            items = [_metadata(kind, item) for item in found.items or ()]
+            return Page(items, _number(found.metadata.revision), found.metadata.continue_token)
+
+    async def _fetch(
+        self,
+        request: ApiRequest,
+        method: str,
+        query: Mapping[str, object],
+        headers: Sequence[tuple[str, str]],
+        body: bytes = b"",
+    ) -> bytes:
+        api, target = self._api(request), _target(request, query)
+        status, answer = await self._aggregator.fetch(
+            api, method, target, request.user, headers, body, timeout_s=_ANSWER_S
+        )
+        if not 200 <= status < 300:
+            raise _refusal(request, answer, status)
+        return answer
+
+    async def _watch(
+        self, request: ApiRequest, options: WatchOptions
+    ) -> AsyncIterator[Sequence[WatchEvent]]:
+        query = _selectors(options) | {
+            "watch": "true",
+            "resourceVersion": _number(options.revision),
+            "allowWatchBookmarks": "true",
+            "timeoutSeconds": _WATCH_S,
+        }
+        api, target = self._api(request), _target(request, query)
+        end = asyncio.get_running_loop().time() + _WATCH_S + _ANSWER_S
+        with _failures(request.resource.kind):
+            async with asyncio.timeout(_ANSWER_S):
+                answer = await self._aggregator.open(api, target, request.user, [("Accept", _ONE)])
+            async with aclosing(answer.body()) as pieces:
+                unread = bytearray()
+                while len(unread) <= _MOST_BYTES:
+                    try:
+                        async with asyncio.timeout_at(end):
+                            piece = await anext(pieces, b"")
+                    except TimeoutError:
+                        piece = b""
+                    if not piece:
+                        break
+                    unread += piece
+                    if answer.status == 200 and b"\n" in piece:
+                        *lines, unread = unread.split(b"\n")
+                        for line in filter(bytearray.strip, lines):
+                            yield [_event(request, line)]
+                else:
+                    raise UnavailableError(f"an event is longer than {_MOST_BYTES} bytes")
+            if answer.status != 200:
+                raise _refusal(request, bytes(unread), answer.status)
+
+    def _api(self, request: ApiRequest) -> Api:
+        kind = request.resource.kind
+        api = self._aggregator.find(kind.group, kind.version)
+        if api is None or api.found.resources is None:
+            why = f"see the status of APIService {kind.version}.{kind.group}"
+            raise UnclassifiedError(f"{kind.qualified}: service unavailable: {why}")
+        return api
+
+
+async def _written(answer: Awaitable[bytes]) -> Written:
+    return Written(await answer)
+
+
+@contextmanager
+def _failures(kind: Kind) -> Iterator[None]:
+    try:
+        yield
+    except (UnavailableError, BadGatewayError, TimeoutError) as error:
+        raise UnclassifiedError(f"{kind.qualified}: {str(error) or 'no answer'}") from error
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        raise UnclassifiedError(f"{kind.qualified}: cannot read the answer: {error}") from error
+
+
+def _selectors(options: ListOptions | WatchOptions) -> dict[str, object]:
+    return {"labelSelector": options.labels, "fieldSelector": options.fields}
+
+
+def _target(request: ApiRequest, query: Mapping[str, object]) -> str:
+    path = quote(request.resource.kind.path(request.namespace, request.name))
+    given = urlencode({name: value for name, value in query.items() if value})
+    return f"{path}?{given}" if given else path
+
+
+def _number(revision: str) -> int:
+    return int(revision) if revision.isascii() and revision.isdigit() and len(revision) < 19 else 0
+
+
+def _metadata(kind: Kind, item: _Item) -> bytes:
+    """Return an object without its content. The metadata is checked here, so that informers can read it."""
+    metadata = {k: v for k, v in item.metadata.items() if v is not None and k != "managedFields"}
+    msgspec.convert(metadata, ObjectMeta)
+    return msgspec.json.encode(
+        {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata}
+    )
+
+
+def _event(request: ApiRequest, line: bytearray) -> WatchEvent:
+    event = msgspec.json.decode(line, type=_Event)
+    if event.type == "ERROR":
+        raise _refusal(request, bytes(event.object))
+    item = msgspec.json.decode(event.object, type=_Item)
+    raw, revision = _metadata(request.resource.kind, item), item.metadata.get("resourceVersion")
+    return WatchEvent(msgspec.convert(event.type, EventType), raw, _number(revision or ""))
+
+
+def _refusal(request: ApiRequest, body: bytes, code: int = 0) -> StatusError:
+    """Return the error for a server's Status; see the module."""
+    try:
+        status = msgspec.json.decode(body, type=_Status)
+    except msgspec.DecodeError:
+        status = _Status(message=body[:200].decode(errors="replace").strip())
+    status.code = code or status.code
+    named = bool(request.name) and (status.details or _Details()).name == request.name
+    if status.code in _PASSED_ON or (status.code == 404 and named):
+        status.reason = "Conflict" if status.code == 409 else ""  # else the code decides
+        return error_from_status(msgspec.to_builtins(status))
+    kind = request.resource.kind
+    return UnclassifiedError(f"{kind.qualified}: status {status.code}: {status.message}")

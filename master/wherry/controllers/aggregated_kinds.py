@@ -1,0 +1,68 @@
+"""The kinds of aggregated APIs that controllers know, from discovery. Pure.
+
+The objects of these kinds live in other stores, so their resourceVersions cannot be compared with
+those of any other kind.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import msgspec
+
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import Kind
+from wherry.api.objects import ObjectMeta, View
+from wherry.api.objects.aggregated import AGGREGATED_API, AggregatedApi
+from wherry.control.framework import Caches, Environment
+from wherry.controllers.custom_kinds import group_kind
+
+AGGREGATED_KIND: Final = Kind("*", "*", "AggregatedKind", "aggregatedkinds", namespaced=False)
+"""As the kind of a `Source` or a cache: every `AggregatedKind`, by its `group_kind`."""
+
+
+class AggregatedKind(View, frozen=True):
+    """A kind in its preferred version."""
+
+    metadata: ObjectMeta
+    kind: Kind
+    verbs: frozenset[str]
+
+    def served(self) -> Kind | None:
+        """Return the kind if its objects are cached: those that the garbage collector can collect."""
+        return self.kind if self.verbs >= {"delete", "list", "watch"} else None
+
+
+def discovered(
+    apis: Sequence[AggregatedApi], before: Iterable[AggregatedKind] = ()
+) -> dict[str, AggregatedKind]:
+    """Return the kinds by their `group_kind`; an API that is not available keeps those of `before`."""
+    found: dict[str, AggregatedKind] = {}
+    for api in apis:
+        for each in api.resources or ():
+            kind = Kind(api.group, api.version, each.kind, each.name, each.namespaced)
+            name = group_kind(kind.api_version, kind.kind)
+            meta = ObjectMeta(name=name, resource_version=f"{api.version} {each}")
+            new = AggregatedKind(meta, kind, frozenset(each.verbs))
+            if name not in found or (new.served() and not found[name].served()):
+                found[name] = new
+    away = unavailable(apis)
+    return {old.metadata.name: old for old in before if old.kind.api_version in away} | found
+
+
+def unavailable(apis: Sequence[AggregatedApi]) -> list[str]:
+    """Return `GROUP/VERSION` of the APIs whose discovery fails."""
+    return sorted(f"{api.group}/{api.version}" for api in apis if api.resources is None)
+
+
+def aggregated_kind(caches: Caches, name: str) -> Kind | None:
+    """Return the kind of a `group_kind`, if one can ask for its objects."""
+    found: AggregatedKind | None = caches[AGGREGATED_KIND].get(name)
+    return found.kind if found is not None and (found.served() or "get" in found.verbs) else None
+
+
+async def live_aggregated_apis(env: Environment) -> list[AggregatedApi]:
+    """Ask the API server for the aggregated APIs."""
+    try:
+        return msgspec.convert(await env.fetch_objects(AGGREGATED_API, ""), list[AggregatedApi])
+    except NotFoundError:  # an API server of an earlier release
+        return []

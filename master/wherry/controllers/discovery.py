@@ -1,0 +1,52 @@
+"""`Discovery`: the cache of `AGGREGATED_KIND`. Without an APIService it makes no request."""
+
+import asyncio
+import logging
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
+
+from wherry.api.errors import StatusError, UnavailableError
+from wherry.api.objects import Decoder
+from wherry.api.objects.aggregated import AGGREGATED_API, AggregatedApi
+from wherry.client.api import Api
+from wherry.client.backoff import Backoff
+from wherry.client.informer import Informer
+from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, AggregatedKind, discovered
+
+log = logging.getLogger(__name__)
+_PERIOD_S: Final = 30.0
+"""As kube-controller-manager's. After a change of an APIService the pause grows from a second."""
+_decode = Decoder(AggregatedApi)
+
+
+class Discovery(Informer[AggregatedKind]):
+    """Polls, because discovery cannot be watched; `services` is the informer of APIServices."""
+
+    def __init__(self, api: Api, services: Informer[Any], rng: Random) -> None:
+        super().__init__(api, AGGREGATED_KIND, AggregatedKind, rng=rng)
+        self._services = services
+        self._pauses = Backoff(rng, first_s=1.0, most_s=_PERIOD_S)
+        self._changed = asyncio.Event()
+        services.add_listener(lambda _old, _new: self._changed.set())
+
+    async def run(self) -> None:
+        """Follow discovery until cancelled."""
+        await self._services.synced.wait()
+        while True:
+            self._changed.clear()
+            try:
+                await self._discover()
+            except (StatusError, UnavailableError) as error:
+                log.info("discovery of aggregated APIs: %s", error)
+            self.synced.set()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._pauses.next_s() if self._services.items else None):
+                    await self._changed.wait()
+                self._pauses.reset()
+
+    async def _discover(self) -> None:
+        listed = (await self._api.list(AGGREGATED_API)).items if self._services.items else ()
+        found = discovered([_decode(raw) for raw in listed], self.values())
+        for name in sorted(self.items.keys() | found.keys()):
+            self._set(name, found.get(name))
