@@ -161,12 +161,38 @@ def test_torn_and_damaged_json_is_refused_in_words(value: Any, data: st.DataObje
     at = data.draw(st.integers(0, len(text) - 1))
     text[at : at + data.draw(st.integers(0, 2))] = data.draw(st.binary(max_size=2))
     with suppress(orjson.JSONDecodeError):
-        orjson.loads(bytes(text))
+        orjson.loads(text.decode(errors="replace"))
         return
     with pytest.raises(
         BadRequestError, match=r"^(unexpected end of JSON input$|invalid character ')"
     ):
         decode_body(bytes(text), "", strict=False)
+
+
+@pytest.mark.parametrize(
+    ("sent", "read"),
+    [
+        (b"caf\xe9", "caf?"),
+        (b"\xf0\x9f\x98!", "???!"),
+        (b"\xed\xa0\xbd", "???"),
+        (rb"\ud83d", "?"),
+        (rb"\uDE00\uD83Dx", "??x"),
+        (rb"\ud83d\ud83d\ude00", "?\U0001f600"),
+        (rb"\\ud83d\ude00", "\\ud83d?"),
+    ],
+)
+def test_what_is_no_character_is_replaced_as_go_does(sent: bytes, read: str) -> None:
+    read = read.replace("?", "\ufffd")
+    body = b'{"data":{"a":"1","a":"%b"}}' % sent
+    assert decode_body(body, "", strict=False) == (
+        {"data": {"a": read}},
+        ['duplicate field "data.a"'],
+    )
+    assert decode_patch(body, PatchType.MERGE)[0] == {"data": {"a": read}}
+    with pytest.raises(BadRequestError, match="strict decoding error: duplicate field"):
+        decode_object(body, "", ("", "v1", "ConfigMap"), field_validation="Strict")
+    with pytest.raises(BadRequestError, match="invalid character 'ÿ' after top-level value"):
+        decode_body(body + b"\xff", "", strict=False)
 
 
 def test_strict_errors_come_in_the_order_of_the_text() -> None:

@@ -188,7 +188,6 @@ def test_json_in_a_protobuf_envelope() -> None:
         (body("v1", "Pod", b"\xff" * 11), "overflow"),
         (body("v1", "Pod", message((1, 5))), "wrong wireType"),
         (body("v1", "Pod", b"", (3, "gzip")), "content encoding"),
-        (body("v1", "ConfigMap", message((1, message((1, b"\xff"))))), "invalid UTF-8"),
     ],
 )
 def test_malformed(data: bytes, words: str) -> None:
@@ -204,3 +203,8 @@ def test_damaged_bodies_are_refused_or_read(row: dict[str, Any], data: st.DataOb
     del raw[data.draw(st.integers(0, len(raw))) :]
     with suppress(BadRequestError):
         decode(bytes(raw))
+
+
+def test_a_byte_that_is_not_utf_8_is_replaced() -> None:
+    sent = body("v1", "ConfigMap", message((1, message((1, b"a\xff")))))
+    assert decode_body(sent, PROTOBUF_TYPE, strict=False)[0]["metadata"]["name"] == "a\ufffd"

@@ -15,6 +15,7 @@ import orjson
 from wherry.api.errors import UnreadableError
 from wherry.api.yaml_text import MAX_DEPTH
 from wherry.apiserver.bodies.syntax import syntax_error
+from wherry.apiserver.bodies.unicode import repaired_json
 
 _SUMMARY_BYTES = 30
 _LOOSE_COLON = re.compile(rb'"[ \t\r\n]+:')
@@ -35,14 +36,23 @@ def decode(data: bytes, *, duplicates: bool) -> tuple[Any, list[str]]:
     """
     try:
         value = orjson.loads(data)
-    except orjson.JSONDecodeError as error:
-        deep = error.msg.startswith("depth limit")
-        raise UnreadableError(_TOO_DEEP if deep else syntax_error(data, error)) from error
+    except orjson.JSONDecodeError:
+        data, value = _repaired(data)
     if too_deep(data, value):
         raise UnreadableError(_TOO_DEEP)
     if not duplicates or _told_apart(data, value):
         return value, []
     return value, _duplicates(data)
+
+
+def _repaired(data: bytes) -> tuple[bytes, Any]:
+    """Return text and value of a body that orjson refuses, if Go reads it."""
+    text = repaired_json(data)
+    try:
+        return text, orjson.loads(text)
+    except orjson.JSONDecodeError as error:
+        deep = error.msg.startswith("depth limit")
+        raise UnreadableError(_TOO_DEEP if deep else syntax_error(data, error)) from error
 
 
 def _told_apart(data: bytes, value: Any) -> bool:
@@ -104,7 +114,7 @@ def _described(value: Any, path: str) -> list[str]:
 def in_order(data: bytes, messages: list[str]) -> list[str]:
     """Sort messages about unknown and duplicate fields by their place in the text, as Go finds them."""
     waiting, ordered = dict.fromkeys(messages), []
-    for message in _possible(json.loads(data, object_pairs_hook=tuple), ""):
+    for message in _possible(json.loads(repaired_json(data), object_pairs_hook=tuple), ""):
         if message in waiting:
             del waiting[message]
             ordered.append(message)

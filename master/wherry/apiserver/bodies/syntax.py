@@ -30,10 +30,8 @@ _SHORT = {"\a": "\\a", "\b": "\\b", "\f": "\\f", "\n": "\\n", "\r": "\\r", "\t":
 
 
 def syntax_error(data: bytes, error: orjson.JSONDecodeError) -> str:
-    """Return what is wrong with `data`, of which orjson said `error`."""
+    """Return what is wrong with `data`, of whose `repaired_json` orjson said `error`."""
     text, at, said = error.doc, error.pos, error.msg
-    if not text:  # also where it is not UTF-8
-        return _END if not data else _not_utf8(data)
     phrase = _SAID.get(said, _VALUE)
     if not text.strip(_BLANK):
         return _END
@@ -48,7 +46,8 @@ def syntax_error(data: bytes, error: orjson.JSONDecodeError) -> str:
         phrase = "in numeric literal"
     elif text[at : at + 1] == "\\":
         at, phrase = _in_escape(text, at)
-    return f"invalid character {_quote(text[at].encode()[0])} {phrase}" if at < len(text) else _END
+    sent = data.decode(errors="surrogateescape")[at : at + 1].encode(errors="surrogateescape")
+    return f"invalid character {_quote(sent[0])} {phrase}" if sent else _END
 
 
 def _in_literal(text: str, at: int, literal: str) -> tuple[int, str]:
@@ -75,16 +74,7 @@ def _in_escape(text: str, at: int) -> tuple[int, str]:
     for index in range(at + 2, at + 6):
         if text[index : index + 1] not in _HEX:
             return index, "in \\u hexadecimal character escape"
-    return at, "in string literal"  # half a surrogate pair, which Go reads as an unknown character
-
-
-def _not_utf8(data: bytes) -> str:
-    try:
-        data.decode()
-    except UnicodeDecodeError as error:
-        phrase = "in string literal" if data[: error.start].count(b'"') % 2 else _VALUE
-        return f"invalid character {_quote(data[error.start])} {phrase}"
-    return "invalid character in string literal"
+    return at, "in string literal"
 
 
 def _quote(byte: int) -> str:

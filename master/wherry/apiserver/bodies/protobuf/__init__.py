@@ -26,6 +26,7 @@ import orjson
 from wherry.api.errors import BadRequestError, UnreadableError
 from wherry.api.yaml_text import MAX_DEPTH
 from wherry.apiserver.bodies.json_body import depth, too_deep
+from wherry.apiserver.bodies.unicode import replaced
 from wherry.kinds.schema import get_schema
 from wherry.kinds.schema.definitions import (
     ANY_JSON,
@@ -99,10 +100,8 @@ def decode(data: bytes) -> dict[str, Any]:
         return _decode(data[len(MAGIC) :])
     except RecursionError as error:
         raise UnreadableError(_TOO_DEEP) from error
-    except (MalformedError, UnicodeDecodeError, orjson.JSONDecodeError) as error:
-        unicode = isinstance(error, UnicodeDecodeError)
-        why = "proto: string field contains invalid UTF-8" if unicode else str(error)
-        raise UnreadableError(why) from error
+    except (MalformedError, orjson.JSONDecodeError) as error:
+        raise UnreadableError(str(error)) from error
 
 
 def _decode(data: bytes) -> dict[str, Any]:
@@ -172,7 +171,10 @@ def _bytes(value: Wire) -> bytes:
 
 
 def _string(value: Wire) -> str:
-    return _bytes(value).decode()
+    try:
+        return _bytes(value).decode()
+    except UnicodeDecodeError:
+        return replaced(_bytes(value))
 
 
 def _integer(value: Wire) -> int:

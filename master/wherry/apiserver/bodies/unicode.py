@@ -1,0 +1,28 @@
+r"""Replaces what is no character by U+FFFD, as Go's decoders do. Pure.
+
+A Python or JavaScript client that cuts a string inside an emoji sends half a surrogate pair,
+`"\ud83d"`; a file saved as Latin-1 has bytes that are not UTF-8. Callers come here only after strict
+decoding has failed, so a clean body costs nothing.
+"""
+
+import re
+
+_BAD_BYTE = re.compile("[\udc80-\udcff]")
+_SURROGATE = re.compile(r"\\u[dD][89a-fA-F]")
+_ESCAPES = re.compile(
+    r"\\(?:\\|u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2})|(?P<lone>u(?i:d[89a-f][0-9a-f]{2})))"
+)
+"""An escaped backslash, which begins no further escape; a surrogate pair; half of one."""
+
+
+def replaced(data: bytes) -> str:
+    """Decode UTF-8 with a replacement for each bad byte; Python would give one for a cut sequence."""
+    return _BAD_BYTE.sub("\ufffd", data.decode(errors="surrogateescape"))
+
+
+def repaired_json(data: bytes) -> bytes:
+    """Return a JSON text without bad bytes and lone surrogates; each character keeps its position."""
+    text = replaced(data)
+    if _SURROGATE.search(text):
+        text = _ESCAPES.sub(lambda found: r"\ufffd" if found["lone"] else found[0], text)
+    return text.encode()
