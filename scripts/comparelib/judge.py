@@ -6,6 +6,7 @@
     Pod create: cause spec.hostname: Required value <> nothing
     Deployment apply: owner a/Apply .spec.replicas: yes <> no
     ConfigMap list: message: ... <> ...
+    Pod create: type in "cannot unmarshal": v1.Protocol <> string     all else in the two messages is the same
 
 What two runs of one server would not have in common is masked first: uids, resourceVersions, the present
 time, allocated addresses, generated names, and the order of causes and of managers. Of a message, the
@@ -35,6 +36,7 @@ _CHOSEN = re.compile(
     r"|(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)"
 )
 _QUOTED = re.compile(r'( value: )(?:\{.*\}|\[.*\]|"\{.*\}")(?=: |$)')
+_GO_TYPE = re.compile(r"(.*json: cannot unmarshal .* of type )(\S+)")
 GIVEN_TIME = "2026-01-02T03:0"
 """How the times in requests begin; they are not masked."""
 
@@ -131,9 +133,14 @@ def _refusals(topic: str, one: Any, other: Any) -> Iterator[Difference]:
         yield Difference(topic, "reason", f"{one.get('reason')} <> {other.get('reason')}")
     left, right = _causes(one), _causes(other)
     for field in sorted(left.keys() | right.keys()):
-        if left.get(field) != right.get(field):
-            values = f"{left.get(field, 'nothing')} <> {right.get(field, 'nothing')}"
-            yield Difference(topic, f"cause {field}" if field else "message", values)
+        theirs, ours = left.get(field, "nothing"), right.get(field, "nothing")
+        if theirs == ours:
+            continue
+        place = f"cause {field}" if field else "message"
+        typed, our_typed = _GO_TYPE.fullmatch(theirs), _GO_TYPE.fullmatch(ours)
+        if typed and our_typed and typed[1] == our_typed[1]:
+            place, theirs, ours = 'type in "cannot unmarshal"', typed[2], our_typed[2]
+        yield Difference(topic, place, f"{theirs} <> {ours}")
 
 
 def _managers(topic: str, one: Any, other: Any) -> Iterator[Difference]:

@@ -8,6 +8,7 @@ from comparelib.known import PAGE, Known
 from comparelib.shrink import shrink
 
 CREATE = Request("Pod create", "POST", "/api/v1/pods")
+GO = "json: cannot unmarshal number into Go struct field"
 
 
 def refusal(**causes):
@@ -34,6 +35,8 @@ def owned(*names):
         (refusal(a="x", b="y"), refusal(b="y", a="x"), []),
         (refusal(a="x", b="y"), refusal(a="z"), ["cause a: x <> z", "cause b: y <> nothing"]),
         (refusal(a='Invalid value: {"A":1}: no'), refusal(a='Invalid value: {"a":1}: no'), []),
+        (refusal(a=f"{GO} A.b of type v1.B"), refusal(a=f"{GO} A.b of type string"), ['type in "cannot unmarshal": v1.B <> string']),
+        (refusal(a=f"{GO} A.b of type v1.B"), refusal(a=f"{GO} B.b of type B"), [f"cause a: {GO} A.b of type v1.B <> {GO} B.b of type B"]),
     ],
 )  # fmt: skip
 def test_differences(theirs, ours, lines):

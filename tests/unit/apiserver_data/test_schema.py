@@ -119,13 +119,26 @@ def container(**fields: Any) -> dict[str, Any]:
             kinds.SERVICE,
             {"spec": {"ports": [{"port": 1, "targetPort": True}]}},
             'Service in version "v1" cannot be handled as a Service: json: cannot unmarshal bool '
-            "into Go value of type int32",
+            "into Go struct field ServicePort.spec.ports.targetPort of type int32",
+        ),
+        (
+            kinds.SERVICE,
+            {"spec": {"sessionAffinityConfig": {"clientIP": "a"}}},
+            'Service in version "v1" cannot be handled as a Service: json: cannot unmarshal string '
+            "into Go struct field SessionAffinityConfig.spec.sessionAffinityConfig.clientIP of type "
+            "v1.ClientIPConfig",
+        ),
+        (
+            kinds.LEASE,
+            {"spec": {"renewTime": 1}},
+            'Lease in version "v1" cannot be handled as a Lease: json: cannot unmarshal number '
+            "into Go struct field LeaseSpec.spec.renewTime of type string",
         ),
         (
             kinds.LEASE,
             {"spec": {"renewTime": "yesterday"}},
             'Lease in version "v1" cannot be handled as a Lease: parsing time "yesterday" as '
-            '"2006-01-02T15:04:05Z07:00": cannot parse "yesterday" as "2006"',
+            '"2006-01-02T15:04:05.000000Z07:00": cannot parse "yesterday" as "2006"',
         ),
         (
             kinds.POD,

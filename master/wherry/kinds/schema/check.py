@@ -22,6 +22,7 @@ from wherry.kinds.schema.definitions import (
     JSON_SCHEMA,
     MICRO_TIME,
     QUANTITY,
+    RAW_EXTENSION,
     TIME,
     Definitions,
     gvk_of,
@@ -53,25 +54,25 @@ class Compiler:
     def __init__(self, definitions: Definitions, zeros: ZeroTable) -> None:
         self._definitions = definitions
         self._zeros = zeros
-        self._structs: dict[str, Check] = {}
+        self._structs: dict[tuple[str, str], Check] = {}
 
-    def named(self, name: str) -> Check:
-        """Return the check of a named definition."""
-        known = self._structs.get(name)
+    def named(self, name: str, owner: str = "") -> Check:
+        """Return the check of a named definition; messages name `owner`, the struct that holds it."""
+        known = self._structs.get((name, owner))
         if known is None:
-            known = self._structs[name] = self._compile_named(name)
+            known = self._structs[name, owner] = self._compile_named(name, owner)
         return known
 
-    def _compile_named(self, name: str) -> Check:
+    def _compile_named(self, name: str, owner: str) -> Check:
         definition = self._definitions.types.get(name, {})
         if name == QUANTITY:
             return _quantity
         if name == INT_OR_STRING:
-            return _int_or_string
+            return _int_or_string(owner)
         if name in (TIME, MICRO_TIME):
-            return _formatted(scalar.time if name == TIME else scalar.micro_time)
+            return _formatted(scalar.time if name == TIME else scalar.micro_time, owner, "string")
         if name in _SCHEMA_OR:
-            return _unless(_SCHEMA_OR[name], self.named(JSON_SCHEMA))
+            return _unless(_SCHEMA_OR[name], self.named(JSON_SCHEMA, owner))
         if "properties" in definition:
             properties, zeros = definition["properties"], self._zeros.of(name)
             written = [
@@ -79,13 +80,15 @@ class Compiler:
                 for key in zeros.written
                 if properties[key].get("type") not in ("array", "object")
             ]
-            return _struct(self, name.rpartition(".")[2], properties, zeros.omitted, written)
-        return _object if definition.get("type") == "object" else _anything
+            wrong = _leaf(owner, go_type_of({"$ref": name}))
+            return _struct(self, name.rpartition(".")[2], properties, zeros.omitted, written, wrong)
+        is_object = definition.get("type") == "object" and name != RAW_EXTENSION
+        return _object if is_object else _anything
 
     def entry(self, schema: dict[str, Any], owner: str) -> Entry:
         """Compile the schema of a field of the struct `owner`."""
         if "$ref" in schema:
-            return None, self.named(schema["$ref"])
+            return None, self.named(schema["$ref"], owner)
         kind = schema.get("type")
         if kind == "array":
             return None, self._list(schema["items"], owner)
@@ -143,6 +146,7 @@ def _struct(  # noqa: C901  (every value of every write passes here: no calls to
     properties: dict[str, Any],
     omitted: frozenset[str],
     written: Sequence[tuple[str, Any]],
+    wrong: Check,
 ) -> Check:
     fields: dict[str, Entry] = {}
 
@@ -155,8 +159,7 @@ def _struct(  # noqa: C901  (every value of every write passes here: no calls to
 
     def check_struct(value: Any, path: Path, report: Report) -> Any:
         if type(value) is not dict:
-            mismatch(report, value, path, owner, owner)
-            return value
+            return wrong(value, path, report)
         out = {}
         for key, item in value.items():
             found = known(key) or (entry(key) if key in properties else None)
@@ -190,7 +193,7 @@ def _scalar(kind: str | None, form: str, owner: str) -> Entry:
         "object": (None, _object),
     }
     if kind == "string" and form == "byte":
-        return None, _formatted(scalar.base64)
+        return None, _formatted(scalar.base64, owner, "[]uint8")
     return entries.get(kind or "", (None, _anything))
 
 
@@ -222,12 +225,10 @@ def _number(owner: str) -> Check:
     return check
 
 
-def _formatted(normal: Callable[[str], str | None]) -> Check:
-    def check(value: Any, _path: Path, report: Report) -> Any:
+def _formatted(normal: Callable[[str], str | None], owner: str, go_type: str) -> Check:
+    def check(value: Any, path: Path, report: Report) -> Any:
         if type(value) is not str:
-            what = scalar.json_type(value)
-            message = f"json: cannot unmarshal {what} into Go value of type string"
-            report.problems.append(Problem(message))
+            mismatch(report, value, path, owner, go_type, unmarshaler=go_type == "string")
             return value
         try:
             return normal(value)
@@ -247,15 +248,13 @@ def _quantity(value: Any, _path: Path, report: Report) -> Any:
         return value
 
 
-def _int_or_string(value: Any, _path: Path, report: Report) -> Any:
-    if type(value) is str:
+def _int_or_string(owner: str) -> Check:
+    def check(value: Any, path: Path, report: Report) -> Any:
+        if type(value) is not str and (type(value) is not int or not -(2**31) <= value < 2**31):
+            mismatch(report, value, path, owner, "int32", unmarshaler=True)
         return value
-    if type(value) is not int or not -(2**31) <= value < 2**31:
-        what = scalar.json_type(value)
-        what = f"number {value}" if what == "number" else what
-        message = f"json: cannot unmarshal {what} into Go value of type int32"
-        report.problems.append(Problem(message))
-    return value
+
+    return check
 
 
 def _object(value: Any, path: Path, report: Report) -> Any:

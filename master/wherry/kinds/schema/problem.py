@@ -54,15 +54,21 @@ def _go_path(path: Path) -> str:
     return ".".join(s for s in _steps(path) if isinstance(s, str) and not isinstance(s, MapKey))
 
 
-def mismatch(report: Report, value: Any, path: Path, owner: str, go_type: str) -> None:
-    """Report a value that Go cannot decode into a field of that type of the struct `owner`."""
+def mismatch(
+    report: Report, value: Any, path: Path, owner: str, go_type: str, *, unmarshaler: bool = False
+) -> None:
+    """Report a value that Go cannot decode into a field of that type of the struct `owner`.
+
+    An `unmarshaler` is a type that decodes itself, such as a time. The converter passes on its message.
+    """
     what = scalar.json_type(value)
     if go_type.startswith(("int", "float")) and what == "number":
         what = f"number {value}"
     where = _go_path(path)
     target = f"Go struct field {owner}.{where}" if where else "Go value"
     message = f"json: cannot unmarshal {what} into {target} of type {go_type}"
-    converted = unstructured.refusal(value, go_type)
+    own = f"json: cannot unmarshal {what} into Go value of type {go_type}"
+    converted = own if unmarshaler else unstructured.refusal(value, go_type)
     report.problems.append(Problem(message, converted))
 
 

@@ -47,6 +47,7 @@ _RFC3339: Final = (
     ("Z07:00", r"Z|[+-]\d\d:\d\d"),
 )
 _LAYOUT: Final = "2006-01-02T15:04:05Z07:00"
+_MICRO_LAYOUT: Final = "2006-01-02T15:04:05.000000Z07:00"
 
 
 def json_type(value: Any) -> str:
@@ -103,7 +104,7 @@ def time(text: str) -> str | None:
 
 def micro_time(text: str) -> str | None:
     """Return a metav1.MicroTime: UTC, six digits (fewer are accepted, Go clients need six)."""
-    return _written(_parsed(text), "microseconds")
+    return _written(_parsed(text, _MICRO_LAYOUT), "microseconds")
 
 
 def _written(moment: datetime, precision: str) -> str | None:
@@ -113,25 +114,25 @@ def _written(moment: datetime, precision: str) -> str | None:
     return moment.isoformat(timespec=precision).replace("+00:00", "Z")
 
 
-def _parsed(text: str) -> datetime:
+def _parsed(text: str, layout: str = _LAYOUT) -> datetime:
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
         moment = None
     strict = len(text) >= 20 and text[10] == "T" and text[4] == text[7] == "-"
     if moment is None or moment.tzinfo is None or not strict:
-        raise ValueError(_time_error(text))
+        raise ValueError(_time_error(text, layout))
     return moment.astimezone(UTC) if moment.year > 1 else moment
 
 
-def _time_error(text: str) -> str:
+def _time_error(text: str, layout: str) -> str:
     """Say where reading stopped, in the words of Go's `time.Parse`."""
     quoted = f'parsing time "{text}"'
     rest = text
     for element, pattern in _RFC3339:
         found = re.match(pattern, rest)
         if found is None:
-            return f'{quoted} as "{_LAYOUT}": cannot parse "{rest}" as "{element}"'
+            return f'{quoted} as "{layout}": cannot parse "{rest}" as "{element}"'
         rest = rest[found.end() :]
     if rest:
         return f'{quoted}: extra text: "{rest}"'
