@@ -104,14 +104,18 @@ def at_most_tls_1_2(server: Process) -> ssl.SSLContext:
     return context
 
 
-def test_old_tls_is_refused_with_an_alert_unless_it_is_asked_for(tmp_path: Path) -> None:
-    with running(tmp_path) as server:
+def test_tls_1_2_is_served_with_modern_ciphers_unless_it_is_turned_off(tmp_path: Path) -> None:
+    with running(tmp_path, "--tls-min-version", "VersionTLS13") as server:
         server.tls = at_most_tls_1_2(server)
         with pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"):
             server.ask("/version")
-    with running(tmp_path, "--tls-min-version", "VersionTLS12") as server:
+    with running(tmp_path) as server:
         server.tls = at_most_tls_1_2(server)
         assert server.ask("/version").status == 200
+        server.tls = at_most_tls_1_2(server)
+        server.tls.set_ciphers("ALL:!AESGCM:!CHACHA20")
+        with pytest.raises(ssl.SSLError, match="HANDSHAKE_FAILURE"):
+            server.ask("/version")
 
 
 def test_an_authority_that_leaves_its_file_is_believed_no_more(tmp_path: Path) -> None:

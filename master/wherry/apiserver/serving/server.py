@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
 from random import Random
-from ssl import SSLContext, TLSVersion
+from ssl import OP_NO_RENEGOTIATION, OP_NO_TICKET, SSLContext, TLSVersion
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from wherry.api.clock import Clock
@@ -94,7 +94,7 @@ class ServerConfig:
     advertise_address: str = ""
     reuse_port: bool = False
     min_request_timeout_s: float = 1800.0
-    tls_min_version: TLSVersion = TLSVersion.TLSv1_3
+    tls_min_version: TLSVersion = TLSVersion.TLSv1_2
     origins: Sequence[re.Pattern[str]] = ()
     front_proxy: FrontProxyFlags = field(default_factory=FrontProxyFlags)
     fairness: bool = False
@@ -362,4 +362,7 @@ def _optional_client(files: TlsFiles, least: TLSVersion) -> SSLContext:
     context.minimum_version = least
     context.set_alpn_protocols(["http/1.1"])
     context.num_tickets = 0  # a resumed session would hide what came along with a certificate
+    # TLS 1.2 gets what 1.3 has anyway: forward secrecy, AEAD, and one identity for each connection.
+    context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
+    context.options |= OP_NO_TICKET | OP_NO_RENEGOTIATION
     return context
