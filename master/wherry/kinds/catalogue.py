@@ -29,7 +29,8 @@ BUILT_IN: Final[Mapping[Kind, Resource]] = MappingProxyType(_described())
 """The kinds that every API server has."""
 KINDS: Final = tuple(row.kind for row in BUILT_IN.values() if row.storage_prefix)
 """The kinds with stored objects, which the garbage collector and the namespace controller visit."""
-_GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
+GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
+"""The API groups of the built-in kinds."""
 
 
 class Catalogue:
@@ -82,7 +83,7 @@ class Catalogue:
             ServiceUnavailableError: custom kinds are not loaded yet. A client would take a 404 for a deletion.
         """
         row = self._by_address.get((group, version, plural))
-        if row is None and not self.complete and "." in group and group not in _GROUPS:
+        if row is None and not self.complete and "." in group and group not in GROUPS:
             raise ServiceUnavailableError("custom resources are not loaded yet", retry_after_s=1)
         return row if row is not None and row.answered_by == by else None
 

@@ -320,3 +320,21 @@ def test_version_3_has_nothing_that_go_would_omit() -> None:
         text = orjson.dumps(read(path))
         assert b":[]" not in text
         assert b'"properties":{}' not in text
+
+
+def test_v3_protobuf_says_what_the_json_says() -> None:
+    document = OPENAPI.group_version("apis/coordination.k8s.io/v1")
+    content = orjson.loads(document.body)
+    binary = OPENAPI.v3_protobuf("apis/coordination.k8s.io/v1", document)
+    assert OPENAPI.v3_protobuf("apis/coordination.k8s.io/v1", document) is binary
+
+    def entries(data: bytes) -> dict[str, bytes]:
+        return {each[1][0].decode(): each[2][0] for each in map(fields, fields(data)[1])}
+
+    top = fields(binary.body)
+    assert list(entries(top[4][0])) == list(content["paths"])
+    schemas = entries(fields(top[5][0])[1][0])
+    assert list(schemas) == list(content["components"]["schemas"])
+    spec = fields(fields(schemas["io.k8s.api.coordination.v1.LeaseSpec"])[1][0])
+    duration = fields(fields(entries(spec[31][0])["leaseDurationSeconds"])[1][0])
+    assert (duration[25], duration[35]) == ([b"integer"], [b"int32"])

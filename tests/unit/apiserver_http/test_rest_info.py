@@ -98,7 +98,7 @@ REFUSED = [
     ("GET", "/apis/authorization.k8s.io/v1/subjectaccessreviews", *NOT_ALLOWED, "list resource"),
     ("GET", "/api/v1/none", *NOT_FOUND, "list resource"),
     ("POST", "/api/v1/none/a", *NOT_FOUND, "create resource"),
-    ("PATCH", "/apis/none/v1", *NOT_FOUND, "patch path"),
+    ("PATCH", "/apis/apps/v9", *NOT_FOUND, "patch path"),
     ("DELETE", "/apis/apiextensions.k8s.io/v1beta1/customresourcedefinitions", *NOT_FOUND, "deletecollection resource"),
 ]  # fmt: skip
 
@@ -120,8 +120,20 @@ def test_who_is_nobody_may_only_read_what_everybody_may() -> None:
     async def story(world: World) -> None:
         world.gate.shut = True
         for method, code in (("GET", 200), ("HEAD", 200), ("POST", 403), ("OPTIONS", 403)):
-            for path in ("/version", "/healthz", "/readyz/ping"):
+            for path in ("/version", "/healthz", "/readyz/"):
                 assert answer(await world.ask(method, path, token="")).status == code
+        for path in ("/healthz/etcd", "/livez/ping", "/readyz/ping"):
+            assert answer(await world.ask("GET", path, token="")).status == 401
+            assert (await world.get(path)).status == 403
+
+    in_world(story)
+
+
+def test_a_group_that_is_not_served_has_no_page() -> None:
+    async def story(world: World) -> None:
+        for path in ("/apis/none", "/apis/none/v1/things"):
+            found = await world.get(path)
+            assert (found.status, found.body) == (404, b"404 page not found\n")
 
     in_world(story)
 

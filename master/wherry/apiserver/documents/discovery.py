@@ -104,7 +104,7 @@ class Discovery:
             entries += [_subresource(row, sub) for sub in row.subresources]
         content = {
             "kind": "APIResourceList",
-            "apiVersion": "v1",
+            **({"apiVersion": "v1"} if group else {}),
             "groupVersion": rows[0].kind.api_version,
             "resources": entries,
         }
@@ -154,9 +154,10 @@ def _resource(row: Resource) -> dict[str, Any]:
         "verbs": list(row.verbs),
         **_names(row),
     }
-    if row.storage_prefix:
-        stored = row.custom.storage if row.custom else f"{row.kind.group}/{row.kind.version}"
-        address = f"{stored}/{row.kind.kind}"
+    if row.storage_prefix or (row.conversion and not row.custom):
+        kind = row.conversion.stored if row.conversion else row.kind
+        stored = row.custom.storage if row.custom else f"{kind.group}/{kind.version}"
+        address = f"{stored}/{kind.kind}"
         digest = hashlib.sha256(address.encode()).digest()
         entry["storageVersionHash"] = b64encode(digest[:8]).decode()
     return entry

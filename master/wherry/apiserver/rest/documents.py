@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from email.utils import formatdate
+from functools import partial
 from typing import Final, TypeVar
 
 import orjson
@@ -14,7 +15,7 @@ from wherry.api.errors import NotAcceptableError, NotFoundError
 from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.documents.discovery import Discovery, aggregated_version
 from wherry.apiserver.documents.document import Document
-from wherry.apiserver.documents.openapi import OpenApi
+from wherry.apiserver.documents.openapi import V3_PROTOBUF_TYPE, OpenApi
 from wherry.apiserver.rest.health import PING, health, indicators, single
 from wherry.http.message import NO_CACHE, Query, Request, Response
 
@@ -36,8 +37,8 @@ VERSION: Final = {
 """The Kubernetes version whose API this is. Clients choose what they send by it, and where
 Google's SDK is installed even which kubectl runs."""
 HEALTH: Final = frozenset({"healthz", "livez", "readyz"})
-PUBLIC: Final = HEALTH | {"version"}
-"""First segments of paths that need no identity (`system:public-info-viewer`)."""
+PUBLIC: Final = frozenset((name,) for name in (*HEALTH, "version"))
+"""Segments of the paths that need no identity (`system:public-info-viewer`); a single check needs one."""
 _METRICS = "text/plain; version=0.0.4; charset=utf-8"
 _YEAR_S = 365 * 24 * 3600
 _CONFIGURATION = "/.well-known/openid-configuration"
@@ -163,8 +164,6 @@ class Documents:
             return await self._large(await self._compute(make), request, immutable=False)
         if rest[:1] != ["v3"]:
             raise _nothing_here()
-        if "protobuf" in accept and "json" not in accept and "*/*" not in accept:
-            raise NotAcceptableError("OpenAPI v3 is served as application/json only")
         if len(rest) == 1:
             root = await self._compute(self._openapi.root)
             return self._document(root, request, immutable=False)
@@ -173,6 +172,8 @@ class Documents:
         if document is None:
             raise _nothing_here()
         immutable = query.text("hash") == document.hash
+        if _prefers_protobuf(accept):
+            document = await self._compute(partial(self._openapi.v3_protobuf, path, document))
         return await self._large(document, request, immutable=immutable)
 
     async def _large(self, document: Document, request: Request, *, immutable: bool) -> Response:
@@ -202,6 +203,21 @@ class Documents:
             headers.append(("Content-Encoding", "gzip"))
             return Response(200, document.gzipped, document.content_type, headers)
         return Response(200, document.body, document.content_type, headers)
+
+
+def _prefers_protobuf(accept: str) -> bool:
+    """Choose the form of an OpenAPI v3 document: the first that the client names.
+
+    Raises:
+        NotAcceptableError: it names neither.
+    """
+    for part in (accept or "*/*").split(","):
+        media = part.partition(";")[0].strip()
+        if media in ("application/json", "application/*", "*/*"):
+            return False
+        if media.replace("v3@", "v3.") == V3_PROTOBUF_TYPE:
+            return True
+    raise NotAcceptableError(f"OpenAPI v3 is served as application/json and {V3_PROTOBUF_TYPE}")
 
 
 def _metrics() -> bytes:

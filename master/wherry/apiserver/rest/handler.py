@@ -54,7 +54,7 @@ from wherry.http.message import (
     status_response,
 )
 from wherry.kinds import metrics as metrics_kinds
-from wherry.kinds.catalogue import Catalogue
+from wherry.kinds.catalogue import GROUPS, Catalogue
 from wherry.kinds.resource import Resource
 from wherry.kinds.schema import normalize
 
@@ -156,7 +156,7 @@ class RestHandler:
             user = await self._user(http) or self._anonymous(parts, record.asked)
             seat = await self._filters.enter(record, user, http.header_lines, request)
             served = request is not None
-            if not (http.method in READS and parts[0] in PUBLIC) and not (target and target.open):
+            if not (http.method in READS and parts in PUBLIC) and not (target and target.open):
                 self._filters.authorize(record, record.asked)
             if request is not None:
                 if request.subresource in STREAMS:
@@ -221,9 +221,9 @@ class RestHandler:
             peer.cache[_CERTIFIED] = self._gate.certified(peer.certificate)
         return user
 
-    def _anonymous(self, parts: Sequence[str], asked: Attributes) -> User:
+    def _anonymous(self, parts: tuple[str, ...], asked: Attributes) -> User:
         """Accept a request without credentials only if its path is public or a role allows it."""
-        if parts[0] not in PUBLIC:
+        if parts not in PUBLIC:
             try:
                 authorize(self._gate, ANONYMOUS, asked)
             except ForbiddenError:
@@ -286,7 +286,7 @@ class RestHandler:
         try:
             answer = await self._documents.answer(parts, http, query)
         except NotFoundError:
-            if parts[0] in ("api", "apis"):
+            if parts[0] == "api" or (parts[0] == "apis" and GROUPS.issuperset(parts[1:2])):
                 raise
             return Response(404, b"404 page not found\n", TEXT, [NO_CACHE])
         if not reads and parts[0] not in HEALTH:

@@ -3,11 +3,11 @@
     /readyz                     ok, or 500 and a line for each check
     /readyz?verbose             a line for each check, whatever they say
     /readyz?exclude=etcd        without one of them
-    /readyz/etcd                one of them
+    /readyz/etcd                one of them, for a user with the role `system:monitoring`
 
 The checks have upstream's names: `etcd` is the store, `informer-sync` the caches. `/livez` and
 `/healthz` leave both out: restarting an API server that waits for its store would not help. Anybody
-may send these requests, so the reason of a failure is in the log and not in the answer. Source:
+may ask for all checks, so the reason of a failure is in the log and not in the answer. Source:
 apiserver `server/healthz`.
 
 While the store takes no writes, `/readyz` answers 200 with a line `warn:` in the place of "ok".

@@ -4,7 +4,7 @@
     custom       the types of custom kinds
     v3           /openapi/v3 (the root, with hashes) and one document for each group version
     v2           /openapi/v2 as JSON, and
-    gnostic      as protobuf, which kubectl up to 1.27 cannot do without
+    gnostic      as protobuf, which kubectl up to 1.27 cannot do without; `gnostic_v3` likewise
 
 kubectl looks at the PATCH operation of a kind for the parameters dryRun and fieldValidation
 before it trusts the server with either. All documents are built at first use and kept with
@@ -20,7 +20,7 @@ import orjson
 
 from wherry.api import version
 from wherry.apiserver.documents.document import Document
-from wherry.apiserver.documents.openapi import custom, gnostic, v2, v3
+from wherry.apiserver.documents.openapi import custom, gnostic, gnostic_v3, v2, v3
 from wherry.apiserver.documents.openapi.operations import Operation, operations
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
@@ -30,6 +30,7 @@ from wherry.kinds.schema.prose import describe
 Rows = Sequence[Resource]
 V2_PROTOBUF_TYPE = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
 """Of the answer, whatever spelling (`v2@v1.0`) the request used: kubectl 1.20 dies of the other."""
+V3_PROTOBUF_TYPE = "application/com.github.proto-openapi.spec.v3.v1.0+protobuf"
 
 
 class OpenApi:
@@ -53,6 +54,15 @@ class OpenApi:
         """Return `/openapi/v3/PATH` (`api/v1`, `apis/apps/v1`), or None where there is none."""
         rows = _by_path(self._resources).get(path)
         return None if rows is None else self._document(path, rows, self._v3)
+
+    def v3_protobuf(self, path: str, document: Document) -> Document:
+        """Return what `group_version` gave for a path as gnostic's openapi.v3.Document."""
+
+        def convert(_: Rows) -> Document:
+            return Document(gnostic_v3.encode(orjson.loads(document.body)), V3_PROTOBUF_TYPE)
+
+        rows, current = self._kept.get(path, ((), None))
+        return self._document(f"{path}.pb", rows, convert) if current is document else convert(())
 
     def v2_json(self) -> Document:
         """Return `/openapi/v2` as JSON."""
