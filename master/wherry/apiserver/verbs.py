@@ -191,7 +191,8 @@ class DeleteOptions:
     """`metav1.DeleteOptions`, decoded.
 
     `uid` and `revision` are preconditions, "" for none. `empty` names those that a body has with an
-    empty value (`uid`, `resourceVersion`): no object meets them.
+    empty value (`uid`, `resourceVersion`): no object meets them. `cascading` is `orphanDependents: false`,
+    whose answer is 202 if the object stays for now.
     """
 
     grace_s: int | None = None
@@ -199,6 +200,7 @@ class DeleteOptions:
     uid: str = ""
     revision: str = ""
     empty: tuple[str, ...] = ()
+    cascading: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -362,6 +364,7 @@ def decode_delete_options(given: Mapping[str, Any]) -> tuple[DeleteOptions, bool
         uid=conditions.get("uid") or "",
         revision=conditions.get("resourceVersion") or "",
         empty=tuple(name for name in PRECONDITIONS if conditions.get(name) == ""),
+        cascading=orphan is False,
     )
     return options, bool(dry_run)
 

@@ -100,7 +100,7 @@ class Resource:
     categories: tuple[str, ...] = ()
     subresources: tuple[Subresource, ...] = ()
     field_selectors: tuple[str, ...] = ()
-    """Dotted paths served besides metadata.name and metadata.namespace."""
+    """Dotted paths served besides those of the metadata; see `selects`."""
     unknown_field_words: str = "field label not supported: {path}"
     """The message for an unsupported field selector, if the kind has selectors of its own."""
     verbs: tuple[str, ...] = ALL_VERBS
@@ -153,6 +153,15 @@ class Resource:
         if self.kind.namespaced and namespace:
             return f"{self.storage_prefix}{namespace}/".encode()
         return self.storage_prefix.encode()
+
+    def selects(self, path: str) -> bool:
+        """Tell whether a field selector may name a path.
+
+        A cluster-scoped kind takes `metadata.namespace` only if it has no selectors of its own.
+        """
+        if path == "metadata.namespace":
+            return self.kind.namespaced or not (self.field_selectors or self.custom)
+        return path == "metadata.name" or path in self.field_selectors
 
     def unknown_field(self, path: str) -> str:
         """Return the message for an unsupported field selector.

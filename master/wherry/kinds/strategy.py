@@ -22,6 +22,8 @@ class Strategy:
 
     generation: ClassVar[bool] = False
     """`metadata.generation` counts changes; `is_change` says which."""
+    first_generation: ClassVar[bool] = True
+    """A kind that counts begins with 1. Otherwise a new object keeps the generation that was sent."""
     unconditional_update: ClassVar[bool] = True
     """A PUT without resourceVersion replaces whatever is there."""
     create_on_update: ClassVar[bool] = False

@@ -37,7 +37,7 @@ def test_create_fills_metadata_and_ignores_what_clients_may_not_choose() -> None
             "name": "a",
             "uid": "mine",
             "creationTimestamp": None,
-            "generation": 7,
+            "selfLink": "/a",
             "managedFields": [],
         }
         made = await w.create(kinds.CONFIG_MAP, "default", metadata=sent, data={"k": "v"})

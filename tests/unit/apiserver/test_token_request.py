@@ -144,6 +144,7 @@ def test_an_answer_says_what_was_given() -> None:
             'cannot bind token for serviceaccount "robot" to pod running with different '
             "serviceaccount name.",
         ),
+        ({"metadata": {"uid": "1"}}, ConflictError, "the UID in the token request (1) does not"),
         (
             {"spec": {"boundObjectRef": {"kind": "Pod", "name": "p", "uid": "1"}}},
             409,

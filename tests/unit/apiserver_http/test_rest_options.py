@@ -179,7 +179,7 @@ DELETES = [
     ("", {"propagationPolicy": "Orphan"}, DeleteOptions(propagation="Orphan"), False),
     ("propagationPolicy=Foreground", {}, DeleteOptions(propagation="Foreground"), False),
     ("", {"orphanDependents": True}, DeleteOptions(propagation="Orphan"), False),
-    ("orphanDependents=false", {}, DeleteOptions(propagation="Background"), False),
+    ("orphanDependents=false", {}, DeleteOptions(propagation="Background", cascading=True), False),
     ("", {"preconditions": {"uid": "u", "resourceVersion": "4"}}, DeleteOptions(uid="u", revision="4"), False),
     ("", {"dryRun": ["All"]}, DeleteOptions(), True),
     ("dryRun=All", {}, DeleteOptions(), True),

@@ -17,15 +17,21 @@ import msgspec
 import orjson
 
 from wherry.api.errors import BadRequestError, InternalError
-from wherry.api.kinds import EVENT, SUBNET_LEASE
+from wherry.api.kinds import EVENT, POD, SUBNET_LEASE
 from wherry.kinds.resource import Resource
 
 HEAD = b'{"metadata":{'
 _FLANNELD = HEAD + b'"name":%b},"apiVersion":"wherry.io/v1","kind":"SubnetLease",%b'
 """Makes an object of a lease that flanneld has written into the store."""
 _NEVER_STORED = ("resourceVersion", "selfLink")
-_FIELD_AT = {"source": "source.component", "status.successful": "status.succeeded"}
-"""Field selectors whose name is not the path (core/v1 Event, batch/v1 Job)."""
+_FIELD_AT = {
+    "source": "source.component",
+    "status.successful": "status.succeeded",
+    "spec.host": "spec.nodeName",
+}
+"""Field selectors of Events, Jobs and pods whose name is not the path."""
+_POD_IPS = "status.podIPs"
+"""Kubernetes accepts this selector, and compares it with "" for every pod."""
 _FIELD_UNSET = {
     "spec.unschedulable": "false",
     "spec.hostNetwork": "false",
@@ -123,12 +129,17 @@ class Codec:
 
     def __init__(self, resource: Resource) -> None:
         self.resource = resource
-        paths = ["metadata.name", "metadata.namespace", *resource.field_selectors]
+        own = [
+            path for path in resource.field_selectors if (resource.kind, path) != (POD, _POD_IPS)
+        ]
+        paths = ["metadata.name", "metadata.namespace", *own]
         self._readers = {path: _reader(path) for path in paths}
+        if resource.kind == POD:
+            self._readers[_POD_IPS] = lambda _: ""
         if resource.kind == EVENT:  # those of events.k8s.io have no source
             source, reporter = self._readers["source"], self._readers["reportingComponent"]
             self._readers["source"] = lambda index: source(index) or reporter(index)
-        index = _index_struct(_FIELD_AT.get(path, path) for path in resource.field_selectors)
+        index = _index_struct(_FIELD_AT.get(path, path) for path in own)
         self._decode = msgspec.json.Decoder(index).decode
 
     def entry(self, key: bytes, value: bytes, revision: int) -> Entry:
@@ -150,7 +161,7 @@ class Codec:
 
     def serves(self, path: str) -> bool:
         """Tell whether a field selector may name `path`."""
-        return path in self._readers
+        return self.resource.selects(path)
 
     def field(self, path: str) -> Callable[[Index], str]:
         """Return the reader of a served field."""

@@ -31,6 +31,14 @@ _ORPHANS_PODS = (
     "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background "
     "to remove them or set propagationPolicy=Orphan to suppress this warning"
 )
+_PENDING = {
+    "type": "Terminating",
+    "status": "True",
+    "reason": "InstanceDeletionPending",
+    "message": "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
+}
+_LAST_GENERATION = 2**63 - 1
+"""A client chooses the generation of a kind that does not count, and Go reads no larger number."""
 
 Object = dict[str, Any]
 
@@ -59,35 +67,51 @@ def decide(kind: Kind, old: Object, options: DeleteOptions, *, now: float) -> Ma
             "Background, Foreground, Orphan"
         )
     meta = dict(old["metadata"])
+    marked = "deletionTimestamp" in meta
+    if kind == kinds.CUSTOM_RESOURCE_DEFINITION and not marked:
+        return Mark(_terminating_definition(old, format_time(now)))
+    if kind == kinds.NAMESPACE and marked and old.get("spec", {}).get("finalizers"):
+        return Mark(old)  # its content is being deleted
     finalizers = _finalizers(kind, meta.get("finalizers", []), options.propagation)
-    if kind == kinds.CUSTOM_RESOURCE_DEFINITION and "deletionTimestamp" not in meta:
-        finalizers = list(dict.fromkeys([*finalizers, CLEANUP]))
     if finalizers:
         meta["finalizers"] = finalizers
     else:
         meta.pop("finalizers", None)
     grace_s = grace_of(kind, old, options)
-    if meta.get("deletionTimestamp") and options.grace_s is None and grace_s:
+    if marked and options.grace_s is None and grace_s:
         return Mark({**old, "metadata": meta})  # nobody asks to hurry
     new = {**old, "metadata": meta}
     if kind == kinds.NAMESPACE:
         new["status"] = {**old.get("status", {}), "phase": "Terminating"}
     if not held(kind, new) and grace_s == 0:
         return Remove()
-    _set_deadline(meta, grace_s, now)
+    if kind == kinds.NAMESPACE and not marked:
+        meta["deletionTimestamp"] = format_time(now)
+    else:
+        set_deadline(meta, grace_s, now)
     return Mark(new)
 
 
-def _set_deadline(meta: Object, grace_s: int, now: float) -> None:
+def _terminating_definition(old: Object, now: str) -> Object:
+    """Mark a CustomResourceDefinition, which stays until its objects are deleted."""
+    finalizers = list(dict.fromkeys([*old["metadata"].get("finalizers", ()), CLEANUP]))
+    meta = {**old["metadata"], "deletionTimestamp": now, "finalizers": finalizers}
+    status = old.get("status", {})
+    others = [each for each in status.get("conditions", ()) if each.get("type") != "Terminating"]
+    conditions = [*others, {**_PENDING, "lastTransitionTime": now}]
+    return {**old, "metadata": meta, "status": {**status, "conditions": conditions}}
+
+
+def set_deadline(meta: Object, grace_s: int, now: float) -> None:
     """Mark for deletion; a later request may shorten the grace period, never lengthen it."""
     marked = meta.get("deletionTimestamp")
     if marked is None:
         meta["deletionTimestamp"] = format_time(now + grace_s)
         meta["deletionGracePeriodSeconds"] = grace_s
-        if "generation" in meta:
+        if 0 < meta.get("generation", 0) < _LAST_GENERATION:
             meta["generation"] += 1
         return
-    before = meta.get("deletionGracePeriodSeconds", 0)
+    before = meta.setdefault("deletionGracePeriodSeconds", 0)
     if grace_s < before:
         began = parse_time(marked) - before
         meta["deletionTimestamp"] = format_time(began + grace_s)

@@ -27,7 +27,6 @@ _SERVER_OWNED = (
     "creationTimestamp",
     "deletionTimestamp",
     "deletionGracePeriodSeconds",
-    "generation",
     "resourceVersion",
     "selfLink",
     "managedFields",
@@ -121,10 +120,11 @@ def begin_create(request: ApiRequest, obj: Object, *, now: float, uid: str) -> O
         meta["namespace"] = request.namespace
     meta["uid"] = uid
     meta["creationTimestamp"] = format_time(now)
-    if request.resource.strategy.generation:
+    strategy = request.resource.strategy
+    if strategy.generation and strategy.first_generation:
         meta["generation"] = 1
-    request.resource.strategy.prepare_create(obj)
-    request.resource.strategy.default(obj)
+    strategy.prepare_create(obj)
+    strategy.default(obj)
     return obj
 
 
@@ -162,11 +162,17 @@ def finish_create(request: ApiRequest, obj: Object) -> None:
     """
     causes = fields.collect(
         lambda: _metadata_causes(request, obj),
+        lambda: _generation_causes(obj["metadata"].get("generation", 0)),
         lambda: request.resource.strategy.validate(obj),
         lambda: request.resource.strategy.validate_create(obj),
     )
     if causes:
         raise refusal.invalid(request.resource, obj["metadata"].get("name", ""), causes)
+
+
+def _generation_causes(generation: int) -> list[Cause]:
+    why = "must be greater than or equal to 0"
+    return [fields.invalid("metadata.generation", generation, why)] if generation < 0 else []
 
 
 def begin_update(request: ApiRequest, new: Object, old: Object) -> Object:

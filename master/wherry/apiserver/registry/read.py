@@ -19,7 +19,7 @@ state at N is refused where N is not reached.
 
 import asyncio
 import base64
-import binascii
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
@@ -67,6 +67,7 @@ _PAGE_TOO_OLD = (
 _NOT_VALID = "invalid continue token: continue key is not valid"
 _REVISION_TOO_OLD = "The resourceVersion for the provided list is too old."
 _LONGEST_REVISION = 20  # digits; Python reads no number of thousands
+_BASE64 = re.compile(r"[-_A-Za-z0-9]*")
 _NOW = -1
 """The revision of a token that goes on with what is there when it is used."""
 
@@ -90,10 +91,14 @@ def decode_token(text: str) -> tuple[int, bytes]:
     Raises:
         BadRequestError: it is none of ours.
     """
+    end = _BASE64.match(text).end()  # type: ignore[union-attr]  # it matches ""
+    if end < len(text) or end % 4 == 1:
+        at = min(end, len(text) - 1)
+        raise BadRequestError(f"{_NOT_VALID}: illegal base64 data at input byte {at}")
     try:
         raw = base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
         token = msgspec.json.decode(raw, type=_Token)
-    except (msgspec.MsgspecError, binascii.Error, ValueError) as error:
+    except (msgspec.MsgspecError, ValueError) as error:
         raise BadRequestError(f"{_NOT_VALID}: {error}") from error
     if not token.rv:
         raise BadRequestError(

@@ -7,6 +7,7 @@ import orjson
 from msgspec.structs import replace
 
 from wherry.api.errors import NotFoundError, StatusError
+from wherry.api.kinds import POD
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.plan import Current, Plan
@@ -37,7 +38,13 @@ async def delete(
         await parts.admission.admit(attempt, parts)
         return plan_deletion(parts, request, old, old, current, options)
 
-    return written(await parts.writer.change(request, transform))
+    done = written(await parts.writer.change(request, transform))
+    if not done.deleted or request.resource.kind != POD:
+        return done
+    # Kubernetes marks a pod before it removes it. Here that is one write, and the answer has the mark.
+    pod = orjson.loads(done.object)
+    deletion.set_deadline(pod["metadata"], 0, parts.clock.now())
+    return Written(orjson.dumps(pod), deleted=True)
 
 
 def plan_deletion(

@@ -13,7 +13,8 @@ from wherry.api.errors import (
     StatusError,
     UnsupportedMediaError,
 )
-from wherry.api.kinds import Kind
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, Kind
+from wherry.apiserver import refusal
 from wherry.apiserver.bodies.go import go_value
 from wherry.apiserver.bodies.patch import json_patch, merge_patch
 from wherry.apiserver.bodies.strategic import strategic_merge_patch
@@ -65,6 +66,11 @@ def _precondition(
 ) -> ConflictError:
     """Say why not to delete, as upstream's `BeforeDelete`: by the kind, where others say the resource."""
     kind = request.resource.kind
+    if kind in (NAMESPACE, CUSTOM_RESOURCE_DEFINITION):  # their storage checks before it
+        why = (
+            f"Precondition failed: {what} in precondition: {asked}, {what} in object meta: {actual}"
+        )
+        return refusal.conflict(request.resource, request.name, why)
     name = f"{kind.kind}.{kind.group}" if kind.group else kind.kind
     return ConflictError(
         f'Operation cannot be fulfilled on {name} "{request.name}": the {what} in the precondition '

@@ -190,7 +190,8 @@ class Objects:
         resource = request.resource
         written = await self._verbs.delete(request, options)
         if not written.deleted or resource.returns_deleted:
-            return await self._one(request, written.object, form, query)
+            code = 202 if options.cascading and not written.deleted else 200
+            return await self._one(request, written.object, form, query, code)
         meta = _decode_meta(written.object).metadata
         details = {
             "name": meta.name or request.name,

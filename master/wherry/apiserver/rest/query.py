@@ -24,7 +24,6 @@ from wherry.kinds.schema.scalar import json_type
 
 _UNKNOWN = "unknown"
 """The field manager of clients that send neither one nor a User-Agent."""
-_EVERYWHERE = ("metadata.name", "metadata.namespace")
 
 
 def add_write_options(
@@ -116,7 +115,7 @@ def check_selectors(resource: Resource, labels: str, fields: str) -> None:
     except InvalidSelectorError as error:
         raise BadRequestError(str(error)) from error
     for term in terms:
-        if term.path not in _EVERYWHERE and term.path not in resource.field_selectors:
+        if not resource.selects(term.path):
             raise BadRequestError(resource.unknown_field(term.path))
 
 
@@ -151,9 +150,10 @@ def watch_options(query: Query) -> WatchOptions:
             other way round (apimachinery `ValidateListOptions`).
     """
     initial = bool(query.texts("sendInitialEvents"))
+    query.number("limit")  # of a list, and an error here too where it is no number
+    timeout_s = query.number("timeoutSeconds")
     check_options("ListOptions", _initial_causes(query, initial=initial))
     parse_revision(query.text("resourceVersion"))
-    timeout_s = query.number("timeoutSeconds")
     return WatchOptions(
         labels=query.text("labelSelector"),
         fields=query.text("fieldSelector"),
@@ -166,6 +166,8 @@ def watch_options(query: Query) -> WatchOptions:
 
 def _initial_causes(query: Query, *, initial: bool) -> list[Cause]:
     match = query.text(_MATCH)
+    if not (match or initial) and query.text("resourceVersion") in ("", "0"):
+        match, initial = "NotOlderThan", True  # the defaults of a watch that begins with the state
     wrong = []
     if initial and match != "NotOlderThan":
         why = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"

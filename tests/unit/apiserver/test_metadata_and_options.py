@@ -1,0 +1,112 @@
+"""Metadata, deletion and selectors as kube-apiserver answers them, where `scripts/compare` found otherwise."""
+
+import orjson
+import pytest
+
+from support.apiserver.registry_world import in_world
+from wherry.api import kinds
+from wherry.api.errors import BadRequestError, ConflictError, InvalidError
+from wherry.apiserver.cache.selection import Selection
+from wherry.apiserver.cache.storage import Codec
+from wherry.apiserver.registry import deletion
+from wherry.apiserver.registry.read import decode_token
+from wherry.apiserver.rest.query import watch_options
+from wherry.apiserver.verbs import DeleteOptions
+from wherry.http.message import Query
+from wherry.kinds.catalogue import BUILT_IN
+
+SPEC = {"containers": [{"name": "c", "image": "i"}]}
+THEN = "1970-01-01T00:00:09Z"
+
+
+def test_a_kind_that_does_not_count_generations_keeps_the_one_that_was_sent():
+    async def story(w):
+        async def made(kind, generation, **more):
+            body = {"metadata": {"name": f"g{generation}", "generation": generation}, **more}
+            return orjson.loads(await w.api.create(kind, orjson.dumps(body), "default"))["metadata"]
+
+        assert (await made(kinds.CONFIG_MAP, 7))["generation"] == 7
+        assert "generation" not in await made(kinds.CONFIG_MAP, 0)
+        assert (await made(kinds.POD, -1, spec=SPEC))["generation"] == 1
+        with pytest.raises(InvalidError, match="generation: Invalid value: -1: must be greater"):
+            await made(kinds.CONFIG_MAP, -1)
+
+    in_world(story)
+
+
+def test_the_answer_for_a_pod_that_goes_at_once_is_marked():
+    async def story(w):
+        await w.create(kinds.POD, "default", name="p", spec=dict(SPEC))
+        meta = orjson.loads(await w.api.delete(kinds.POD, "p", "default"))["metadata"]
+        assert (meta["deletionGracePeriodSeconds"], meta["generation"]) == (0, 2)
+        assert meta["deletionTimestamp"] == meta["creationTimestamp"]
+
+    in_world(story)
+
+
+def test_the_preconditions_of_a_namespace_fail_in_other_words():
+    async def story(w):
+        await w.create(kinds.NAMESPACE, "", name="n")
+        with pytest.raises(ConflictError, match='namespaces "n": Precondition failed: UID in pre'):
+            await w.api.delete(kinds.NAMESPACE, "n", uid="other")
+
+    in_world(story)
+
+
+def deleted(kind, old, propagation="Orphan"):
+    return deletion.decide(kind, old, DeleteOptions(propagation=propagation), now=9).object
+
+
+def test_a_definition_is_marked_without_grace_generation_and_propagation():
+    new = deleted(kinds.CUSTOM_RESOURCE_DEFINITION, {"metadata": {"generation": 1}})
+    cleanup = "customresourcecleanup.apiextensions.k8s.io"
+    assert new["metadata"] == {"generation": 1, "deletionTimestamp": THEN, "finalizers": [cleanup]}
+    assert [each["reason"] for each in new["status"]["conditions"]] == ["InstanceDeletionPending"]
+
+
+def test_a_namespace_is_marked_once_and_without_grace():
+    new = deleted(kinds.NAMESPACE, {"metadata": {}, "spec": {"finalizers": ["kubernetes"]}})
+    assert new["metadata"] == {"deletionTimestamp": THEN, "finalizers": ["orphan"]}
+    assert deleted(kinds.NAMESPACE, new, "Foreground") == new
+
+
+def test_the_largest_generation_does_not_overflow():
+    new = deleted(kinds.CONFIG_MAP, {"metadata": {"generation": 2**63 - 1}})
+    assert new["metadata"]["generation"] == 2**63 - 1
+
+
+@pytest.mark.parametrize(
+    ("kind", "selector", "selected"),
+    [
+        (kinds.POD, "spec.host=n", True),
+        (kinds.POD, "spec.host=other", False),
+        (kinds.POD, "status.podIPs=10.0.0.1", False),
+        (kinds.POD, "status.podIPs=", True),
+        (kinds.PERSISTENT_VOLUME, "metadata.namespace=", True),
+        (kinds.NODE, "metadata.namespace=", None),
+        (kinds.NAMESPACE, "metadata.namespace=", None),
+    ],
+    ids=lambda value: getattr(value, "kind", None),
+)
+def test_field_selectors(kind, selector, selected):
+    codec = Codec(BUILT_IN[kind])
+    stored = b'{"metadata":{},"spec":{"nodeName":"n"},"status":{"podIPs":[{"ip":"10.0.0.1"}]}}'
+    if selected is None:
+        with pytest.raises(BadRequestError, match="field label not supported: metadata"):
+            Selection(codec, "", "", selector)
+    else:
+        assert Selection(codec, "", "", selector).matches(codec.entry(b"k", stored, 1)) is selected
+
+
+def test_a_watch_checks_the_options_of_a_list():
+    with pytest.raises(BadRequestError, match="strconv"):
+        watch_options(Query("limit=x"))
+    with pytest.raises(InvalidError, match="forbidden when continue is provided"):
+        watch_options(Query("continue=x"))
+    assert watch_options(Query("continue=x&resourceVersion=5")).revision == "5"
+
+
+@pytest.mark.parametrize(("token", "at"), [("x", 0), ("abcde", 4), ("ab!d", 2), ("abc=", 3)])
+def test_a_continue_token_that_is_not_base64(token, at):
+    with pytest.raises(BadRequestError, match=f"illegal base64 data at input byte {at}$"):
+        decode_token(token)
