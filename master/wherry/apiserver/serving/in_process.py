@@ -1,6 +1,6 @@
 """`InProcessApi`: what the gRPC listener gives a component, for one in the API server's process.
 
-Beyond `LocalApi` it has field managers, the metrics APIs and reviews. It does not authorize.
+Beyond `LocalApi` it has field managers, metrics, aggregated APIs and reviews. It does not authorize.
 """
 
 import orjson
@@ -9,10 +9,12 @@ from wherry.api.kinds import Kind
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.adapters import adapter_request, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
+from wherry.apiserver.aggregation.forwarder import Forwarder
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, User
+from wherry.kinds.resource import Resource
 from wherry.kinds.schema import normalize
 
 
@@ -29,10 +31,16 @@ class InProcessApi(LocalApi):
         reviews: Reviews,
     ) -> None:
         super().__init__(registry, user)
+        self._verbs = Forwarder(registry, aggregator)
         self._usage = usage
         self._aggregator = aggregator
         self._reviews = reviews
         self._manager = manager
+
+    def _row(self, kind: Kind) -> Resource | None:
+        return super()._row(kind) or self._aggregator.resource(
+            kind.group, kind.version, kind.plural
+        )
 
     def _request(
         self, verb: str, kind: Kind, namespace: str, name: str = "", subresource: str = ""
@@ -44,7 +52,7 @@ class InProcessApi(LocalApi):
         return request
 
     async def _page(self, kind: Kind, namespace: str, options: ListOptions) -> Page:
-        if self._verbs.catalogue.at(kind.group, kind.version, kind.plural, by="metrics"):
+        if self._catalogue.at(kind.group, kind.version, kind.plural, by="metrics"):
             return await self._usage.list(self._request("list", kind, namespace), options)
         if (metric := adapter_request(kind.group, kind.plural, namespace)) is not None:
             metric.user = self._user
@@ -55,7 +63,7 @@ class InProcessApi(LocalApi):
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> bytes:
         """See `Api.create`."""
-        if not self._verbs.catalogue.at(kind.group, kind.version, kind.plural, by="reviews"):
+        if not self._catalogue.at(kind.group, kind.version, kind.plural, by="reviews"):
             return await super().create(kind, body, namespace, name=name, subresource=subresource)
         review, _ = normalize(kind, orjson.loads(body), "Ignore")
         return orjson.dumps(await self._reviews.answer(kind.kind, review, self._user, namespace))
