@@ -144,7 +144,6 @@ def test_an_answer_says_what_was_given() -> None:
             'cannot bind token for serviceaccount "robot" to pod running with different '
             "serviceaccount name.",
         ),
-        ({"metadata": {"uid": "1"}}, ConflictError, "the UID in the token request (1) does not"),
         (
             {"spec": {"boundObjectRef": {"kind": "Pod", "name": "p", "uid": "1"}}},
             409,
@@ -166,6 +165,16 @@ def test_what_cannot_be_asked_for(body: Object, code: int, message: str) -> None
         await w.create(kinds.POD, "default", name="other", spec=other)
         error = await refusal(w, body)
         assert (error.code, error.message) == (code, message)
+
+    in_world(run, config=CONFIG)
+
+
+def test_a_request_with_the_uid_of_another_account_is_refused() -> None:
+    async def run(w: World) -> None:
+        await pod_of_robot(w)
+        error = await refusal(w, {"metadata": {"uid": "1"}})
+        assert error.code == 409
+        assert "the UID in the token request (1) does not match" in error.message
 
     in_world(run, config=CONFIG)
 

@@ -297,3 +297,12 @@ def test_any_json_is_either_refused_or_normal(value: Any) -> None:
     except BadRequestError:
         return
     assert normalize(kinds.POD, stored, "Strict") == (stored, [])
+
+
+@pytest.mark.parametrize(
+    ("sent", "stored"),
+    [("100u", "1m"), ("1500u", "2m"), ("-1n", "-1m"), ("1e-4", "1e-3"), ("0.9999", "1"), ("1Ki", "1Ki")],
+)  # fmt: skip
+def test_an_amount_of_a_resource_is_rounded_up_to_thousandths(sent: str, stored: str) -> None:
+    out, _ = normalize(kinds.RESOURCE_QUOTA, {"spec": {"hard": {"cpu": sent}}})
+    assert out["spec"]["hard"] == {"cpu": stored}

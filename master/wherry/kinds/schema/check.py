@@ -41,6 +41,9 @@ from wherry.kinds.schema.zeros import ZeroTable, get_zeros
 _MAX_UNKNOWN = 100
 _SCHEMA_OR = {f"{JSON_SCHEMA}OrArray": list, f"{JSON_SCHEMA}OrBool": bool}
 """Types of CustomResourceDefinitions that hold a schema, or else this."""
+_CORE = "io.k8s.api.core.v1."
+_RESOURCE_LIST = f"{_CORE}ResourceList"
+"""Go's name for each map of quantities in the core group; OpenAPI has no definition for it."""
 
 
 Check = Callable[[Any, Path, Report], Any]
@@ -51,9 +54,10 @@ Entry = tuple[type | None, Check]
 class Compiler:
     """Compiles definitions; types are compiled when first met, and once."""
 
-    def __init__(self, definitions: Definitions, zeros: ZeroTable) -> None:
+    def __init__(self, definitions: Definitions, zeros: ZeroTable | None) -> None:
         self._definitions = definitions
-        self._zeros = zeros
+        self._zeros = zeros or ZeroTable()
+        self._amount = _quantity if zeros is None else _rounded_quantity
         self._structs: dict[tuple[str, str], Check] = {}
 
     def named(self, name: str, owner: str = "") -> Check:
@@ -63,10 +67,12 @@ class Compiler:
             known = self._structs[name, owner] = self._compile_named(name, owner)
         return known
 
-    def _compile_named(self, name: str, owner: str) -> Check:
+    def _compile_named(self, name: str, owner: str) -> Check:  # noqa: PLR0911  (one for each special type)
         definition = self._definitions.types.get(name, {})
         if name == QUANTITY:
             return _quantity
+        if name == _RESOURCE_LIST:
+            return _map((None, self._amount), "0", _leaf(owner, "v1.ResourceList"))
         if name == INT_OR_STRING:
             return _int_or_string(owner)
         if name in (TIME, MICRO_TIME):
@@ -80,6 +86,8 @@ class Compiler:
                 for key in zeros.written
                 if properties[key].get("type") not in ("array", "object")
             ]
+            if name.startswith(_CORE):
+                properties = {key: _as_resource_list(each) for key, each in properties.items()}
             wrong = _leaf(owner, go_type_of({"$ref": name}))
             return _struct(self, name.rpartition(".")[2], properties, zeros.omitted, written, wrong)
         is_object = definition.get("type") == "object" and name != RAW_EXTENSION
@@ -93,7 +101,9 @@ class Compiler:
         if kind == "array":
             return None, self._list(schema["items"], owner)
         if kind == "object" and "additionalProperties" in schema:
-            return None, self._map(schema["additionalProperties"], owner)
+            values = schema["additionalProperties"]
+            zero, wrong = _zero(values, self._definitions), _leaf(owner, go_type_of(schema))
+            return None, _map(self.entry(values, owner), zero, wrong)
         return _scalar(kind, schema.get("format", ""), owner)
 
     def _list(self, items: dict[str, Any], owner: str) -> Check:
@@ -114,25 +124,21 @@ class Compiler:
 
         return check_list
 
-    def _map(self, values: dict[str, Any], owner: str) -> Check:
-        accepted, check = self.entry(values, owner)
-        go_type = f"map[string]{go_type_of(values)}"
-        zero = _zero(values, self._definitions)
 
-        def check_map(value: Any, path: Path, report: Report) -> Any:
-            if type(value) is not dict:
-                mismatch(report, value, path, owner, go_type)
-                return value
-            return {
-                key: item
-                if type(item) is accepted
-                else (
-                    _null(zero, check) if item is None else check(item, (path, MapKey(key)), report)
-                )
-                for key, item in value.items()
-            }
+def _map(values: Entry, zero: Any, wrong: Check) -> Check:
+    accepted, check = values
 
-        return check_map
+    def check_map(value: Any, path: Path, report: Report) -> Any:
+        if type(value) is not dict:
+            return wrong(value, path, report)
+        return {
+            key: item
+            if type(item) is accepted
+            else (_null(zero, check) if item is None else check(item, (path, MapKey(key)), report))
+            for key, item in value.items()
+        }
+
+    return check_map
 
 
 def _null(zero: Any, check: Check) -> Any:
@@ -248,6 +254,17 @@ def _quantity(value: Any, _path: Path, report: Report) -> Any:
         return value
 
 
+def _rounded_quantity(value: Any, path: Path, report: Report) -> Any:
+    """Check an amount of a ResourceList, which upstream's defaulting rounds up to `1m`."""
+    amount = _quantity(value, path, report)
+    return amount if report.problems else scalar.whole_millis(amount)
+
+
+def _as_resource_list(schema: dict[str, Any]) -> dict[str, Any]:
+    is_one = schema.get("additionalProperties") == {"$ref": QUANTITY}
+    return {"$ref": _RESOURCE_LIST} if is_one else schema
+
+
 def _int_or_string(owner: str) -> Check:
     def check(value: Any, path: Path, report: Report) -> Any:
         if type(value) is not str and (type(value) is not int or not -(2**31) <= value < 2**31):
@@ -284,11 +301,11 @@ class Schema:
 
     def __init__(self, definitions: Definitions, zeros: ZeroTable | None = None) -> None:
         self.definitions = definitions
-        self._compiler = Compiler(definitions, zeros or ZeroTable())
+        self._compiler = Compiler(definitions, zeros)
 
     @classmethod
     def load(cls) -> "Schema":
-        """Load checks that leave zero values as they are: a static pod's uid is a hash of the result."""
+        """Load checks that leave zero values and small amounts as they are: a static pod's uid is a hash of the result."""
         return cls(Definitions.load())
 
     def knows(self, kind: Kind | GVK) -> bool:

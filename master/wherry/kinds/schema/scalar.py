@@ -5,6 +5,7 @@ decoder, because users search for it. None stands for Go's zero time, which is w
 """
 
 import binascii
+import math
 import re
 from datetime import UTC, datetime
 from fractions import Fraction
@@ -76,6 +77,14 @@ def quantity(text: str) -> str:
     if text[-1:] == "i" and value >= 1024 and value.denominator == 1:
         return sign + _binary(value.numerator)
     return sign + _decimal(value, exponent=text[-1] not in "numkMGTPEi" and "e" in text.lower())
+
+
+def whole_millis(text: str) -> str:
+    """Round a canonical quantity away from zero to thousandths: `1500u` is `2m`, `100e-6` is `1e-3`."""
+    if text[-1] not in "un" and "e-" not in text:
+        return text
+    millis = math.ceil(abs(parse_quantity(text)) * 1000)
+    return quantity(f"{'-' if text[0] == '-' else ''}{millis}{'e-3' if 'e' in text else 'm'}")
 
 
 def _binary(value: int) -> str:
