@@ -183,6 +183,8 @@ def launch(layout: Layout, processes: Processes, at: Sequence[Host], process: st
         command = components.command(layout, host, process)
         if process in ("containerd", "agent"):
             command = mounts.inside(layout, host, command)
+        else:
+            command = mounts.named(host, command)
         is_addon = process in map(addon_identity, layout.addons)
         processes.start(host, process, command, {"PATH": _addon_path()} if is_addon else None)
 

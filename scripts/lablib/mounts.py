@@ -20,6 +20,7 @@ from lablib.shell import run
 
 KUBELET: Final = Path("/var/lib/kubelet")
 OWN: Final = ("var/log", "var/lib/kubelet")
+_NAME: Final = '''printf %s "${0##*/}" >/proc/sys/kernel/hostname && exec "$@"'''
 # A slave passes no mount on to the machine; shared again, it still passes them to containers.
 _ENTER: Final = f"""set -e
 for own in {" ".join(OWN)}; do
@@ -27,8 +28,7 @@ for own in {" ".join(OWN)}; do
   mount --make-slave --make-shared "$(findmnt --noheadings --first-only -o TARGET --target "/$own")"
   mount --rbind "$0/$own" "/$own"
 done
-printf %s "${{0##*/}}" >/proc/sys/kernel/hostname
-exec "$@"
+{_NAME}
 """
 
 
@@ -62,9 +62,14 @@ def has_own(layout: Layout, host: Host) -> bool:
 def inside(layout: Layout, host: Host, command: Sequence[str]) -> list[str]:
     """The command line that runs `command` with the host's own directories and host name."""
     if not has_own(layout, host):
-        return list(command)
+        return named(host, command)
     unshare = ("unshare", "--mount", "--uts", "--propagation=unchanged")
     return [*unshare, "sh", "-c", _ENTER, str(layout.data_of(host)), *command]
+
+
+def named(host: Host, command: Sequence[str]) -> list[str]:
+    """The command line that runs `command` with the host's name as host name."""
+    return ["unshare", "--uts", "sh", "-c", _NAME, host.name, *command]
 
 
 def remove_mount_point() -> None:

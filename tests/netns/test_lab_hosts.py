@@ -188,6 +188,13 @@ def test_a_node_has_directories_of_its_own(layout: Layout, disk_bytes: int) -> N
     until(lambda: name not in run(["losetup", "--list"]), "a free loop device", timeout_s=60)
 
 
+def test_a_master_has_a_host_name_of_its_own(layout: Layout) -> None:
+    master, _ = pair(layout)
+    before = os.uname().nodename
+    assert run(mounts.inside(layout, master, ["uname", "-n"])).strip() == master.name
+    assert os.uname().nodename == before != master.name
+
+
 def test_down_leaves_a_directory_that_no_lab_has_made() -> None:
     directory = DATA / f"u{secrets.token_hex(3)}"
     (directory / "volume").mkdir(parents=True)
