@@ -175,6 +175,13 @@ def test_a_pod_with_a_device_as_operators_see_it(play: Play) -> None:
             limit = await sample(world, page, "container_spec_memory_limit_bytes", **labels)
             assert 0 < await sample(world, page, "container_memory_usage_bytes", **labels) < limit
             assert limit == 64 << 20
+            assert await sample(world, page, "container_memory_swap", **labels) < limit
+        plugin = "kubernetes.io/empty-dir"
+        for state in ("desired_state_of_world", "actual_state_of_world"):
+            labels = {"plugin_name": plugin, "state": state}
+            assert await sample(world, "/metrics", "volume_manager_total_volumes", **labels) == 1
+        labels = {"volume_plugin": plugin, "operation_name": "volume_mount", "status": "success"}
+        assert await sample(world, "/metrics", "storage_operation_duration_seconds_count", **labels)
         assert await sample(
             world, page, "container_network_transmit_bytes_total", pod=name, interface="eth0"
         )

@@ -86,6 +86,31 @@ def test_a_pod_gets_only_the_huge_pages_it_asks_for(tmp_path: Path, marker: str,
     assert written == {f"hugetlb.2MB.{file}": "4194304", f"hugetlb.1GB.{file}": "0"}
 
 
+@pytest.mark.parametrize(
+    "files",
+    [
+        {
+            "cgroup.controllers": "",
+            "memory.swap.current": "7\n",
+            "io.stat": "0:0 rbytes=4096 wbytes=512 rios=2 wios=1 dbytes=0 dios=0 cost.vrate=1.50\n",
+        },
+        {
+            "memory/memory.stat": "swap 1\ntotal_swap 7\n",
+            "blkio/blkio.throttle.io_serviced_recursive": "0:0 Read 2\n0:0 Write 1\n0:0 Total 3\nTotal 3\n",
+            "blkio/blkio.throttle.io_service_bytes_recursive": "0:0 Read 4096\n0:0 Write 512\n",
+        },
+    ],
+    ids=["v2", "v1"],
+)
+def test_swap_and_disk_io_of_a_cgroup(tmp_path: Path, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    kernel = KernelCounters(tmp_path)
+    assert kernel.disk_use("/") == (7, [("0:0", 2, 4096, 1, 512)])
+    assert kernel.disk_use("/gone") == (0, [])
+
+
 def test_counters_of_cgroup_v2(tmp_path: Path) -> None:
     for name, text in {
         "cgroup.controllers": "",

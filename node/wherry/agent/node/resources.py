@@ -86,9 +86,7 @@ class NodeResources:
         self.log_root = Path(pods.log_root)
         runtime, logs = agent.runtime, LogFiles(self.log_root)
         logs.adopt(root / "logs")
-        self.inspector = LinuxInspector(
-            runtime, pods.cgroup_root, logs, storage.volumes.usage, clock
-        )
+        self.inspector = LinuxInspector(runtime, pods.cgroup_root, logs, storage.volumes, clock)
         self._rotator = LogRotator(runtime, logs, clock, settings.log_bytes, settings.log_files)
         self._garbage = GarbageCollector(settings.images, agent, self.inspector, clock)
         self._evictor = Evictor(

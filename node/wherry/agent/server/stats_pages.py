@@ -40,8 +40,11 @@ class StatsPages:
             return await self._own_metrics()
         if page == "probes":
             return metrics.probe_metrics((w.ref, w.probe_counts) for w in self._agent.workers())
-        render = metrics.resource_metrics if page == "resource" else metrics.cadvisor_metrics
-        return render(await self._measure(await self._agent.runtime.stats()))
+        node = await self._measure(await self._agent.runtime.stats())
+        if page == "resource":
+            return metrics.resource_metrics(node)
+        disks = await self._inspector.disk_use(metrics.cgroups_of(node))
+        return metrics.cadvisor_metrics(node, disks)
 
     async def _own_metrics(self) -> bytes:
         agent = self._agent
@@ -53,7 +56,9 @@ class StatsPages:
             if volume.claim
         }
         pods = [w.runtime for w in agent.workers()]
-        return generate_latest(REGISTRY) + metrics.kubelet_metrics(agent.name, pods, claims)
+        volumes = self._inspector.volume_counts(agent.active_pods())
+        own = metrics.kubelet_metrics(agent.name, pods, claims, volumes)
+        return generate_latest(REGISTRY) + own
 
     async def _measure(self, containers: Sequence[ContainerStats]) -> NodeStats:
         machine, inspector = self._agent.machine, self._inspector

@@ -2,7 +2,7 @@
 """Measures pods: `Inspector` by the runtime's figures alone, `LinuxInspector` also by kernel and disk."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -16,14 +16,15 @@ from wherry.agent.spec.views import Pod
 from wherry.agent.stats.kernel import KernelCounters, interfaces
 from wherry.agent.stats.model import (
     CgroupStats,
+    DiskUse,
     Files,
     Interface,
     PodStats,
     RunningContainer,
     Space,
 )
-from wherry.agent.storage.interface import VolumeUsage
 from wherry.agent.storage.tree import measure
+from wherry.agent.storage.volumes import Volumes
 from wherry.api.clock import Clock
 
 Placed = tuple[Pod, RuntimePod]
@@ -66,6 +67,14 @@ class Inspector:
         """Return the disk usage of a pod's volumes and logs; unless `fresh`, perhaps from a cache."""
         return Files()
 
+    async def disk_use(self, cgroups: Sequence[str]) -> Mapping[str, DiskUse]:
+        """Return swap and disk I/O by the path of the cgroup."""
+        return {}
+
+    def volume_counts(self, pods: Iterable[Pod]) -> Mapping[tuple[str, str], int]:
+        """Return the number of volumes by plugin and state."""
+        return {}
+
     async def all_pods(self) -> CgroupStats | None:
         """Return the cgroup above all pods."""
         return None
@@ -80,14 +89,14 @@ class Inspector:
 
 
 class LinuxInspector(Inspector):
-    """Also reads cgroups, interfaces and files; `volumes` measures a pod's volumes."""
+    """Also reads cgroups, interfaces and files."""
 
     def __init__(
         self,
         runtime: Runtime,
         cgroup_root: str,
         logs: LogFiles,
-        volumes: Callable[[Pod], Awaitable[Sequence[VolumeUsage]]],
+        volumes: Volumes,
         clock: Clock,
     ) -> None:
         self._runtime = runtime
@@ -127,10 +136,18 @@ class LinuxInspector(Inspector):
         if uid in self._files and not fresh:
             return self._files[uid][1]
         logs = await asyncio.to_thread(_measure_each, self._logs.directory(pod_ref(pod)))
-        files = Files(await self._volumes(pod), logs)
+        files = Files(await self._volumes.usage(pod), logs)
         now = self._clock.monotonic()
         self._files[uid] = (now + min((now - began) * REST, MOST_REST_S), files)
         return files
+
+    async def disk_use(self, cgroups: Sequence[str]) -> Mapping[str, DiskUse]:
+        """Read the cgroups' files."""
+        return await asyncio.to_thread(lambda: {p: self._kernel.disk_use(p) for p in cgroups})
+
+    def volume_counts(self, pods: Iterable[Pod]) -> Mapping[tuple[str, str], int]:
+        """Count the volumes that these pods need, and those that are set up."""
+        return self._volumes.counts(pods)
 
     async def all_pods(self) -> CgroupStats:
         """Read `kubepods`."""

@@ -3,14 +3,20 @@
 A container may end between two reads, and a machine may lack a controller: a missing counter is 0.
 """
 
+from collections import Counter, defaultdict
 from pathlib import Path
 from typing import Final
 
 from wherry.agent.resources.machine import read_text
-from wherry.agent.stats.model import CgroupStats, Interface, Traffic
+from wherry.agent.stats.model import CgroupStats, DiskIo, DiskUse, Interface, Traffic
 
 _UNLIMITED: Final = 1 << 62
 """cgroup v1 writes "no limit" as a number above this."""
+_V1_IO: Final = {
+    "blkio.throttle.io_serviced_recursive": {"Read": "rios", "Write": "wios"},
+    "blkio.throttle.io_service_bytes_recursive": {"Read": "rbytes", "Write": "wbytes"},
+}
+"""What `io.stat` of cgroup v2 calls the rows of these files."""
 
 
 class KernelCounters:
@@ -58,6 +64,26 @@ class KernelCounters:
             **own,
         )
 
+    def disk_use(self, path: str) -> DiskUse:
+        """Return a cgroup's swap, and its reads and writes by device."""
+        counts = defaultdict[str, Counter[str]](Counter)
+        if self.unified:
+            swap = self._number(path, "memory.swap.current")
+            for device, *pairs in self._rows(path, "io.stat"):  # 8:0 rbytes=4096 wbytes=0 ...
+                for name, _, value in (pair.partition("=") for pair in pairs):
+                    counts[device][name] = int(value) if value.isdecimal() else 0
+        else:
+            swap = self._table(path, "memory.stat").get("total_swap", 0)
+            for file, names in _V1_IO.items():
+                for row in self._rows(path, file):  # 8:0 Read 4096
+                    if len(row) == 3 and row[1] in names:
+                        counts[row[0]][names[row[1]]] = int(row[2])
+        io = [
+            DiskIo(_device(number), n["rios"], n["rbytes"], n["wios"], n["wbytes"])
+            for number, n in counts.items()
+        ]
+        return DiskUse(swap, io)
+
     def child(self, path: str, container_id: str) -> str:
         """Return the cgroup of a container or sandbox below its pod's, "" if there is none."""
         names = (container_id, f"cri-containerd-{container_id}.scope")
@@ -72,8 +98,14 @@ class KernelCounters:
     def _directory(self, path: str, controller: str) -> str:
         return f"{self._base}{path}" if self.unified else f"{self._base}/{controller}{path}"
 
+    def _text(self, path: str, file: str) -> str:
+        return read_text(f"{self._directory(path, file.partition('.')[0])}/{file}")
+
     def _words(self, path: str, file: str) -> list[str]:
-        return read_text(f"{self._directory(path, file.partition('.')[0])}/{file}").split()
+        return self._text(path, file).split()
+
+    def _rows(self, path: str, file: str) -> list[list[str]]:
+        return [line.split() for line in self._text(path, file).splitlines() if line]
 
     def _table(self, path: str, file: str) -> dict[str, int]:
         words = self._words(path, file)
@@ -82,6 +114,14 @@ class KernelCounters:
     def _number(self, path: str, file: str) -> int:
         word = next(iter(self._words(path, file)), "")
         return int(word) if word.isdecimal() and int(word) < _UNLIMITED else 0
+
+
+def _device(number: str) -> str:
+    """Return `/dev/sda` for `8:0`; a device that is gone keeps its number."""
+    try:
+        return f"/dev/{Path('/sys/dev/block', number).readlink().name}"
+    except OSError:
+        return number
 
 
 def interfaces(pid: str = "self") -> list[Interface]:

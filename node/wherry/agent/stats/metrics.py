@@ -9,7 +9,7 @@ from wherry.agent.probe.results import ProbeCounts
 from wherry.agent.resources.cgroups.values import PERIOD_US
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import ContainerState, RuntimePod
-from wherry.agent.stats.model import CgroupStats, Interface
+from wherry.agent.stats.model import CgroupStats, DiskUse, Interface
 from wherry.agent.stats.summary import NodeStats
 from wherry.agent.storage.interface import VolumeUsage
 from wherry.api import version
@@ -62,7 +62,13 @@ def resource_metrics(node: NodeStats) -> bytes:
     return generate_latest(page)
 
 
-def cadvisor_metrics(node: NodeStats) -> bytes:
+def cgroups_of(node: NodeStats) -> list[str]:
+    """Return the paths of the cgroups that `/metrics/cadvisor` shows in full."""
+    cgroups = [node.all_pods, *(each.cgroup for p in node.pods for each in (p, *p.containers))]
+    return [cgroup.path for cgroup in cgroups if cgroup is not None and cgroup.path]
+
+
+def cadvisor_metrics(node: NodeStats, disks: Mapping[str, DiskUse]) -> bytes:
     """Return `/metrics/cadvisor`; the rows of whole pods have empty labels `container` and `image`."""
     page, info = _Page(node.at), node.info
     machine = {"boot_id": info.boot_id, "machine_id": info.machine_id}
@@ -73,17 +79,17 @@ def cadvisor_metrics(node: NodeStats) -> bytes:
     page.add_usage(root, "container", node.whole)
     _add_network(page, root, node.network)
     if node.all_pods is not None:
-        _add_cgroup(page, root | {"id": node.all_pods.path}, node.all_pods)
+        _add_cgroup(page, root | {"id": node.all_pods.path}, node.all_pods, disks)
     for stats in node.pods:
         meta = stats.pod.metadata
         of_pod = root | {"namespace": meta.namespace, "pod": meta.name, "id": stats.cgroup.path}
-        _add_cgroup(page, of_pod, stats.cgroup)
+        _add_cgroup(page, of_pod, stats.cgroup, disks)
         _add_network(page, of_pod, stats.network)
         for container in stats.containers:
             record, cgroup = container.record, container.cgroup
             own = {"container": record.name, "image": record.image, "name": record.id}
             labels = of_pod | own | {"id": cgroup.path}
-            _add_cgroup(page, labels, cgroup)
+            _add_cgroup(page, labels, cgroup, disks)
             page.add(
                 labels,
                 "container",
@@ -95,21 +101,34 @@ def cadvisor_metrics(node: NodeStats) -> bytes:
     return generate_latest(page)
 
 
-def _add_cgroup(page: _Page, labels: Labels, cgroup: CgroupStats) -> None:
+def _add_cgroup(
+    page: _Page, labels: Labels, cgroup: CgroupStats, disks: Mapping[str, DiskUse]
+) -> None:
     page.add_usage(labels, "container", cgroup)
     if not cgroup.path:
         return  # the runtime's figures have no more
+    swap_bytes, devices = disks[cgroup.path]
     page.add(
         labels,
         "container",
         memory_usage_bytes=cgroup.usage_bytes,
         memory_rss=cgroup.rss_bytes,
         memory_cache=cgroup.cache_bytes,
+        memory_swap=swap_bytes,
         oom_events_total=cgroup.oom_kills,
         threads=cgroup.threads,
         spec_memory_limit_bytes=cgroup.limit_bytes,
         spec_cpu_period=PERIOD_US,
     )
+    for io in devices:
+        page.add(
+            {**labels, "device": io.device},
+            "container_fs",
+            reads_total=io.reads,
+            reads_bytes_total=io.read_bytes,
+            writes_total=io.writes,
+            writes_bytes_total=io.written_bytes,
+        )
     if cgroup.quota_us:
         page.add(
             labels,
@@ -151,9 +170,12 @@ def probe_metrics(pods: Iterable[tuple[PodRef, ProbeCounts]]) -> bytes:
 
 
 def kubelet_metrics(
-    node: str, pods: Sequence[RuntimePod], claims: Mapping[tuple[str, str], VolumeUsage]
+    node: str,
+    pods: Sequence[RuntimePod],
+    claims: Mapping[tuple[str, str], VolumeUsage],
+    volumes: Mapping[tuple[str, str], int],
 ) -> bytes:
-    """Return the node's part of `/metrics`; `claims` are by namespace and name."""
+    """Return the node's part of `/metrics`; `claims` are by namespace and name, `volumes` by plugin and state."""
     page = _Page()
     page.add({"node": node}, "kubelet", node_name=1)
     page.add(version.BUILD_LABELS, "kubernetes", build_info=1)
@@ -161,6 +183,8 @@ def kubelet_metrics(
     states = Counter(c.state for p in pods for c in p.containers)
     for state in ContainerState:
         page.add({"container_state": str(state)}, "kubelet", running_containers=states[state])
+    for (plugin, world), count in volumes.items():
+        page.add({"plugin_name": plugin, "state": world}, "volume_manager", total_volumes=count)
     for (namespace, name), volume in claims.items():
         page.add(
             {"namespace": namespace, "persistentvolumeclaim": name},

@@ -30,6 +30,23 @@ class CgroupStats:
     quota_us: int = 0
 
 
+class DiskIo(NamedTuple):
+    """What a cgroup has read from and written to a block device, such as `/dev/sda`."""
+
+    device: str
+    reads: int
+    read_bytes: int
+    writes: int
+    written_bytes: int
+
+
+class DiskUse(NamedTuple):
+    """The counters of a cgroup that are read only for `/metrics/cadvisor`."""
+
+    swap_bytes: int
+    io: Sequence[DiskIo]
+
+
 class Traffic(NamedTuple):
     """One direction of a network interface."""
 

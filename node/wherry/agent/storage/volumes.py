@@ -13,7 +13,8 @@ import asyncio
 import logging
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -28,6 +29,7 @@ from wherry.agent.storage.drivers.built_in import discard
 from wherry.agent.storage.drivers.projected import make_mount_point, written
 from wherry.agent.storage.env_file import read_env_file
 from wherry.agent.storage.interface import STATE, Mounted, Request, VolumeDriver, VolumeUsage
+from wherry.agent.storage.metrics import plugin_name, timed
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, VolumeFile
 from wherry.agent.storage.sub_path import bind_sub_path
@@ -85,6 +87,8 @@ class Volumes:
         self._threads = threads
         self._drivers = {_PLUGINS[field]: driver for field, driver in drivers.items()}
         self._ready: dict[str, dict[str, _Ready]] = {}
+        self._asked: dict[str, dict[str, Request]] = {}
+        """By uid and volume: also those that could not be set up."""
 
     def pod_dir(self, uid: str) -> Path:
         """Return `<root>/pods/<uid>`."""
@@ -118,7 +122,11 @@ class Volumes:
         try:
             request = await self._request(pod, volume)
             driver = self._drivers[request.directory.parent.name]
-            mounted = await driver.set_up(replace(request, files=files))
+            self._asked.setdefault(pod.metadata.uid, {})[volume.name] = request
+            with timed(
+                "map_volume" if request.block else "volume_mount", request.directory, request
+            ):
+                mounted = await driver.set_up(replace(request, files=files))
         except (WherryError, OSError) as error:
             raise MountError(_told(error)) from error
         ready[volume.name] = _Ready(driver, request, mounted)
@@ -298,6 +306,24 @@ class Volumes:
                 result.append(replace(usage, name=name, claim=claim))
         return result
 
+    def counts(self, pods: Iterable[Pod]) -> Counter[tuple[str, str]]:
+        """Count by plugin the volumes that `pods` need and those that are set up, as the kubelet does.
+
+        A claim that is not bound has no plugin yet, and is not counted.
+        """
+        counts = Counter(
+            (plugin_name(ready.request.directory, ready.request), "actual_state_of_world")
+            for of_pod in self._ready.values()
+            for ready in of_pod.values()
+        )
+        for pod in pods:
+            for volume in pod.spec.used_volumes:
+                asked = self._asked.get(pod.metadata.uid, {}).get(volume.name)
+                directory = asked.directory if asked else self._directory(pod, volume, volume.name)
+                if directory is not None:
+                    counts[plugin_name(directory, asked), "desired_state_of_world"] += 1
+        return counts
+
     async def tear_down(self, uid: str) -> None:
         """Tear down all volumes of a pod whose containers have ended.
 
@@ -305,11 +331,15 @@ class Volumes:
             MountError: a volume stays; the others are gone.
         """
         self._ready.pop(uid, None)
+        asked = {request.directory: request for request in self._asked.pop(uid, {}).values()}
         failures = []
         base = self.pod_dir(uid)
         for directory in await self._threads.call(base, self._begin_tear_down, base):
+            request = asked.get(directory)
+            operation = "unmap_volume" if request and request.block else "volume_unmount"
             try:
-                await self._drivers[directory.parent.name].tear_down(directory)
+                with timed(operation, directory, request):
+                    await self._drivers[directory.parent.name].tear_down(directory)
             except (WherryError, OSError) as error:
                 failures.append(f'"{directory.name}" : {_told(error)}')
         if failures:
