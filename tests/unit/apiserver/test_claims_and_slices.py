@@ -1,7 +1,9 @@
 """Rules for ResourceSlices, selectors and allocations; what a node may write for its drivers."""
 
+from itertools import product
 from typing import Any
 
+import orjson
 import pytest
 
 from support.apiserver.registry_world import World, in_world
@@ -22,7 +24,8 @@ from wherry.api.errors import ForbiddenError
 from wherry.apiserver.access.authorization import node
 from wherry.apiserver.access.gate import selected
 from wherry.apiserver.registry.local_api import LocalApi
-from wherry.apiserver.verbs import Attributes
+from wherry.apiserver.verbs import ApiRequest, Attributes, DeleteOptions, ListOptions
+from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.usage import tracked, usage_of
 
 R, D = "resource.k8s.io/v1", "spec.devices[0]"
@@ -124,7 +127,10 @@ def test_a_node_reads_only_its_own(name: str) -> None:
     csi_node = Attributes("get", "storage.k8s.io", "v1", "csinodes", "", "", name)
     creation = Attributes("create", "resource.k8s.io", "v1", "resourceslices")
     assert node.decide("n1", creation, lambda *_: False).allowed  # NodeRestriction narrows it
-    for asked in (selected(slices, f"spec.nodeName={name}"), csi_node):
+    sweep = Attributes("deletecollection", "resource.k8s.io", "v1", "resourceslices")
+    assert not node.decide("n1", sweep, lambda *_: True).allowed
+    assert not selected(sweep, "metadata.name=a").name  # `resourceNames` allow no deletecollection
+    for asked in (*(selected(each, f"spec.nodeName={name}") for each in (slices, sweep)), csi_node):
         assert node.decide("n1", asked, lambda *_: False).allowed == (name == "n1")
 
 
@@ -143,7 +149,26 @@ def test_a_node_writes_only_its_own() -> None:
         )
         with pytest.raises(ForbiddenError, match="CSINode with the same name"):
             await api.create(kinds.CSI_NODE, b'{"metadata": {"name": "n2"}, "spec": {}}')
-        with pytest.raises(ForbiddenError, match="same NodeName"):
+        await api.create(kinds.RESOURCE_SLICE, orjson.dumps(devices("n1")[1]))
+        await w.api.list(kinds.RESOURCE_SLICE)  # waits for the cache
+        for verb, name in product(("get", "update", "patch", "delete"), ("n1", "n2")):
+            asked = Attributes(verb, "resource.k8s.io", "v1", "resourceslices", name=name)
+            decision = w.registry.authorizer.decide(user_named("system:node:n1"), asked)
+            assert decision.allowed == (name == "n1")
+        sweep = ApiRequest(
+            "deletecollection", BUILT_IN[kinds.RESOURCE_SLICE], user=user_named("system:node:n1")
+        )
+        await w.registry.delete_collection(
+            sweep, ListOptions(fields="spec.nodeName=n1"), DeleteOptions()
+        )
+        assert len((await w.api.list(kinds.RESOURCE_SLICE)).items) == 1
+        with pytest.raises(
+            ForbiddenError, match="only create ResourceSlice with the same NodeName"
+        ):
+            await api.create(kinds.RESOURCE_SLICE, orjson.dumps(devices("n3")[1]))
+        with pytest.raises(
+            ForbiddenError, match="only delete ResourceSlice with the same NodeName"
+        ):
             await api.delete(kinds.RESOURCE_SLICE, "n2")
         with pytest.raises(ForbiddenError, match="fields other than"):
             await api.patch(

@@ -137,14 +137,18 @@ def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]], asked: At
 
 
 def selected(attributes: Attributes, fields: str) -> Attributes:
-    """Add a field selector to the attributes of a list or watch; other verbs ignore selectors.
+    """Add a field selector to the attributes of a request for a collection; others ignore selectors.
 
     A list with `metadata.name=web` is about the object `web`, so `resourceNames` can allow it. A watch
     with a name in its path is served without the selector, which must then allow nothing.
     """
-    if not fields or attributes.name or attributes.verb not in ("list", "watch"):
+    if (
+        not fields
+        or attributes.name
+        or attributes.verb not in ("list", "watch", "deletecollection")
+    ):
         return attributes
-    name = required_value(fields, "metadata.name")
+    name = "" if attributes.verb == "deletecollection" else required_value(fields, "metadata.name")
     return msgspec.structs.replace(attributes, name=name, fields=fields)
 
 

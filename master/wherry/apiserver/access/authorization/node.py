@@ -44,7 +44,7 @@ _ON_ANY: Final[_Verbs] = {
     ("certificates.k8s.io", "podcertificaterequests", ""): ("create",),
     ("events.k8s.io", "events", ""): ("create", *_CHANGE),
     ("node.k8s.io", "runtimeclasses", ""): _READ,
-    ("resource.k8s.io", "resourceslices", ""): ("create", "delete"),
+    ("resource.k8s.io", "resourceslices", ""): ("create",),
     ("storage.k8s.io", "csidrivers", ""): _READ,
     ("storage.k8s.io", "csinodes", ""): ("create",),
 }
@@ -59,12 +59,13 @@ _ON_RELATED: Final[_Verbs] = {
     ("", "serviceaccounts", "token"): ("create",),
     ("certificates.k8s.io", "podcertificaterequests", ""): ("get",),
     ("resource.k8s.io", "resourceclaims", ""): ("get",),
+    ("resource.k8s.io", "resourceslices", ""): ("get", "delete", *_CHANGE),
     ("storage.k8s.io", "volumeattachments", ""): ("get",),
 }
-_LISTED_BY_NODE: Final = (
-    ("certificates.k8s.io", "podcertificaterequests", ""),
-    ("resource.k8s.io", "resourceslices", ""),
-)
+_SELECTED_BY_NODE: Final[_Verbs] = {
+    ("certificates.k8s.io", "podcertificaterequests", ""): ("list", "watch"),
+    ("resource.k8s.io", "resourceslices", ""): ("list", "watch", "deletecollection"),
+}
 
 
 def node_of(user: User) -> str:
@@ -84,9 +85,10 @@ def decide(node: str, asked: Attributes, related: Related) -> Decision:
         why = _why_not_lease(node, asked)
     elif what == ("storage.k8s.io", "csinodes", "") and asked.verb in ("get", "delete", *_CHANGE):
         why = "" if asked.name == node else OWN_CSI_NODE
-    elif what in _LISTED_BY_NODE and asked.verb in ("list", "watch"):
+    elif asked.verb in _SELECTED_BY_NODE.get(what, ()):
         own = required_value(asked.fields, "spec.nodeName") == node
-        why = "" if own else f"can only list/watch {asked.resource} with nodeName field selector"
+        verbs = "/".join(_SELECTED_BY_NODE[what])
+        why = "" if own else f"can only {verbs} {asked.resource} with nodeName field selector"
     elif what == ("", "nodes", "") and asked.verb in _READ:
         which = f"'{asked.name}'" if asked.name else "all nodes"
         other = f"node '{node}' cannot read {which}, only its own Node object"

@@ -3,7 +3,7 @@
     node <- pod -> Secret, ConfigMap, ServiceAccount, ResourceClaim
                 -> PersistentVolumeClaim <-> PersistentVolume -> Secret
     node <- PersistentVolume of the local-path provisioner
-    node <- VolumeAttachment, PodCertificateRequest
+    node <- VolumeAttachment, PodCertificateRequest, ResourceSlice
 
 Only the pods of each node are indexed. A pod is decoded when its node asks for something.
 """
@@ -44,7 +44,7 @@ class NodeGraph:
 
     def related(self, node: str, wanted: Reference) -> bool:
         """Tell whether a path leads from the node to an object, which need not exist."""
-        for kind in (kinds.VOLUME_ATTACHMENT, kinds.POD_CERTIFICATE_REQUEST):
+        for kind in (kinds.VOLUME_ATTACHMENT, kinds.POD_CERTIFICATE_REQUEST, kinds.RESOURCE_SLICE):
             if wanted[0] == kind.plural:
                 found = self._get(kind, wanted[1], wanted[2])
                 return found is not None and found["spec"].get("nodeName") == node

@@ -114,7 +114,8 @@ def _of_driver(node: str, attempt: Attempt) -> str:
         case kinds.CSI_NODE if (old or new)["metadata"]["name"] != node:
             return OWN_CSI_NODE
         case kinds.RESOURCE_SLICE if (old or new)["spec"].get("nodeName") != node:
-            return "can only access ResourceSlice with the same NodeName as the requesting node"
+            verb = attempt.operation.name.lower()
+            return f"can only {verb} ResourceSlice with the same NodeName as the requesting node"
         case kinds.PERSISTENT_VOLUME_CLAIM if _without_size(new) != _without_size(old):
             free = "status.capacity and status.conditions"
             return f'node "{node}" is not allowed to update fields other than {free}'
