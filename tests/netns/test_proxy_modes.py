@@ -89,6 +89,22 @@ def test_a_damaged_table_is_repaired(tmp_path: Path, damage: str) -> None:
     asyncio.run(main())
 
 
+def test_a_host_without_default_route_gets_a_route_for_each_range(tmp_path: Path) -> None:
+    async def routed(host: Place, *cidrs: str) -> list[str]:
+        await NetlinkNodeHost(host.thread).prepare(*cidrs)
+        lines = (await host.sh("ip", "route", "show", "proto", "120")).splitlines()
+        return [line.split()[0] for line in lines]
+
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made:
+            (host,) = made.hosts
+            both = ["10.96.0.0/12", "10.112.0.0/24"]
+            assert await routed(host, *both) == both
+            assert await routed(host, both[0]) == both[:1]
+
+    asyncio.run(main())
+
+
 def test_a_change_of_mode_and_cleanup_remove_only_our_own(tmp_path: Path) -> None:
     async def state(host: Place) -> str:
         saves = "iptables-nft-save; ip6tables-nft-save; iptables-legacy-save; ip6tables-legacy-save"

@@ -1,9 +1,8 @@
 """ServiceCIDR and IPAddress: networking's validation."""
 
-from collections.abc import Sequence
-
 from wherry.api import kinds
 from wherry.api.errors import Cause
+from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
 from wherry.kinds.columns import NONE, Obj, columns
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
@@ -11,8 +10,6 @@ from wherry.kinds.rules.address import canonical_cidr, canonical_ip
 from wherry.kinds.rules.formats import parse_cidr
 from wherry.kinds.rules.table import PRESENT, REQUIRED, SEGMENT, STRUCT, SUBDOMAIN, Rules
 from wherry.kinds.strategy import Object, Strategy
-
-DEFAULT_SERVICE_CIDR = "kubernetes"
 
 
 def _ranges(path: str, spec: Object) -> list[Cause]:
@@ -38,12 +35,11 @@ class ServiceCIDRStrategy(Strategy):
 
     status_metadata = ()
     rules = Rules(("spec", STRUCT, _ranges))
-    fixed = ("spec.cidrs",)
 
     def prepare_create(self, obj: Object) -> None:
         """Mark the default one as Ready: it shows the ranges of the API server's flag."""
         super().prepare_create(obj)
-        if _is_default(obj):
+        if obj["metadata"].get("name") == DEFAULT_SERVICE_CIDR:
             ready = {
                 "type": "Ready",
                 "status": "True",
@@ -53,14 +49,16 @@ class ServiceCIDRStrategy(Strategy):
             }
             obj["status"] = {"conditions": [ready]}
 
-    def warnings(self, obj: Object) -> Sequence[str]:
-        """Say that a further range has no effect."""
-        unused = "this ServiceCIDR will not become Ready: cluster IPs come only from --service-cluster-ip-range"
-        return () if _is_default(obj) else [unused]
-
-
-def _is_default(obj: Object) -> bool:
-    return bool(obj.get("metadata", {}).get("name") == DEFAULT_SERVICE_CIDR)
+    def validate_update(self, new: Object, old: Object) -> list[Cause]:
+        """Keep the ranges; a range of the other IP family may be added."""
+        now, was = (each.get("spec", {}).get("cidrs", []) for each in (new, old))
+        if len(now) != len(was) and (len(was), len(now)) != (1, 2):
+            return [fields.invalid("spec.cidrs", now, fields.IMMUTABLE)]
+        return [
+            fields.invalid(f"spec.cidrs[{index}]", now[index], fields.IMMUTABLE)
+            for index, cidr in enumerate(was)
+            if now[index] != cidr
+        ]
 
 
 class IPAddressStrategy(Strategy):
@@ -100,6 +98,6 @@ ROWS = (
             "Name", ("CIDRs", lambda obj, _: ",".join(obj.get("spec", {}).get("cidrs", ()))), "Age"
         ),
         subresources=(STATUS,),
-        effect="`kubernetes` shows the ranges of cluster IPs; others add none",
+        effect="Services get cluster IPs from its ranges",
     ),
 )

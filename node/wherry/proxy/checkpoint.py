@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -15,10 +15,11 @@ log = logging.getLogger(__name__)
 
 
 class LastKnown(msgspec.Struct):
-    """The addresses of our Node, and portals by IP family and Service."""
+    """The addresses of our Node, portals by IP family and Service, and the ranges of ServiceCIDRs."""
 
     node_addresses: list[str]
     portals: dict[str, dict[str, list[Portal]]]
+    service_cidrs: list[str] = []
 
 
 class Checkpoint:
@@ -38,11 +39,14 @@ class Checkpoint:
                 log.warning("the last known Services cannot be read: %s", error)
 
     async def update(
-        self, changes: Mapping[str, Mapping[str, list[Portal]]], node_addresses: list[str]
+        self,
+        changes: Mapping[str, Mapping[str, list[Portal]]],
+        node_addresses: list[str],
+        service_cidrs: Sequence[str] = (),
     ) -> None:
         """Save the portals of the Services that changed; a deleted Service has none."""
         before = self.known or LastKnown([], {})
-        self.known = LastKnown(node_addresses, {})
+        self.known = LastKnown(node_addresses, {}, list(service_cidrs))
         for family, changed in changes.items():
             merged = {**before.portals.get(family, {}), **changed}
             self.known.portals[family] = {key: found for key, found in merged.items() if found}

@@ -22,12 +22,19 @@ class Facts:
         localnet: Node ports answer on 127.0.0.1 too (needs `route_localnet`).
         service_cidr: Where cluster IPs come from.
         node_port_ranges: Node ports answer on the host's addresses in these; None for all.
+        further_cidrs: The ranges of further ServiceCIDRs.
     """
 
     cluster_cidr: str = ""
     localnet: bool = False
     service_cidr: str = "10.96.0.0/12"
     node_port_ranges: tuple[str, ...] | None = None
+    further_cidrs: tuple[str, ...] = ()
+
+    @property
+    def service_cidrs(self) -> tuple[str, ...]:
+        """Return all ranges of cluster IPs."""
+        return (self.service_cidr, *self.further_cidrs)
 
     @property
     def ipv4(self) -> bool:
@@ -71,8 +78,10 @@ class ProxyConfig:
     resync_s: float = 30.0
     settle_s: float = 0.1
 
-    def facts(self, family: str, node_addresses: Iterable[str]) -> Facts:
-        """Return the facts of a family, for a Node with these addresses."""
+    def facts(
+        self, family: str, node_addresses: Iterable[str], cidrs_known: Iterable[str] = ()
+    ) -> Facts:
+        """Return the facts of a family, for a Node with these addresses and these ServiceCIDRs' ranges."""
         if PRIMARY in self.node_port_addresses:
             ranges = parse_limit(node_addresses, family)
         else:
@@ -86,4 +95,5 @@ class ProxyConfig:
             next((cidr for cidr in cidrs if family_of(cidr) == family), "")
             for cidrs in (self.cluster_cidrs, self.service_cidrs)
         )
-        return Facts(pods, localnet, services, ranges)
+        further = {cidr for cidr in cidrs_known if family_of(cidr) == family} - {services}
+        return Facts(pods, localnet, services, ranges, tuple(sorted(further)))

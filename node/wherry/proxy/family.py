@@ -68,7 +68,7 @@ class FamilyRules:
             portals,
             former=old,
             local_addresses=facts.node_port_addresses(local),
-            service_cidr=ip_network(facts.service_cidr),
+            service_cidrs=[ip_network(cidr) for cidr in facts.service_cidrs],
         )
         if stale:
             log.info("deleting %d stale %s entries of conntrack", len(stale), protocol)

@@ -9,6 +9,7 @@ the pods' bridge: a refusal for a packet that leaves where it came in gets lost.
 import logging
 import os
 import socket
+from collections.abc import Sequence
 from ipaddress import ip_network
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -39,8 +40,8 @@ class NodeHost(Protocol):
         """Return all addresses that the host has of a family."""
         ...
 
-    async def prepare(self, service_cidr: str) -> None:
-        """Make packets to cluster IPs pass through the rules; idempotent."""
+    async def prepare(self, *service_cidrs: str) -> None:
+        """Make packets to these ranges, all of one family, pass through the rules; idempotent."""
         ...
 
     async def tune(self, *, localnet: bool) -> None:
@@ -63,15 +64,15 @@ class NetlinkNodeHost:
         """Read the addresses of all interfaces."""
         return await self._host.call(_with_route, _local_addresses, family)
 
-    async def prepare(self, service_cidr: str) -> None:
-        """Set the sysctls and, without a default route, the service route."""
+    async def prepare(self, *service_cidrs: str) -> None:
+        """Set the sysctls and, without a default route, the service routes."""
         await self._host.write_sysctl("net/ipv4/ip_forward", "1")
         # Without it the answer of an endpoint on the same bridge goes to its client directly, from
         # an address that the client did not connect to. nftables obeys the same sysctl.
-        tables = "iptables" if family_of(service_cidr) == IPV4 else "ip6tables"
+        tables = "iptables" if family_of(service_cidrs[0]) == IPV4 else "ip6tables"
         loss = "services between pods of one node will not work"
         await self._try_sysctl(f"net/bridge/bridge-nf-call-{tables}", 1, loss)
-        await self._host.call(_with_route, _ensure_service_route, service_cidr, self._interface)
+        await self._host.call(_with_route, _ensure_service_routes, service_cidrs, self._interface)
 
     async def tune(self, *, localnet: bool) -> None:
         """Only the machine's first network namespace may set the size of conntrack's table."""
@@ -109,7 +110,7 @@ class FakeNodeHost:
         """Return the addresses that the test gave."""
         return frozenset(address for address in self.addresses if family_of(address) == family)
 
-    async def prepare(self, service_cidr: str) -> None:
+    async def prepare(self, *service_cidrs: str) -> None:
         """Do nothing."""
 
     async def tune(self, *, localnet: bool) -> None:
@@ -153,16 +154,20 @@ def _change_route(route: Any, command: str, dst: str, link: int) -> None:
     route.route(command, dst=dst, oif=link, scope=_RT_SCOPE_LINK, proto=ROUTE_PROTOCOL)
 
 
-def _ensure_service_route(route: Any, service_cidr: str, interface: str) -> None:
-    ours, others = _routes(route, family_of(service_cidr))
-    services = ip_network(service_cidr)
-    covered = any(services[0] in dst and services[-1] in dst for dst in map(ip_network, others))
-    output = None if covered else _underlay(route, interface)
+def _ensure_service_routes(route: Any, service_cidrs: Sequence[str], interface: str) -> None:
+    ours, others = _routes(route, family_of(service_cidrs[0]))
+    routed = [ip_network(dst) for dst in others]
+    wanted = [
+        (str(cidr), _underlay(route, interface))
+        for cidr in map(ip_network, service_cidrs)
+        if not any(cidr[0] in dst and cidr[-1] in dst for dst in routed)
+    ]
     for dst, link in ours:
-        if (dst, link) != (service_cidr, output):
+        if (dst, link) not in wanted:
             _change_route(route, "del", dst, link)
-    if output is not None and (service_cidr, output) not in ours:
-        _change_route(route, "replace", service_cidr, output)
+    for dst, link in wanted:
+        if (dst, link) not in ours:
+            _change_route(route, "replace", dst, link)
 
 
 def _remove_service_routes(route: Any) -> None:

@@ -22,6 +22,7 @@ from random import Random
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.objects import EndpointSlice, Node, Service
+from wherry.api.objects.service_cidr import ServiceCIDR
 from wherry.api.times import format_time
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
@@ -75,6 +76,9 @@ class Proxy:
         self.slices.add_listener(self._slice_changed)
         self.nodes = Informer(api, kinds.NODE, Node, fields=f"metadata.name={config.node}", rng=rng)
         self.nodes.add_listener(self._node_changed)
+        self.cidrs = Informer(api, kinds.SERVICE_CIDR, ServiceCIDR, rng=rng)
+        self.cidrs.add_listener(lambda _old, _new: self._wake.set())
+        self._ranges: list[str] = []
         self._zone = ""
         self._node_addresses: list[str] = []
         self._dirty: set[str] = set()
@@ -109,6 +113,7 @@ class Proxy:
             tasks.create_task(self.services.run(), name="proxy-services")
             tasks.create_task(self.slices.run(), name="proxy-slices")
             tasks.create_task(self.nodes.run(), name="proxy-node")
+            tasks.create_task(self.cidrs.run(), name="proxy-cidrs")
             tasks.create_task(self._watch_host(), name="proxy-host")
             tasks.create_task(self._health.run(), name="proxy-health")
             tasks.create_task(self._loop(), name="proxy-sync")
@@ -136,8 +141,9 @@ class Proxy:
         while True:
             await self._events.changed()
             try:
-                for cidr in self._config.service_cidrs:
-                    await self._host.prepare(cidr)
+                for rules in self._families:
+                    facts = self._config.facts(rules.family, (), self._ranges)
+                    await self._host.prepare(*facts.service_cidrs)
             except HostError as error:
                 log.warning("host not prepared: %s", error)
             await asyncio.sleep(self._config.settle_s)
@@ -154,6 +160,7 @@ class Proxy:
         """Keep the last known rules until the informers have listed."""
         self._checkpoint.recall()
         known, wait_s = self._checkpoint.known, _LIST_S
+        self._ranges = known.service_cidrs if known else []
         while not await self._listed(wait_s):
             wait_s = self._config.resync_s
             if known and (errors := await self._apply(known.portals, known.node_addresses)):
@@ -192,7 +199,12 @@ class Proxy:
             self._note_health_check(key)
         families = (rules.family for rules in self._families)
         changes = {f: {key: self._portals(key, f) for key in dirty} for f in families}
-        await self._checkpoint.update(changes, self._node_addresses)
+        # No pass waits for the ServiceCIDRs: a master of an earlier release may not show them.
+        if self.cidrs.synced.is_set():
+            further = (each for each in self.cidrs.items.values() if not each.is_default)
+            ranges = sorted(str(network) for each in further for network in each.networks)
+            resync, self._ranges = resync or ranges != self._ranges, ranges
+        await self._checkpoint.update(changes, self._node_addresses, self._ranges)
         return await self._apply(changes, self._node_addresses, resync=resync)
 
     async def _apply(
@@ -205,11 +217,11 @@ class Proxy:
         """Return the errors; a family that fails does not hold up the other."""
         errors, addresses = [], set[str]()
         for rules in self._families:
-            facts = self._config.facts(rules.family, node_addresses)
+            facts = self._config.facts(rules.family, node_addresses, self._ranges)
             try:
                 await rules.apply(changes.get(rules.family, {}), facts, resync=resync)
                 if resync:
-                    await self._host.prepare(facts.service_cidr)
+                    await self._host.prepare(*facts.service_cidrs)
                     await self._host.tune(localnet=facts.localnet)
             except HostError as error:
                 errors.append(str(error))

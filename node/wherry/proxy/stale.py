@@ -41,7 +41,7 @@ def stale_flows(
     *,
     former: Iterable[Portal] = (),
     local_addresses: frozenset[str],
-    service_cidr: IpNetwork,
+    service_cidrs: Sequence[IpNetwork],
 ) -> list[Flow]:
     """Return the entries to delete, sorted.
 
@@ -50,13 +50,13 @@ def stale_flows(
         portals: What the rules now say.
         former: Portals that were just changed or removed: they may have lost addresses.
         local_addresses: Addresses of this host, on which node ports answer.
-        service_cidr: Where cluster IPs come from: what was translated there and belongs to no
+        service_cidrs: Where cluster IPs come from: what was translated there and belongs to no
             portal belonged to a Service that is gone.
     """
     asked = {flow.destination for flow in flows}
     ends: _Ends = dict.fromkeys(_ends(former, local_addresses), frozenset())
     ends |= _ends((p for p in portals if p.cluster_ip in asked or p.external), local_addresses)
-    return sorted(flow for flow in flows if _stale(flow, ends, service_cidr))
+    return sorted(flow for flow in flows if _stale(flow, ends, service_cidrs))
 
 
 _Address = tuple[str, int]
@@ -75,10 +75,12 @@ def _ends(portals: Iterable[Portal], local_addresses: frozenset[str]) -> _Ends:
     return ends
 
 
-def _stale(flow: Flow, ends: _Ends, service_cidr: IpNetwork) -> bool:
+def _stale(flow: Flow, ends: _Ends, service_cidrs: Sequence[IpNetwork]) -> bool:
     destination = (flow.destination, flow.destination_port)
     answered = (flow.answered_by, flow.answered_port)
     allowed = ends.get((flow.protocol, *destination))
     if allowed is not None:
         return answered not in allowed
-    return answered != destination and ip_address(flow.destination) in service_cidr
+    return answered != destination and any(
+        ip_address(flow.destination) in cidr for cidr in service_cidrs
+    )

@@ -58,7 +58,7 @@ def test_addresses_come_from_the_range_and_return_to_it() -> None:
         await check_invariant(w)
         with pytest.raises(InternalError) as refused:
             await service(w, "more")
-        why = "failed to allocate a serviceIP: range is full"
+        why = 'failed to allocate a serviceIP for Service "more": range is full'
         assert refused.value.message == f"Internal error occurred: {why}"
         await w.api.delete(kinds.SERVICE, "s3", "default")
         await asyncio.sleep(0.01)
@@ -103,8 +103,7 @@ def test_nobody_is_given_what_is_for_those_who_choose_until_all_else_is_taken() 
         (
             {"clusterIP": "10.0.0.1"},
             'spec.clusterIPs: Invalid value: ["10.0.0.1"]: failed to allocate IP 10.0.0.1: the '
-            "provided IP (10.0.0.1) is not in the valid range. The range of valid IPs is "
-            "10.96.0.0/12",
+            "provided network does not match the current range",
         ),
         (
             {"type": "NodePort", "ports": [{"port": 80, "nodePort": 30001}]},

@@ -42,7 +42,7 @@ async def claimed(w: World) -> set[str]:
         (DUAL, PREFER, {}, BOTH),
         (DUAL, REQUIRE | {"ipFamilies": V6}, {}, BOTH[::-1]),
         (DUAL, PREFER | {"clusterIP": "None", "selector": {"a": "b"}}, {}, BOTH),
-        (DUAL, {"clusterIP": "fd01::7"}, {}, "The range of valid IPs is fd00::/64"),
+        (DUAL, {"clusterIP": "fd01::7"}, {}, "does not match the current range"),
         (DUAL, {}, PREFER, BOTH),
         (DUAL, {"clusterIP": "10.96.0.7"}, CHOSEN, BOTH),
         (DUAL, CHOSEN, ONE, V4),

@@ -305,7 +305,7 @@ def test_endpoint_slices(manifest: dict[str, Any], expected: list[str]) -> None:
         (CLASS, {"spec": {"controller": "a.b/c"}}, {"spec": {"controller": "a.b/d"}},
          ['spec.controller: Invalid value: "a.b/d": field is immutable']),
         (RANGE, {"spec": {"cidrs": ["10.0.0.0/8"]}}, {"spec": {"cidrs": ["10.0.0.0/9"]}},
-         ['spec.cidrs: Invalid value: ["10.0.0.0/9"]: field is immutable']),
+         ['spec.cidrs[0]: Invalid value: "10.0.0.0/9": field is immutable']),
         (SLICE, endpoint(), {"addressType": "IPv6"},
          ['addressType: Invalid value: "IPv6": field is immutable']),
         (IP, {"spec": {"parentRef": {"resource": "a", "name": "b"}}},

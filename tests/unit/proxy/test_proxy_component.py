@@ -92,6 +92,30 @@ async def web() -> tuple[FakeApi, VirtualClock]:
     return api, clock
 
 
+def test_further_service_cidrs_are_followed_and_outlast_the_masters() -> None:
+    def accepted(node: Node) -> list[str]:
+        rules = node.iptables.chains.get(Chain("filter", "KUBE-HOST-ENDPOINTS"), ())
+        return re.findall(r"--ctorigdst (\S+)", " ".join(rules))
+
+    async def main() -> None:
+        api, clock = await web()
+        node, rebooted = Node(), Node()
+        more = {"metadata": {"name": "more"}, "spec": {"cidrs": ["10.112.0.0/24", "fd00::/112"]}}
+        async with running(proxy := node.proxy(api, clock)):
+            await proxy.synced.wait()
+            await api.create(kinds.SERVICE_CIDR, json.dumps(more).encode())
+            await asyncio.sleep(1)
+            assert accepted(node) == ["10.96.0.0/12", "10.112.0.0/24"]
+            rebooted.checkpoint.data = node.checkpoint.data
+            await api.delete(kinds.SERVICE_CIDR, "more")
+            await asyncio.sleep(1)
+            assert accepted(node) == ["10.96.0.0/12"]
+        async with running(rebooted.proxy(DeadApi(clock), clock)):
+            await until(lambda: accepted(rebooted) == ["10.96.0.0/12", "10.112.0.0/24"])
+
+    run(main())
+
+
 def test_only_chains_that_changed_are_written() -> None:
     async def main() -> None:
         api, clock = await web()

@@ -268,7 +268,7 @@ FLOWS = [
 
 @pytest.mark.parametrize(("entry", "stale"), [f[1:] for f in FLOWS], ids=[f[0] for f in FLOWS])
 def test_stale_flows(entry: Flow, stale: bool) -> None:
-    found = stale_flows([entry], [DNS], local_addresses=LOCAL, service_cidr=CIDR)
+    found = stale_flows([entry], [DNS], local_addresses=LOCAL, service_cidrs=[CIDR])
     assert found == ([entry] if stale else [])
 
 
@@ -279,7 +279,7 @@ def test_each_protocol_of_one_address_has_its_own_endpoints() -> None:
     asked = ("10.244.1.9", 40000, "10.96.0.53", 53)
     right = [Flow("udp", *asked, "10.244.1.2", 5353), Flow("tcp", *asked, "10.244.1.2", 8080)]
     wrong = [Flow("tcp", *asked, "10.244.1.2", 5353), Flow("udp", *asked, "10.244.1.2", 8080)]
-    found = stale_flows([*right, *wrong], [DNS, WEB], local_addresses=LOCAL, service_cidr=CIDR)
+    found = stale_flows([*right, *wrong], [DNS, WEB], local_addresses=LOCAL, service_cidrs=[CIDR])
     assert found == wrong
 
 
@@ -287,11 +287,11 @@ def test_entries_to_an_address_that_was_taken_away_are_stale() -> None:
     former = [msgspec.structs.replace(DNS, balancer_ips=("192.0.2.1",))]
     lost, kept = flow("192.0.2.1", 53, "10.244.1.2"), flow("10.96.0.53", 53, "10.244.1.2")
     flows = [lost, kept, flow("192.0.2.1", 8472, "192.0.2.1", 8472)]
-    found = stale_flows(flows, [DNS], former=former, local_addresses=LOCAL, service_cidr=CIDR)
+    found = stale_flows(flows, [DNS], former=former, local_addresses=LOCAL, service_cidrs=[CIDR])
     assert found == [lost]
 
 
 def test_without_endpoints_every_entry_is_stale() -> None:
     empty = Portal("d/dns", "udp", "10.96.0.53", 53)
     entry = flow("10.96.0.53", 53, "10.244.1.2")
-    assert stale_flows([entry], [empty], local_addresses=LOCAL, service_cidr=CIDR) == [entry]
+    assert stale_flows([entry], [empty], local_addresses=LOCAL, service_cidrs=[CIDR]) == [entry]

@@ -13,6 +13,10 @@ meanwhile, the transaction fails, and the allocator chooses again.
 
 Automatic allocation uses the lower end of a range only when the rest is taken: Kubernetes documents
 that end as the one for addresses and ports that users choose ("Avoiding collisions").
+
+Addresses come from the ranges of the API server's flag. Only if those are full, or lack a requested
+address, are the further ServiceCIDRs read. The transaction then also demands that the chosen one is
+unchanged, so none gives out an address after its deletion has begun.
 """
 
 import ipaddress
@@ -23,12 +27,17 @@ from functools import partial
 from itertools import chain, zip_longest
 from typing import Any
 
+import msgspec
+
 from wherry.api import kinds
 from wherry.api.errors import Cause, StatusError
 from wherry.api.families import IpNetwork, family_of
+from wherry.api.objects.service_cidr import ServiceCIDR, offers
 from wherry.apiserver import refusal
 from wherry.apiserver.plan import Guard, Lost
 from wherry.apiserver.registry.read import Reader
+from wherry.apiserver.verbs import ListOptions
+from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.service import is_checked, repeated_node_ports
@@ -87,6 +96,10 @@ class Allocation:
     ops: list[Op] = field(default_factory=list)
 
 
+class _NeedsServiceCIDRsError(Exception):
+    """The flag's range cannot give the address, and the ServiceCIDRs have not been read."""
+
+
 class ServiceAllocator:
     """Fills `clusterIP`, `clusterIPs`, `nodePort` and `healthCheckNodePort`; keeps the keys in step."""
 
@@ -116,19 +129,22 @@ class ServiceAllocator:
         self.ips = Taken(IP_PREFIX)
         self.ports = Taken(PORT_PREFIX)
 
-    def allocate(self, new: Object, old: Object | None) -> Allocation:
+    def allocate(
+        self, new: Object, old: Object | None, further: Sequence[ServiceCIDR] | None = None
+    ) -> Allocation:
         """Fill in missing addresses and ports, claim new ones, and release those that `new` lacks.
 
         Raises:
             InvalidError: a requested address or port is taken or out of range.
             InternalError: nothing is free, or the port of a health check is taken.
+            _NeedsServiceCIDRsError: call again with the usable ones in `further`.
         """
         allocation = Allocation()
         had_ips, had_ports = held(old)
         was = old["spec"] if old is not None else {}
         spec = new["spec"]
         if spec.get("type") != "ExternalName":
-            self._cluster_ips(new, had_ips, allocation)
+            self._cluster_ips(new, had_ips, further, allocation)
         if spec.get("type") in ("NodePort", "LoadBalancer"):
             self._ports(new, old, allocation)
         if is_checked(spec) and not (is_checked(was) and was.get("healthCheckNodePort")):
@@ -149,7 +165,13 @@ class ServiceAllocator:
 
     # -- addresses --------------------------------------------------------------------------
 
-    def _cluster_ips(self, new: Object, had: set[str], allocation: Allocation) -> None:
+    def _cluster_ips(
+        self,
+        new: Object,
+        had: set[str],
+        further: Sequence[ServiceCIDR] | None,
+        allocation: Allocation,
+    ) -> None:
         spec = new["spec"]
         if causes := fit_families(spec, self._networks):
             raise refusal.invalid(self._resource, new["metadata"]["name"], causes)
@@ -157,25 +179,55 @@ class ServiceAllocator:
             return
         addresses = []
         for family, asked in zip_longest(spec["ipFamilies"], spec.get("clusterIPs", ())):
-            network = self._networks[family]
-            addresses.append(asked or self._free_ip(network))
             if asked in had:
+                addresses.append(asked)
                 continue
-            if asked and ipaddress.ip_address(asked) not in network:
-                why = f"the provided IP ({asked}) is not in the valid range. The range of valid IPs is {network}"
-                raise self._no_ip(new, asked, why)
-            taken = partial(self._no_ip, new, asked, "provided IP is already allocated")
-            self._claim(
-                new, IP_PREFIX + addresses[-1].encode(), taken if asked else None, allocation
+            address = self._pick(self._networks[family], asked) or self._pick_further(
+                further, family, asked, allocation
             )
+            if not address and asked:
+                raise self._no_ip(
+                    new, asked, "the provided network does not match the current range"
+                )
+            if not address:
+                raise _full(f'serviceIP for Service "{new["metadata"]["name"]}"')
+            addresses.append(address)
+            taken = partial(self._no_ip, new, asked, "provided IP is already allocated")
+            self._claim(new, IP_PREFIX + address.encode(), taken if asked else None, allocation)
         spec["clusterIP"], spec["clusterIPs"] = addresses[0], addresses
 
     def _no_ip(self, new: Object, asked: str, why: str) -> StatusError:
         detail = f"failed to allocate IP {asked}: {why}"
-        return self._invalid(new, fields.invalid("spec.clusterIPs", [asked], detail))
+        return self._invalid(
+            new, fields.invalid("spec.clusterIPs", new["spec"]["clusterIPs"], detail)
+        )
 
-    def _free_ip(self, network: IpNetwork) -> str:
+    def _pick_further(
+        self,
+        further: Sequence[ServiceCIDR] | None,
+        family: str,
+        asked: str | None,
+        allocation: Allocation,
+    ) -> str:
+        """Return an address of the first ServiceCIDR that has one, "" if none has."""
+        if further is None:
+            raise _NeedsServiceCIDRsError
+        for cidr in further:
+            for network in cidr.networks:
+                if family_of(str(network)) == family and (address := self._pick(network, asked)):
+                    key = BUILT_IN[kinds.SERVICE_CIDR].key("", cidr.metadata.name)
+                    revision = int(cidr.metadata.resource_version)
+                    allocation.guards.append(Guard(Compare(key, Target.MOD, "=", revision)))
+                    return address
+        return ""
+
+    def _pick(self, network: IpNetwork, asked: str | None) -> str:
+        """Return the requested address, or without one a free one; "" if the range has none."""
+        if asked:
+            return asked if offers(network, asked) else ""
         end = network.num_addresses - 1
+        if end < 2:
+            return ""
         first = 1 + band(end - 1, least=16, part=16, most=256)
         for _ in range(_GUESSES):
             address = str(network[self._rng.randrange(first, end)])
@@ -187,7 +239,7 @@ class ServiceAllocator:
             address = str(network[number])
             if self._is_free(address):
                 return address
-        raise _full("serviceIP")
+        return ""
 
     def _is_free(self, address: str) -> bool:
         return address not in self.ips and address not in self._reserved
@@ -326,7 +378,13 @@ class ServiceAddresses:
             return Allocation()
         if again:
             await self._reader.catch_up_to_now()
-        return self._allocator.allocate(new, old)
+        try:
+            return self._allocator.allocate(new, old)
+        except _NeedsServiceCIDRsError:
+            page = await self._reader.list(BUILT_IN[kinds.SERVICE_CIDR], "", ListOptions())
+        cidrs = (msgspec.json.decode(raw, type=ServiceCIDR) for raw in page.items)
+        further = [cidr for cidr in cidrs if cidr.usable and not cidr.is_default]
+        return self._allocator.allocate(new, old, further)
 
     def freed(self, resource: Resource, old: Object) -> Sequence[Op]:
         """Return the writes that free the addresses of a removed object."""

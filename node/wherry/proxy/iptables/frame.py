@@ -56,9 +56,9 @@ def fixed_chains(facts: Facts) -> dict[Chain, tuple[Rule, ...]]:
         f"! -s 127.0.0.0/8 -d 127.0.0.0/8 {comment('block incoming localnet connections')} "
         "-m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP"
     )
-    host_endpoints = (
-        f"-s {facts.cluster_cidr} -m conntrack --ctstate DNAT --ctorigdst {facts.service_cidr} "
-        "-j ACCEPT"
+    host_endpoints = tuple(
+        f"-s {facts.cluster_cidr} -m conntrack --ctstate DNAT --ctorigdst {cidr} -j ACCEPT"
+        for cidr in facts.service_cidrs
     )
     return {
         Chain("nat", MARK_MASQ): (f"-j MARK --set-xmark {MARK}/{MARK}",),
@@ -75,7 +75,7 @@ def fixed_chains(facts: Facts) -> dict[Chain, tuple[Rule, ...]]:
             "-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
         ),
         Chain("filter", "KUBE-FIREWALL"): (localnet,) if facts.ipv4 else (),
-        Chain("filter", "KUBE-HOST-ENDPOINTS"): (host_endpoints,) if facts.cluster_cidr else (),
+        Chain("filter", "KUBE-HOST-ENDPOINTS"): host_endpoints if facts.cluster_cidr else (),
     }
 
 

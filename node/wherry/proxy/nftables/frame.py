@@ -78,7 +78,8 @@ def _lookups(ip: str, facts: Facts) -> dict[str, tuple[str, ...]]:
             *(f"{match} vmap @no-endpoint-nodeports" for match in node_ports),
         ),
         "reject-chain": ("reject",),
-        # The cluster DNS has a cluster IP that is local.
+        # The cluster DNS has a cluster IP that is local. Further ServiceCIDRs are left out: one that
+        # covered the masters' addresses by mistake would keep the node from learning of its deletion.
         "cluster-ips-check": (f"{ip} daddr {facts.service_cidr} fib daddr type != local drop",),
         "masquerading": (
             # The mark is removed, so that a packet that passes twice is masqueraded once.

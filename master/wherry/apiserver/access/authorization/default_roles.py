@@ -92,6 +92,8 @@ _CONTROLLERS_ALSO: Final = {
     # After a create without an answer, a controller lists to see whether it happened.
     "root-ca-cert-publisher": [_rule("list", "configmaps")],
     "service-account-controller": [_rule("list", "serviceaccounts")],
+    # Reads the addresses in use from the Services; upstream's reads IPAddress objects.
+    "service-cidrs-controller": [_rule("list", "services")],
     # Reads schemas from the definitions; upstream's reads the OpenAPI documents.
     "validatingadmissionpolicy-status-controller": [
         _rule("get", "customresourcedefinitions.apiextensions.k8s.io")
