@@ -73,6 +73,9 @@ class Strategy:
     def prepare_status(self, new: Object, old: Object) -> None:
         """Adjust a status update, after everything but the status was carried over."""
 
+    def date(self, new: Object, old: Object | None, now: str) -> None:
+        """Write the times that the server sets; called for a creation, an update and a status."""
+
     def work_ahead(self, new: Object, old: Object | None) -> Iterable[object]:  # noqa: ARG002
         """Do the long work of a validation in steps, between which the server answers others."""
         return ()

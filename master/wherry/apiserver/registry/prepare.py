@@ -125,6 +125,7 @@ def begin_create(request: ApiRequest, obj: Object, *, now: float, uid: str) -> O
         meta["generation"] = 1
     strategy.prepare_create(obj)
     strategy.default(obj)
+    strategy.date(obj, None, meta["creationTimestamp"])
     return obj
 
 

@@ -17,6 +17,9 @@ from functools import cache
 from importlib.resources import files
 from typing import NamedTuple
 
+_TOLD_APART = {"io.k8s.api.autoscaling.v2.HPAScalingRules": {"policies"}}
+"""Lists with `omitempty` that get a default if absent and are refused if empty, so they must stay."""
+
 
 class Zeros(NamedTuple):
     """The fields of one struct."""
@@ -38,7 +41,9 @@ class ZeroTable:
         """Return those of a definition. One that is not from Go keeps what it is given."""
         words = self._lines.get(name.removeprefix("io.k8s."), "").split()
         return Zeros(
-            frozenset(word[:-1] for word in words if word[-1] == "?"),
+            frozenset(word[:-1] for word in words if word[-1] == "?").difference(
+                _TOLD_APART.get(name, ())
+            ),
             tuple(word[:-1] for word in words if word[-1] == "="),
         )
 
