@@ -32,7 +32,8 @@ _CHOSEN = re.compile(
     r"|(?P<token>kube-api-access-\w{5})"
     r"|(?P<pointer>0xc[0-9a-f]{8,})"
     r'|(?P<port>(?<=odePort":)3[0-2]\d{3}\b)'
-    r'|(?P<version>(?<="resourceVersion":")\d+|(?<="continue":")[^"]+|(?<=in object meta \()\d+|(?<=in record \()\d+)'
+    r'|(?P<version>(?<="resourceVersion":")\d+|(?<="continue":")[^"]+|(?<=in object meta \()\d+|(?<=in record \()\d+'
+    r"|(?<=ResourceVersion in object meta: )\d+)"
     r"|(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)"
 )
 _QUOTED = re.compile(r'( value: )(?:\{.*\}|\[.*\]|"\{.*\}")(?=: |$)')

@@ -3,16 +3,17 @@
 import orjson
 import pytest
 
-from support.apiserver.registry_world import in_world
+from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, ConflictError, InvalidError
 from wherry.apiserver.cache.selection import Selection
 from wherry.apiserver.cache.storage import Codec
 from wherry.apiserver.registry import deletion
 from wherry.apiserver.registry.read import decode_token
+from wherry.apiserver.rest.objects import Objects
 from wherry.apiserver.rest.query import watch_options
-from wherry.apiserver.verbs import DeleteOptions
-from wherry.http.message import Query
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions
+from wherry.http.message import Peer, Query, Request
 from wherry.kinds.catalogue import BUILT_IN
 
 SPEC = {"containers": [{"name": "c", "image": "i"}]}
@@ -68,6 +69,19 @@ def test_a_namespace_is_marked_once_and_without_grace():
     new = deleted(kinds.NAMESPACE, {"metadata": {}, "spec": {"finalizers": ["kubernetes"]}})
     assert new["metadata"] == {"deletionTimestamp": THEN, "finalizers": ["orphan"]}
     assert deleted(kinds.NAMESPACE, new, "Foreground") == new
+
+
+def test_a_cascading_deletion_that_has_to_wait_is_accepted():
+    async def story(w):
+        await w.create(kinds.NAMESPACE, "", name="n")
+        request = ApiRequest("delete", BUILT_IN[kinds.NAMESPACE], name="n", user=ADMIN)
+        http = Request("DELETE", "/", {}, [], b"", Peer())
+        objects = Objects(w.registry, w.clock, None, lambda: None)
+        reply = await objects.perform(request, http, Query("orphanDependents=false"))
+        assert reply.status == 202
+        assert orjson.loads(reply.body)["metadata"]["finalizers"] == ["foregroundDeletion"]
+
+    in_world(story)
 
 
 def test_the_largest_generation_does_not_overflow():

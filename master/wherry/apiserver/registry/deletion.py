@@ -72,7 +72,9 @@ def decide(kind: Kind, old: Object, options: DeleteOptions, *, now: float) -> Ma
         return Mark(_terminating_definition(old, format_time(now)))
     if kind == kinds.NAMESPACE and marked and old.get("spec", {}).get("finalizers"):
         return Mark(old)  # its content is being deleted
-    finalizers = _finalizers(kind, meta.get("finalizers", []), options.propagation)
+    waits = kind == kinds.NAMESPACE and options.cascading and not marked  # as upstream's storage
+    propagation = "Foreground" if waits else options.propagation
+    finalizers = _finalizers(kind, meta.get("finalizers", []), propagation)
     if finalizers:
         meta["finalizers"] = finalizers
     else:
