@@ -41,6 +41,8 @@ from wherry.client.api import PatchType, WatchEvent
 from wherry.http.message import JSON, NO_CACHE, Query, Reply, Request, Response, Stream
 from wherry.kinds.scale import SCALE_VIEW
 
+_CLIENT_GO = ") kubernetes/"
+"""In client-go's User-Agent. Go programs compare a list's items with objects that name no kind."""
 _NO_CACHE_ONLY = (NO_CACHE,)
 _decode_meta = Decoder(Meta)
 
@@ -95,6 +97,8 @@ class Objects:
 
     async def _list(self, request: ApiRequest, http: Request, query: Query) -> Reply:
         form = negotiate(http.headers.get("accept", ""))
+        if not form.kind and _CLIENT_GO in http.headers.get("user-agent", ""):
+            form = form._replace(bare=True)
         resource = request.resource
         page = await self._verbs.list(request, list_options(query))
         include = include_object(query, form)

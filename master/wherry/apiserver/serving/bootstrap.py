@@ -32,6 +32,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.objects.service import SERVICE_NAME_LABEL
+from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
 from wherry.apiserver.registry.allocator import first_address
 from wherry.apiserver.rest.render import to_yaml
 from wherry.apiserver.serving.names import keep_names
@@ -39,7 +40,6 @@ from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User,
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.classes import SYSTEM_CLASSES
-from wherry.kinds.service_cidr import DEFAULT_SERVICE_CIDR
 from wherry.store.kv import LeaseNotFoundError, Put, Range, Store, prefix_end
 
 _LOG = logging.getLogger(__name__)
