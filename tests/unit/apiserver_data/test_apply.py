@@ -205,8 +205,8 @@ def test_too_many_updaters_become_ancient_changes() -> None:
 
 PORTS = '.spec.template.spec.containers[name="x"].ports'
 KEYLESS = (
-    'associative list with keys has an element that omits key field "containerPort" '
-    "(and doesn't have default value)"
+    'associative list with keys has an element that omits all key fields ["name"] '
+    "(and doesn't have default values for any key fields)"
 )
 
 
@@ -224,8 +224,9 @@ def with_ports(ports: Any) -> Object:
          [f'{PORTS}: duplicate entries for key [containerPort=80,protocol="TCP"]']),
         (with_ports([{"containerPort": 80}, {"containerPort": 80, "protocol": "UDP"}]), []),
         (with_ports([{"name": "y"}, None, 3]),
-         [f"{PORTS}: element 0: {KEYLESS}", f"{PORTS}: element 1: associative list with keys may not have a null element",
+         [f"{PORTS}: element 1: associative list with keys may not have a null element",
           f"{PORTS}: element 2: associative list with keys may not have non-map elements"]),
+        (deployment({"image": "a"}, {"image": "b"}), ['.spec.template.spec.containers: duplicate entries for key [name=""]']),
         (with_ports({"a": [1, True, None]}), [f"{PORTS}: expected list, got &{{map[a:[1 true <nil>]]}}"]),
         (deployment(replicas="3", paused="no"),
          [".spec.replicas: expected numeric (int or float), got string", ".spec.paused: expected boolean, got &{no}"]),
@@ -243,6 +244,11 @@ def with_ports(ports: Any) -> Object:
 )  # fmt: skip
 def test_what_the_types_of_a_configuration_cannot_hold(config: Object, why: list[str]) -> None:
     assert problems(config, DEPLOYMENT) == why
+
+
+def test_an_element_needs_a_key_or_its_default() -> None:
+    found = problems({"secrets": [{}]}, ("", "v1", "ServiceAccount"))
+    assert found == [f".secrets: element 0: {KEYLESS}"]
 
 
 def test_kubectl_goes_on_from_its_own_client_side_apply() -> None:

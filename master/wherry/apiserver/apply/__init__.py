@@ -18,7 +18,8 @@ the form FieldsV1, which is kept here as the nested dict that it is on the wire:
 Source: structured-merge-diff and apimachinery `managedfields`, whose results are followed.
 """
 
+from wherry.apiserver.apply.fieldset import FieldSet
 from wherry.apiserver.apply.tracking import Applied, Tracker
 from wherry.apiserver.apply.typed import problems
 
-__all__ = ["Applied", "Tracker", "problems"]
+__all__ = ["Applied", "FieldSet", "Tracker", "problems"]

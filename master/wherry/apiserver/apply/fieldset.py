@@ -82,6 +82,18 @@ def _subtract(mine: Node, theirs: Node) -> Node | None:
     return {SELF: LEAF, **children} if member else children
 
 
+def without_trees(fields: FieldSet, roots: FieldSet) -> FieldSet:
+    """Return a set without the leaves of `roots`, and without all paths below these."""
+    out = dict(fields)
+    for step, below in roots.items():
+        if out.get(step) == LEAF and below:
+            continue
+        left = without_trees(out.pop(step, LEAF), below)
+        if left and below:
+            out[step] = LEAF if left.keys() == {SELF} else left
+    return out
+
+
 def intersection(one: FieldSet, other: FieldSet) -> FieldSet:
     """Return the paths that are in both."""
     out: FieldSet = {}

@@ -55,7 +55,8 @@ def _merge_lists(live: list[Any], config: list[Any], typ: Type) -> list[Any]:
 
     def take_until(stop: str | None) -> None:
         for step, item in coming:
-            out.append(merge(had.get(step), item, typ.element or typ))
+            first = item[0] if isinstance(item, tuple) else item  # of an admission policy's patch
+            out.append(merge(had.get(step), first, typ.element or typ))
             if step == stop:
                 return
 
@@ -90,7 +91,7 @@ def prune(merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: Type) ->
 
     def without(fields: FieldSet) -> dict[str, Any]:
         # The metadata has the name in it, which nobody owns.
-        left: dict[str, Any] = _remove(merged, difference(fields, {"f:metadata": LEAF}), typ)
+        left: dict[str, Any] = remove(merged, difference(fields, {"f:metadata": LEAF}), typ)
         return left
 
     everything, last = held(merged), _with_structs(last, typ)
@@ -110,18 +111,18 @@ def _with_structs(fields: Node, typ: Type) -> Node:
     return out
 
 
-def _remove(value: Any, fields: Node, typ: Type | None) -> Any:
+def remove(value: Any, fields: Node, typ: Type | None) -> Any:
     """Return a value without the members of a set; a container that loses all stays, empty."""
     if typ is None or not is_granular(value, typ):
         return value
     if isinstance(value, dict):
         return {
-            name: item if node is None else _remove(item, node, typ.child(name))
+            name: item if node is None else remove(item, node, typ.child(name))
             for name, item in value.items()
             if (node := fields.get(f"f:{name}")) is None or not is_member(node)
         }
     return [
-        item if node is None else _remove(item, node, typ.element)
+        item if node is None else remove(item, node, typ.element)
         for item in value
         if (node := fields.get(step_of(item, typ) or "")) is None or not is_member(node)
     ]

@@ -8,6 +8,12 @@
 A manager's time changes only when the manager changed something. An object without managers (it is
 older than tracking, or a client asked for that with `managedFields: [{}]`) has none until the first
 apply, which ascribes the existing fields to `before-first-apply`.
+
+Objects come and go in their stored version. A manager's paths are those of the version that it used,
+so a change is worked out in each version that has a manager:
+
+    a applies in autoscaling/v1    owns .spec.targetCPUUtilizationPercentage
+    b applies in autoscaling/v2    changes .spec.metrics, which in v1 changes a's field: a conflict
 """
 
 from dataclasses import dataclass
@@ -18,12 +24,13 @@ from msgspec.structs import replace
 
 from wherry.apiserver.apply import entries, upgrade
 from wherry.apiserver.apply.entries import APPLY, UPDATE, Managed, Manager, Owned
-from wherry.apiserver.apply.fieldset import FieldSet, difference, intersection, union
-from wherry.apiserver.apply.merge import merge, prune
+from wherry.apiserver.apply.fieldset import FieldSet, difference, intersection, union, without_trees
+from wherry.apiserver.apply.merge import merge, prune, remove
 from wherry.apiserver.apply.types import Type, type_of
 from wherry.apiserver.apply.walk import Changes, changes, configured
 from wherry.kinds.custom.version import CustomVersion
-from wherry.kinds.schema import GVK
+from wherry.kinds.resource import Conversion
+from wherry.kinds.schema import GVK, normalize
 
 Object = dict[str, Any]
 BEFORE_FIRST_APPLY = "before-first-apply"
@@ -38,27 +45,42 @@ class Applied:
 
 
 class Tracker(msgspec.Struct, frozen=True):
-    """Follows the writes of one request. `now` is a metav1.Time."""
+    """Follows the writes of one request.
+
+    Attributes:
+        gvk: The kind in the version of the request.
+        manager: The writer's name.
+        now: A metav1.Time.
+        subresource: That of the request.
+        custom: The schema of a custom kind.
+        conversion: Between the two versions of a kind that has two.
+        unowned: Paths that the writer never owns, nor any below them.
+    """
 
     gvk: GVK
     manager: str
     now: str
     subresource: str = ""
     custom: CustomVersion | None = None
+    conversion: Conversion | None = None
+    unowned: FieldSet | None = None
 
     @property
     def _type(self) -> Type:
         return type_of(self.gvk, self.custom)
 
-    def _manager(self, operation: str, name: str = "", *, bare: bool = False) -> Manager:
+    @property
+    def _version(self) -> str:
         group, version, _ = self.gvk
-        api_version = f"{group}/{version}" if group else version
+        return f"{group}/{version}" if group else version
+
+    def _manager(self, operation: str, name: str = "", *, bare: bool = False) -> Manager:
         subresource = "" if bare else self.subresource
-        return Manager(name or self.manager, operation, api_version, subresource)
+        return Manager(name or self.manager, operation, self._version, subresource)
 
     def created(self, obj: Object) -> list[entries.Entry]:
         """Return the managers of a new object: one that owns all fields."""
-        fields = changes({}, obj, self._type).changed
+        fields = self._changes({}, obj, self._version).changed
         return entries.encode({(): Owned(self._manager(UPDATE), fields, self.now)})  # type: ignore[dict-item]
 
     def updated(self, old: Object, new: Object, sent: Any) -> list[entries.Entry]:
@@ -77,10 +99,11 @@ class Tracker(msgspec.Struct, frozen=True):
                 had = sent
         if not had:
             return []
-        diff = changes(old, new, self._type, exact=self.custom is not None)
+        diff = self._changes(old, new, self._version)
         if not diff.changed and not diff.removed:
             return had
-        managed = _without(entries.decode(had) or {}, union(diff.changed, diff.removed))
+        managed = entries.decode(had) or {}
+        managed = _without(managed, diff, self._in_other_version(managed, old, new))
         if diff.changed:
             me = self._manager(UPDATE)
             mine = managed.get(me.identity)
@@ -95,23 +118,27 @@ class Tracker(msgspec.Struct, frozen=True):
             ConflictError: others own what it changes, and it is not forced.
         """
         typ = self._type
-        managed = self._managed(live, typ)
+        managed = self._managed(live)
         me = self._manager(APPLY)
         last = managed.get(me.identity)
-        mine = Owned(me, configured(config, typ), last.time if last else "")
+        fields = without_trees(configured(config, typ), self.unowned or {})
+        mine = Owned(me, fields, last.time if last else "")
         managed[me.identity] = mine
-        merged = merge(live, config, typ)
+        shown = self._shown(live, self._version)
+        merged = merge(shown, config, typ)
         if last is not None:
             owned: FieldSet = {}
             for each in managed.values():
-                owned = union(owned, each.fields)
-            merged = prune(merged, last.fields, owned, typ)
-        diff = changes(live, merged, typ, exact=self.custom is not None)
+                owned = union(owned, self._converted(each, live))
+            merged = prune(merged, self._converted(last, live), owned, typ)
+        diff = self._ownable(changes(shown, merged, typ, exact=self.custom is not None))
+        merged = self._stored(merged, self._version)
         others = {i: o for i, o in managed.items() if i != me.identity}
+        elsewhere = self._in_other_version(others, live, merged)
         if not force:
-            self._check_conflicts(others, diff, live, typ)
+            self._check_conflicts(others, diff, elsewhere, shown)
         touched = diff.changed or diff.removed
-        after = _without(others, union(diff.changed, diff.removed)) if touched else others
+        after = _without(others, diff, elsewhere) if touched else others
         if touched or last is None or last.fields != mine.fields:
             mine = replace(mine, time=self.now)
         after[me.identity] = mine
@@ -123,35 +150,90 @@ class Tracker(msgspec.Struct, frozen=True):
     def _is_kubectl(self) -> bool:
         return self.manager == upgrade.KUBECTL and not self.subresource
 
-    def _managed(self, live: Object, typ: Type) -> Managed:
+    def _managed(self, live: Object) -> Managed:
         managed = entries.decode(live["metadata"].get("managedFields") or []) or {}
         if not managed:
-            before = changes({}, live, typ).changed
+            before = self._changes({}, live, self._version).changed if live["metadata"] else {}
             if before:
                 first = self._manager(UPDATE, BEFORE_FIRST_APPLY, bare=True)
                 managed[first.identity] = Owned(first, before, self.now)
         return managed
 
-    def _check_conflicts(self, others: Managed, diff: Changes, live: Object, typ: Type) -> None:
+    def _check_conflicts(
+        self, others: Managed, diff: Changes, elsewhere: dict[str, Changes], live: Object
+    ) -> None:
         if not diff.changed:
             return
         allowed: FieldSet = {}
         if self._is_kubectl and upgrade.last_applied(live):
-            allowed = upgrade.unchanged_since(live, typ)
+            allowed = upgrade.unchanged_since(live, self._type)
         found = []
         for owned in others.values():
-            both = difference(intersection(owned.fields, diff.changed), allowed)
+            changed = elsewhere.get(owned.manager.api_version, diff).changed
+            both = difference(intersection(owned.fields, changed), allowed)
             if both:
                 found.append(replace(owned, fields=both))
         if found:
             raise entries.conflict(found)
 
+    def _ownable(self, diff: Changes) -> Changes:
+        if self.unowned is None:
+            return diff
+        return Changes(
+            *(without_trees(each, self.unowned) for each in (diff.changed, diff.removed))
+        )
 
-def _without(managed: Managed, fields: FieldSet) -> Managed:
-    """Return the managers without these fields; those that own nothing are dropped."""
+    # -- versions ---------------------------------------------------------------------------
+
+    def _changes(self, old: Object, new: Object, version: str) -> Changes:
+        """Compare two stored objects in an API version."""
+        if self.conversion is not None:
+            old, new = self._shown(old, version), self._shown(new, version)
+        diff = changes(old, new, self._type_in(version), exact=self.custom is not None)
+        return self._ownable(diff)
+
+    def _in_other_version(self, managed: Managed, old: Object, new: Object) -> dict[str, Changes]:
+        """Return the change in the kind's other version, by its name, if a manager has used that."""
+        if self.conversion is None:
+            return {}
+        versions = {owned.manager.api_version for owned in managed.values()} - {self._version}
+        return {version: self._changes(old, new, version) for version in versions}
+
+    def _converted(self, owned: Owned, live: Object) -> FieldSet:
+        """Return a manager's fields in the request's version: those that change when its own are removed."""
+        version = owned.manager.api_version
+        if self.conversion is None or version == self._version:
+            return owned.fields
+        rest = remove(self._shown(live, version), owned.fields, self._type_in(version))
+        diff = self._changes(live, self._stored(rest, version), self._version)
+        return union(diff.changed, diff.removed)
+
+    def _type_in(self, version: str) -> Type:
+        if self.conversion is None:
+            return self._type
+        shown = self.conversion.kind
+        kind = shown if version == shown.api_version else self.conversion.stored
+        return type_of((kind.group, kind.version, kind.kind))
+
+    def _shown(self, obj: Object, version: str) -> Object:
+        if self.conversion is None or version != self.conversion.kind.api_version:
+            return obj
+        shown = self.conversion.shown_object(obj)
+        return {name: value for name, value in shown.items() if name != "status" or name in obj}
+
+    def _stored(self, obj: Object, version: str) -> Object:
+        if self.conversion is None or version != self.conversion.kind.api_version:
+            return obj
+        return self.conversion.stored_object(normalize(self.conversion.kind, obj, "Ignore")[0])
+
+
+def _without(managed: Managed, diff: Changes, elsewhere: dict[str, Changes]) -> Managed:
+    """Return the managers without the fields of a change; those that own nothing are dropped."""
     out: Managed = {}
+    fields = union(diff.changed, diff.removed)
     for identity, owned in managed.items():
-        left = difference(owned.fields, fields)
+        other = elsewhere.get(owned.manager.api_version)
+        left = difference(owned.fields, union(other.changed, other.removed) if other else fields)
         if left is owned.fields:
             out[identity] = owned
         elif left:

@@ -6,12 +6,11 @@ of them.
 """
 
 from collections.abc import Iterator
-from dataclasses import replace
 from typing import Any
 
 from wherry.apiserver.apply.fieldset import format_path
 from wherry.apiserver.apply.types import LEAF, SCALARS, Shape, Type, type_of
-from wherry.apiserver.apply.walk import key_of, step_of
+from wherry.apiserver.apply.walk import step_of
 from wherry.apiserver.bodies.go import go_syntax, go_type, go_value
 from wherry.kinds.custom.structural import PRESERVE
 from wherry.kinds.custom.version import CustomVersion
@@ -90,10 +89,10 @@ def _keyless(item: Any, typ: Type) -> str:
         return "associative list with keys may not have a null element"
     if not isinstance(item, dict):
         return "associative list with keys may not have non-map elements"
-    missing = next((key for key in typ.keys if key_of(item, replace(typ, keys=(key,))) is None), "")
+    keys = " ".join(f'"{key}"' for key in typ.keys)
     return (
-        f'associative list with keys has an element that omits key field "{missing}" '
-        "(and doesn't have default value)"
+        f"associative list with keys has an element that omits all key fields [{keys}] "
+        "(and doesn't have default values for any key fields)"
     )
 
 

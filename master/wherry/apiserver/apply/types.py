@@ -26,8 +26,12 @@ from wherry.kinds.schema.zeros import get_zeros
 SCALARS = frozenset({INT_OR_STRING, MICRO_TIME, QUANTITY, TIME})
 """Types that are any scalar to apply."""
 _RAW = "io.k8s.apimachinery.pkg.runtime.RawExtension"
-_KEY_DEFAULTS = {"protocol": "TCP"}
-"""Keys of built-in kinds that may be left out: containers' and Services' ports are TCP."""
+_KEY_DEFAULTS = {
+    "io.k8s.api.core.v1.ContainerPort": {"protocol": "TCP"},
+    "io.k8s.api.core.v1.LocalObjectReference": {"name": ""},
+    "io.k8s.api.core.v1.ServicePort": {"protocol": "TCP"},
+}
+"""Defaults of keys in built-in kinds, beside the zero of each key that Go always writes."""
 
 
 class Shape(Enum):
@@ -136,9 +140,21 @@ class _Compiler:
             listed, keys = ("map", (key,)) if key else ("set", ())
         if listed == "map" and keys:
             items = schema["items"]
-            own = {name: each.get("default") for name, each in items.get("properties", {}).items()}
-            return Type(Shape.KEYED, self.type_of(items), tuple(sorted(keys)), own or _KEY_DEFAULTS)
+            return Type(
+                Shape.KEYED, self.type_of(items), tuple(sorted(keys)), self._defaults(items)
+            )
         return Type(Shape.SET, LEAF) if listed == "set" else LEAF
+
+    def _defaults(self, items: dict[str, Any]) -> dict[str, Any]:
+        """Return the values of the keys that an element of a list leaves out."""
+        properties, name = self._definitions.resolve(items).get("properties", {}), items.get("$ref")
+        if name is None:
+            return {key: each.get("default") for key, each in properties.items()}
+        written = get_zeros().of(name).written
+        zeros = {
+            key: 0 if properties.get(key, {}).get("type") == "integer" else "" for key in written
+        }
+        return zeros | _KEY_DEFAULTS.get(name, {})
 
 
 def _merges(schema: dict[str, Any]) -> bool:

@@ -46,16 +46,17 @@ class Changes(msgspec.Struct, frozen=True):
 
 
 def key_of(item: Any, typ: Type) -> dict[str, Any] | None:
-    """Return the keys of an element of a keyed list, defaults filled in; None if one is missing."""
+    """Return the keys of an element of a keyed list, defaults filled in; None if it has none."""
     if not isinstance(item, dict):
         return None
     found = {}
     for key in typ.keys:
         value = item.get(key, typ.key_defaults.get(key))
-        if value is None or isinstance(value, _CONTAINERS):
+        if isinstance(value, _CONTAINERS):
             return None
-        found[key] = value
-    return found
+        if value is not None:
+            found[key] = value
+    return found or None
 
 
 def step_of(item: Any, typ: Type) -> str | None:
@@ -67,12 +68,19 @@ def step_of(item: Any, typ: Type) -> str | None:
 
 
 def index_list(items: list[Any], typ: Type) -> dict[str, Any]:
-    """Return the elements by their step; of two with the same step the first counts."""
+    """Return the elements by their step.
+
+    Elements with the same step, such as two `env` entries of one name, stand in a tuple. They are one
+    value, and their fields have no owners.
+    """
     found: dict[str, Any] = {}
     for item in items:
         step = step_of(item, typ)
-        if step is not None:
-            found.setdefault(step, item)
+        if step in found:
+            first = found[step]
+            found[step] = (*first, item) if isinstance(first, tuple) else (first, item)
+        elif step is not None:
+            found[step] = item
     return found
 
 

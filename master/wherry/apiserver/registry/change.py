@@ -14,7 +14,7 @@ from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.long_work import computed, is_large, validated
 from wherry.apiserver.plan import Current, Plan
-from wherry.apiserver.registry import deletion, managed, prepare
+from wherry.apiserver.registry import deletion, intent, managed, prepare
 from wherry.apiserver.registry.create import create, create_checked
 from wherry.apiserver.registry.managed import Edited
 from wherry.apiserver.registry.parts import Parts, conformed, written
@@ -168,13 +168,14 @@ async def _plan_whole(
         new = await computed(partial(_checked, request, edited), long=is_large(current.value))
     stored, old = old, await _comparable(request, old, new, current)
     sent = Edited(new, edited.managers, new["metadata"].get("managedFields"))
+    asked = None if request.applies else intent.of_update(resource, new)
     prepare.begin_update(request, new, old)
-    track = partial(managed.on_change, request, new, old, sent, now=now)
+    track = partial(managed.on_change, request, new, old, sent, asked, now=now)
     new = await computed(track, long=is_large(current.value))
     if request.subresource == "scale":
-        asked, was = scale.scale_of(resource, new), scale.scale_of(resource, old)
-        asked = await _mutated(parts, attempt, asked, was, partial(conformed, SCALE_VIEW))
-        new = scale.scaled(request, new, asked) if attempt.mutated else new
+        wanted, was = scale.scale_of(resource, new), scale.scale_of(resource, old)
+        wanted = await _mutated(parts, attempt, wanted, was, partial(conformed, SCALE_VIEW))
+        new = scale.scaled(request, new, wanted) if attempt.mutated else new
     else:
         new = await _mutated(parts, attempt, new, old, settle)
     await validated(partial(prepare.finish_update, request, new, old), resource.strategy, new, old)

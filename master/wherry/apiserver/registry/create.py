@@ -22,7 +22,7 @@ from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.long_work import computed, is_large, validated
 from wherry.apiserver.plan import Plan
-from wherry.apiserver.registry import managed, prepare
+from wherry.apiserver.registry import intent, managed, prepare
 from wherry.apiserver.registry.namespace_content import content_of
 from wherry.apiserver.registry.parts import Parts, conformed, written
 from wherry.apiserver.verbs import ApiRequest, Written
@@ -63,9 +63,10 @@ async def create_checked(
     """Create an object that fits its schema; a server-side apply brings its field `managers`."""
     resource, now, uid = request.resource, parts.clock.now(), new_uid(parts.rng)
     revision = obj["metadata"].pop("resourceVersion", None)
+    sent = intent.of_create(resource, obj, generated=generated)
     meta = prepare.begin_create(request, obj, now=now, uid=uid)["metadata"]
     large = is_large(orjson.dumps(obj))
-    await computed(partial(managed.on_create, request, obj, managers), long=large)
+    await computed(partial(managed.on_create, request, obj, sent, managers), long=large)
 
     def settle(mutated: Object) -> Object:
         return prepare.begin_create(request, conformed(resource, mutated), now=now, uid=uid)

@@ -1,15 +1,19 @@
 """Field managers of the registry's writes: which manager a write counts for, and apply. No I/O.
 
-As upstream, a write is tracked with the object as it is after defaults and before admission, so
-fields that admission adds to a pod have no owner. Writes without a manager (in-process clients,
-which have no User-Agent) leave the managers as they are.
+As upstream, a write is tracked with the object as it is after defaults (`intent`) and before
+admission, so fields that admission adds to a pod have no owner. A manager's fields have the names
+of the API version that it used. Writes without a manager (in-process clients, which have no
+User-Agent) leave the managers as they are.
 """
 
 from collections.abc import Sequence
-from typing import Any
+from functools import cache
+from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
+from wherry.api import kinds
 from wherry.api.errors import (
     BadRequestError,
     Cause,
@@ -19,17 +23,24 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time
-from wherry.apiserver.apply import Tracker, problems
-from wherry.apiserver.registry import prepare
+from wherry.apiserver.apply import FieldSet, Tracker, problems
+from wherry.apiserver.registry import intent, prepare
 from wherry.apiserver.registry.subresources import scale
 from wherry.apiserver.verbs import ApiRequest
-from wherry.kinds.resource import Resource
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.resource import Conversion, Resource
 from wherry.kinds.scale import SCALE_VIEW
 from wherry.kinds.schema import Refuse
 from wherry.kinds.schema.scalar import json_type
 
 Object = dict[str, Any]
 _IDENTITY = ("name", "namespace", "uid", "resourceVersion")
+_SIGNING_REQUEST: Final[dict[str, FieldSet]] = {
+    "": {"f:spec": {}},
+    "status": {"f:status": {"f:conditions": {}}},
+    "approval": {"f:spec": {}, "f:status": {"f:certificate": {}}},
+}
+"""What a writer of each part of a CertificateSigningRequest never owns (upstream's reset fields)."""
 
 
 class Edited(msgspec.Struct, frozen=True):
@@ -46,37 +57,69 @@ class Edited(msgspec.Struct, frozen=True):
 
 
 def _tracker(request: ApiRequest, time: str) -> Tracker:
-    kind = request.resource.kind
+    resource, part = request.resource, request.subresource
+    kind, custom = (request.requested or resource).kind, resource.custom
     gvk = (kind.group, kind.version, kind.kind)
-    return Tracker(gvk, request.field_manager, time, request.subresource, request.resource.custom)
+    signing = kind is kinds.CERTIFICATE_SIGNING_REQUEST
+    unowned = _SIGNING_REQUEST[part] if signing else None
+    conversion = _conversions().get(resource)
+    return Tracker(gvk, request.field_manager, time, part, custom, conversion, unowned)
 
 
-def on_create(request: ApiRequest, obj: Object, managers: Sequence[Object] | None) -> None:
-    """Write the managers of a new object into it; `managers` are there if it was applied."""
+@cache
+def _conversions() -> dict[Resource, Conversion]:
+    """Return the conversion of each stored kind that is served in a second version."""
+    return {BUILT_IN[r.conversion.stored]: r.conversion for r in BUILT_IN.values() if r.conversion}
+
+
+def on_create(
+    request: ApiRequest, obj: Object, asked: Object | None, managers: Sequence[Object] | None
+) -> None:
+    """Write the managers of a new object into it.
+
+    `asked` is from `intent.of_create`; `managers` are there if the object was applied.
+    """
     metadata = obj["metadata"]
     if managers is None and request.field_manager:
-        shown = obj
+        shown = intent.defaulted(request.resource, asked, obj)
         if "status" in obj and request.resource.subresource("status") is not None:
-            shown = {name: value for name, value in obj.items() if name != "status"}
+            shown = {name: value for name, value in shown.items() if name != "status"}
         managers = _tracker(request, metadata["creationTimestamp"]).created(shown)
     if managers:
         metadata["managedFields"] = managers
 
 
 def on_change(
-    request: ApiRequest, new: Object, old: Object, edited: Edited, *, now: float
+    request: ApiRequest,
+    new: Object,
+    old: Object,
+    edited: Edited,
+    asked: Object | None = None,
+    *,
+    now: float,
 ) -> Object:
-    """Return `new` with its managers."""
+    """Return `new` with its managers; `asked` is from `intent.of_update`."""
     managers = edited.managers
     if managers is None:
         managers = old["metadata"].get("managedFields")
         if request.field_manager:
             tracker = _tracker(request, format_time(now))
-            managers = tracker.updated(old, new, edited.sent)
+            shown = intent.defaulted(request.resource, asked, new)
+            managers = tracker.updated(old, shown, edited.sent)
     metadata = {name: value for name, value in new["metadata"].items() if name != "managedFields"}
     if managers:
         metadata["managedFields"] = managers
     return {**new, "metadata": metadata}
+
+
+def of_review(kind: Kind, review: Object, manager: str, *, now: float) -> Object:
+    """Return a review with its sender as the manager of its spec, if the answer repeats the question."""
+    if kind.kind in ("SelfSubjectReview", "SelfSubjectRulesReview"):
+        return review
+    tracker = Tracker((kind.group, kind.version, kind.kind), manager, format_time(now))
+    managers = tracker.created(review) if manager else None
+    metadata = {**review.get("metadata", {}), "managedFields": managers}
+    return {**review, "metadata": metadata} if managers else review
 
 
 def apply(request: ApiRequest, old: Object, config: Object, *, now: float) -> Edited:
@@ -124,7 +167,7 @@ def configuration(request: ApiRequest, patch: Any) -> Object:
             f"error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot unmarshal "
             f"{json_type(patch)} into Go value of type map[string]interface {{}}"
         )
-    row = SCALE_VIEW if request.subresource == "scale" else request.resource
+    row = SCALE_VIEW if request.subresource == "scale" else request.requested or request.resource
     _check_kind(patch, row.kind)
     if _member(patch, "metadata").get("managedFields") is not None:
         raise BadRequestError("metadata.managedFields must be nil")
@@ -132,7 +175,7 @@ def configuration(request: ApiRequest, patch: Any) -> Object:
     if request.subresource == "scale":
         patch = _of_parent(request, patch)
     request.applies = True
-    prepare.check_types(request, patch)
+    prepare.check_types(replace(request, resource=request.requested or request.resource), patch)
     return _part(request, {**patch, "metadata": _member(patch, "metadata")})
 
 

@@ -2,8 +2,9 @@
 
 A request's object is checked against the schema of its own version, converted and given to the
 registry; the answer is converted back. A patch belongs to the version that it was sent to, so it is
-applied here and written as an update at the revision that was read. Kinds that are stored as they
-are served pass through.
+applied here and written as an update at the revision that was read; a server-side apply is
+converted where its fields are tracked (`apply/tracking.py`). Kinds that are stored as they are
+served pass through.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -24,7 +25,7 @@ from wherry.api.errors import (
 )
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_types
-from wherry.apiserver.registry.request import apply_patch
+from wherry.apiserver.registry.request import apply_patch, refusal_of
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
@@ -129,8 +130,6 @@ class Versions:
         """See `Verbs.patch`."""
         stored, conversion = _stored(request)
         if conversion is None or patch_type is PatchType.APPLY:
-            if conversion is not None and isinstance(patch, dict):
-                patch = conversion.stored_object(patch)
             written = await self._verbs.patch(stored, patch, patch_type)
             return _shown(written, conversion) if conversion else written
         whole = msgspec.structs.replace(request, subresource="")
@@ -139,6 +138,7 @@ class Versions:
             new = apply_patch(request, old, patch, patch_type)
             revision = old["metadata"]["resourceVersion"]
             stated = (new.get("metadata") or {}).get("resourceVersion") == revision
+            new = check_types(request, new, refusal_of(new, patch, patch_type))
             try:
                 return await self.update(request, new)
             except ConflictError:
