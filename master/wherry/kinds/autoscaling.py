@@ -10,7 +10,7 @@ from wherry.kinds.columns import NONE, UNKNOWN, UNSET, Columns, Obj, columns
 from wherry.kinds.resource import ALL, STATUS, Conversion, Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import POSITIVE, amount_of
+from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, POSITIVE, amount_of
 from wherry.kinds.rules.table import (
     LABEL,
     NOT_NEGATIVE,
@@ -69,6 +69,10 @@ def _range(path: str, spec: Object) -> list[Cause]:
     if most < least:
         detail = "must be greater than or equal to `minReplicas`"
         wrong.append(fields.invalid(f"{path}.maxReplicas", most, detail))
+    types = {metric.get("type") for metric in spec["metrics"]}
+    if least == 0 and types.isdisjoint(("Object", "External")):
+        detail = "must specify at least one Object or External metric to support scaling to zero replicas"
+        wrong.append(fields.forbidden(f"{path}.metrics", detail))
     return wrong
 
 
@@ -188,14 +192,8 @@ _SOURCE = {
 }
 
 
-def _some_policy(path: str, rules: Object) -> list[Cause]:
-    if rules.get("policies") or "tolerance" in rules:
-        return []
-    return [fields.required(f"{path}.policies", "must specify at least one Policy")]
-
-
 def _tolerance(path: str, amount: str) -> list[Cause]:
-    return [fields.invalid(path, amount, _NOT_BELOW_ZERO)] if amount_of(amount) < 0 else []
+    return [fields.invalid(path, amount, NOT_NEGATIVE_TEXT)] if amount_of(amount) < 0 else []
 
 
 _NOT_BELOW_ZERO = "must be greater than or equal to zero"
@@ -207,7 +205,7 @@ _SCALING = Rules(
         at_most(_MOST_STABILIZATION_S, f"must be less than or equal to {_MOST_STABILIZATION_S}"),
     ),
     ("selectPolicy", one_of("Disabled", "Max", "Min")),
-    ("", _some_policy),
+    ("policies", Required("must specify at least one Policy")),
     ("policies[].type", TEXT, one_of("Percent", "Pods")),
     ("policies[].value", NUMBER, _ABOVE_ZERO),
     (

@@ -85,9 +85,9 @@ def to_stored(scaler: Object) -> Object:
         spec["behavior"] = notes[BEHAVIOR]
     current = [_nested(metric, _STATUS) for metric in notes.get(CURRENT_METRICS, ())]
     used = status.pop("currentCPUUtilizationPercentage", None)
-    if used is not None:
+    if used is not None and not current:
         usage = {"name": "cpu", "current": {"averageUtilization": used}}
-        current.insert(0, {"type": "Resource", "resource": usage})
+        current = [{"type": "Resource", "resource": usage}]
     if not status.get("currentReplicas"):
         status.pop("currentReplicas", None)
     if current:
@@ -110,11 +110,12 @@ def from_stored(scaler: Object) -> Object:
         notes[METRICS] = [_flat(metric, _SPEC) for metric in others]
     if "behavior" in spec:
         notes[BEHAVIOR] = spec.pop("behavior")
-    cpu, others = _cpu(status.pop("currentMetrics", ()), "current")
+    current = status.pop("currentMetrics", None) or ()
+    cpu, _ = _cpu(current, "current")
     if cpu is not None:
         status["currentCPUUtilizationPercentage"] = cpu
-    if others:
-        notes[CURRENT_METRICS] = [_flat(metric, _STATUS) for metric in others]
+    if current:
+        notes[CURRENT_METRICS] = [_with_value(_flat(metric, _STATUS)) for metric in current]
     if "conditions" in status:
         notes[CONDITIONS] = status.pop("conditions")
     if notes:
@@ -169,6 +170,14 @@ def _flat(metric: Object, forms: Mapping[str, _Flat]) -> Object:
             values = {name: _at(metric[source], path) for name, path in fields.items()}
             out[source] = {name: value for name, value in values.items() if value is not None}
     return out
+
+
+def _with_value(metric: Object) -> Object:
+    """Return the status of a metric with the amount that v1 requires of its source."""
+    for source in metric.keys() & _STATUS.keys():
+        field = "currentValue" if source in ("object", "external") else "currentAverageValue"
+        metric[source].setdefault(field, "0")
+    return metric
 
 
 def _at(value: Any, path: tuple[str, ...]) -> Any:

@@ -12,7 +12,7 @@ import base64
 import binascii
 from collections import Counter
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from wherry.api import kinds
 from wherry.api.errors import Cause
@@ -67,6 +67,7 @@ class CertificateSigningRequestStrategy(Strategy):
     """See the module."""
 
     check_name = staticmethod(names.path_segment)
+    first_status: ClassVar[Object] = {}
 
     def prepare_create(self, obj: Object) -> None:
         """Drop the status and the requester, which admission sets."""
@@ -196,7 +197,7 @@ def _condition(path: str, type_: str, status: str) -> list[Cause]:
 
 def _usages(usages: Sequence[str]) -> list[Cause]:
     if not usages:
-        return [fields.required("spec.usages", "usages must be provided")]
+        return [fields.required("spec.usages")]
     wrong = [
         fields.unsupported(f"spec.usages[{index}]", usage, sorted(_USAGES))
         for index, usage in enumerate(usages)

@@ -3,19 +3,29 @@
 from wherry.api import kinds
 from wherry.kinds.columns import columns
 from wherry.kinds.resource import Resource
+from wherry.kinds.rules.defaulting import drop_unused
 from wherry.kinds.rules.table import NOT_NEGATIVE, Rules, at_least
-from wherry.kinds.strategy import Strategy
+from wherry.kinds.strategy import Object, Strategy
 
 
 class LeaseStrategy(Strategy):
     """A Lease. Updates need a resourceVersion, so that two leaders cannot overwrite each other."""
 
     create_on_update = True
+    any_finalizer = True
     unconditional_update = False
     rules = Rules(
         ("spec.leaseDurationSeconds", at_least(1, "must be greater than 0")),
         ("spec.leaseTransitions", NOT_NEGATIVE),
     )
+
+    def prepare_create(self, obj: Object) -> None:
+        """Drop the fields of coordinated leader election, which is off by default upstream."""
+        self.prepare_update(obj, {})
+
+    def prepare_update(self, new: Object, old: Object) -> None:
+        """Drop them, unless the stored Lease has them."""
+        drop_unused(new.get("spec", {}), old.get("spec", {}), "strategy", "preferredHolder")
 
 
 ROWS = (

@@ -137,6 +137,19 @@ def _plain(obj: Object, key: str) -> bytes:
         return b""
 
 
+class ServiceAccountStrategy(Strategy):
+    """An identity for pods. Of a reference to one of its Secrets, only the name is stored."""
+
+    def prepare_create(self, obj: Object) -> None:
+        """Reduce the references to names."""
+        if "secrets" in obj:
+            obj["secrets"] = [{"name": s["name"]} if "name" in s else {} for s in obj["secrets"]]
+
+    def prepare_update(self, new: Object, old: Object) -> None:  # noqa: ARG002
+        """Reduce the references to names."""
+        self.prepare_create(new)
+
+
 def _values(obj: Obj, _: float) -> int:
     return len(obj.get("data") or ()) + len(obj.get("binaryData") or ())
 
@@ -159,7 +172,8 @@ ROWS = (
     ),
     Resource(
         kinds.SERVICE_ACCOUNT,
-        columns=columns("Name", ("Secrets", count("secrets")), "Age"),
+        ServiceAccountStrategy(),
+        columns("Name", ("Secrets", count("secrets")), "Age"),
         short_names=("sa",),
         subresources=(_TOKEN,),
         returns_deleted=True,

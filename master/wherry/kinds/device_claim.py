@@ -10,15 +10,16 @@ from wherry.api.errors import Cause
 from wherry.kinds.cel.device import compile_selector
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.pod.volume_source import check_driver_name
-from wherry.kinds.rules import fields
+from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, amount_of
 from wherry.kinds.rules.table import (
     LABEL,
     PRESENT,
     QUALIFIED,
     REQUIRED,
     SUBDOMAIN,
+    TEXT,
+    UNIQUE,
     Check,
     Few,
     Row,
@@ -76,7 +77,7 @@ def _expression(path: str, text: str) -> list[Cause]:
 
 def check_pool_name(path: str, name: str) -> list[Cause]:
     """Check DNS subdomains that are separated by slashes."""
-    return short(253)(path, name) or [c for part in name.split("/") for c in SUBDOMAIN(path, part)]
+    return short(253)(path, name) + [c for part in name.split("/") for c in SUBDOMAIN(path, part)]
 
 
 def by_name(check: Check) -> Check:
@@ -89,23 +90,45 @@ def by_name(check: Check) -> Check:
     ]
 
 
-def _amount(path: str, shown: str) -> list[Cause]:
-    return [fields.invalid(path, shown, NOT_NEGATIVE_TEXT)] if amount_of(shown) < 0 else []
+def check_raw(path: str, value: Any) -> list[Cause]:
+    """Check what only a driver understands: a JSON object that is not too large."""
+    if len(orjson.dumps(value)) > _MOST_BYTES:
+        return [fields.too_long(path, _MOST_BYTES)]
+    if isinstance(value, dict):
+        return []
+    return [fields.invalid(path, "<value omitted>", "must be a valid JSON object")]
 
 
-def _parameters(path: str, value: Any) -> list[Cause]:
-    return [fields.too_long(path, _MOST_BYTES)] if len(orjson.dumps(value)) > _MOST_BYTES else []
+def check_binding(path: str, device: Object) -> list[Cause]:
+    """Check the conditions that binding waits for, and those that end the wait: both or neither."""
+    good, bad = (device.get(field, []) for field in _BINDING)
+    wrong = _BINDING_CONDITIONS(path, device)
+    detail = f"{_BINDING[1]} must not overlap with {_BINDING[0]}"
+    wrong += [
+        fields.invalid(f"{path}.{_BINDING[1]}[{index}]", condition, detail)
+        for index, condition in enumerate(bad)
+        if condition in good
+    ]
+    if bool(good) != bool(bad):
+        given, missing = _BINDING if good else reversed(_BINDING)
+        detail = f"{missing} are required to use {given}"
+        wrong.append(fields.invalid(f"{path}.{missing}", None, detail))
+    return wrong
 
 
+_BINDING = ("bindingConditions", "bindingFailureConditions")
+_BINDING_CONDITIONS = Rules(
+    *((field, Few(4), Rules(("[]", QUALIFIED, UNIQUE))) for field in _BINDING)
+)
 SELECTORS: Final[tuple[Row, ...]] = (
     ("selectors", Few(_MOST)),
     ("selectors[].cel", PRESENT),
-    ("selectors[].cel.expression", REQUIRED, _expression),
+    ("selectors[].cel.expression", TEXT, _expression),
 )
 CONFIGURATION: Final = Rules(
     ("opaque", PRESENT),
     ("opaque.driver", REQUIRED, check_driver_name),
-    ("opaque.parameters", PRESENT, _parameters),
+    ("opaque.parameters", PRESENT, check_raw),
 )
 
 
@@ -129,6 +152,13 @@ def _unique(path: str, items: list[Object]) -> list[Cause]:
     ]
 
 
+def _tolerated(path: str, toleration: Object) -> list[Cause]:
+    operator, value, at = toleration["operator"], toleration.get("value", ""), f"{path}.value"
+    if operator == "Exists" and value:
+        return [fields.invalid(at, value, "must be empty for operator `Exists`")]
+    return names.check(at, value, names.label_value) if operator == "Equal" else []
+
+
 _ASKED = Rules(
     ("deviceClassName", REQUIRED, SUBDOMAIN),
     *SELECTORS,
@@ -137,11 +167,11 @@ _ASKED = Rules(
     ("tolerations[].key?", QUALIFIED),
     ("tolerations[].operator", one_of("Equal", "Exists")),
     ("tolerations[].effect?", one_of("NoExecute", "NoSchedule", "None")),
-    ("capacity.requests", by_name(_amount)),
+    ("tolerations[]", _tolerated),
 )
 _SOME = Rules(
     ("firstAvailable", Few(8)),
-    ("firstAvailable[].name", REQUIRED, LABEL),
+    ("firstAvailable[].name", TEXT, LABEL),
     ("firstAvailable[]", _ASKED),
     ("firstAvailable", _unique),
 )
@@ -158,7 +188,7 @@ def _one_request(path: str, request: Object) -> list[Cause]:
 
 _REQUESTS = Rules(
     ("requests", Few(_MOST)),
-    ("requests[].name", REQUIRED, LABEL),
+    ("requests[].name", TEXT, LABEL),
     ("requests[]", _one_request),
     ("requests", _unique),
 )
@@ -175,7 +205,7 @@ def validate_claim(path: str, spec: Object) -> list[Cause]:
             wrong.append(fields.too_many(f"{at}.{field}", len(found), _MOST))
         for index, each in enumerate(found):
             where = f"{at}.{field}[{index}]"
-            wrong += _references(f"{where}.requests", each.get("requests", []), known)
+            wrong += check_references(f"{where}.requests", each.get("requests", []), known)
             wrong += check(where, each)
     return wrong
 
@@ -203,13 +233,16 @@ def check_reference(path: str, name: str, known: Mapping[str, Collection[Any]]) 
         return [fields.invalid(path, name, _REFERENCE)]
     wrong: list[Cause] = []
     for part in name.split("/"):
-        wrong += LABEL(path, part) if part else [fields.required(path)]
+        wrong += LABEL(path, part)
     if request not in known or (slash and sub not in known[request]):
         wrong.append(fields.invalid(path, name, _REFERENCE))
     return wrong
 
 
-def _references(path: str, found: list[str], known: Mapping[str, Collection[Any]]) -> list[Cause]:
+def check_references(
+    path: str, found: list[str], known: Mapping[str, Collection[Any]]
+) -> list[Cause]:
+    """Check the requests that a constraint or a configuration is about."""
     wrong = [] if len(found) <= _MOST else [fields.too_many(path, len(found), _MOST)]
     for index, name in enumerate(found):
         wrong += check_reference(f"{path}[{index}]", name, known)

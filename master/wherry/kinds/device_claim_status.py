@@ -1,31 +1,79 @@
 """The status of a ResourceClaim: resource.k8s.io `validateResourceClaimStatusUpdate`."""
 
+import re
 from typing import Final
 
 import msgspec
 
 from wherry.api.errors import Cause
 from wherry.api.objects.resource_claim import MOST_CONSUMERS, MOST_DEVICES, Allocation
-from wherry.kinds.device_claim import CONFIGURATION, check_pool_name, check_reference, request_names
+from wherry.kinds.device_claim import (
+    CONFIGURATION,
+    check_binding,
+    check_pool_name,
+    check_raw,
+    check_reference,
+    check_references,
+    request_names,
+)
 from wherry.kinds.pod.scheduling import validate_node_selector
 from wherry.kinds.pod.volume_source import check_driver_name
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.conditions import validate_conditions
-from wherry.kinds.rules.table import LABEL, REQUIRED, UNIQUE, Few, Rules, one_of
+from wherry.kinds.rules.formats import parse_cidr, parse_ip
+from wherry.kinds.rules.table import LABEL, REQUIRED, TEXT, UNIQUE, Few, Rules, one_of, short
 from wherry.kinds.strategy import Object
 
+_UID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_UID_LENGTHS: Final = (32, 36, 38, 45)
+"""Of a UUID without dashes, with them, in braces, and as a URN."""
+_UID_TEXT: Final = (
+    "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase "
+    "hexadecimal characters"
+)
+_IDENTITY: Final = ("driver", "pool", "device", "shareID")
+
+
+def _uid(path: str, text: str) -> list[Cause]:
+    if (size := len(text.encode())) not in _UID_LENGTHS:
+        return [fields.invalid(path, text, f"error validating uid: invalid UUID length: {size}")]
+    return [] if _UID.fullmatch(text) else [fields.invalid(path, text, _UID_TEXT)]
+
+
+def _interface_address(path: str, text: str) -> list[Cause]:
+    network = parse_cidr(text)
+    if network is None:
+        detail = "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)"
+        return [fields.invalid(path, text, detail)]
+    form = f"{parse_ip(text.rpartition('/')[0])}/{network.prefixlen}"
+    return (
+        []
+        if text == form
+        else [fields.invalid(path, text, f'must be in canonical form ("{form}")')]
+    )
+
+
+_DEVICE: Final = Rules(
+    ("driver", REQUIRED, check_driver_name),
+    ("pool", REQUIRED, check_pool_name),
+    ("device", TEXT, LABEL),
+    ("shareID", _uid),
+)
 _STATUS: Final = Rules(
     ("reservedFor", Few(MOST_CONSUMERS)),
     ("reservedFor[].resource", REQUIRED),
     ("reservedFor[].name", REQUIRED),
     ("reservedFor[].uid", REQUIRED, UNIQUE),
+    ("devices[]", _DEVICE),
     ("devices[].conditions", Few(8), validate_conditions),
+    ("devices[].data", check_raw),
+    ("devices[].networkData.interfaceName", short(256)),
+    ("devices[].networkData.hardwareAddress", short(128)),
+    ("devices[].networkData.ips", Few(16), Rules(("[]", _interface_address, UNIQUE))),
 )
 _ALLOCATION: Final = Rules(
     ("devices.results", Few(MOST_DEVICES)),
-    ("devices.results[].driver", REQUIRED, check_driver_name),
-    ("devices.results[].pool", REQUIRED, check_pool_name),
-    ("devices.results[].device", REQUIRED, LABEL),
+    ("devices.results[]", _DEVICE, check_binding),
     ("devices.config", Few(64)),
     ("devices.config[].source", REQUIRED, one_of("FromClaim", "FromClass")),
     ("devices.config[]", CONFIGURATION),
@@ -38,8 +86,22 @@ def results_of(claim: Object) -> list[Object]:
     return list(claim.get("status", {}).get("allocation", {}).get("devices", {}).get("results", ()))
 
 
-def _share(device: Object) -> str:
-    return "/".join(device[key] for key in ("driver", "pool", "device", "shareID") if key in device)
+def _share(device: Object) -> tuple[str, ...]:
+    return tuple(device.get(key, "") for key in _IDENTITY)
+
+
+def _reported(claim: Object) -> list[Cause]:
+    """Check that drivers report on allocated devices, once on each."""
+    allocated, seen = set(map(_share, results_of(claim))), set[tuple[str, ...]]()
+    wrong: list[Cause] = []
+    for index, share in enumerate(map(_share, claim.get("status", {}).get("devices", ()))):
+        at, shown = f"status.devices[{index}]", dict(zip(_IDENTITY, share, strict=True))
+        if share not in allocated:
+            wrong.append(fields.invalid(at, shown, "must be an allocated device in the claim"))
+        if share in seen:
+            wrong.append(fields.duplicate(at, shown))
+        seen.add(share)
+    return wrong
 
 
 def drop_deallocated(new: Object, old: Object) -> None:
@@ -58,22 +120,14 @@ def _same(one: Object, other: Object) -> bool:
 def validate_claim_status(new: Object, old: Object) -> list[Cause]:
     """Check a status update. An allocation is set or removed, and never changed."""
     status, was = new.get("status", {}), old.get("status", {})
-    wrong = _STATUS("status", status)
-    allocated = set(map(_share, results_of(new)))
-    wrong += [
-        fields.invalid(
-            f"status.devices[{index}]", share, "must be an allocated device in the claim"
-        )
-        for index, share in enumerate(map(_share, status.get("devices", ())))
-        if share not in allocated
-    ]
+    wrong = _STATUS("status", status) + _reported(new)
     consumers = status.get("reservedFor", [])
     if consumers and "allocation" not in status:
         detail = "may not be specified when `allocated` is not set"
         wrong.append(fields.forbidden("status.reservedFor", detail))
     added = any(each not in was.get("reservedFor", ()) for each in consumers)
     if added and "deletionTimestamp" in new["metadata"]:
-        detail = "new entries may not be added while `deletionTimestamp` is set"
+        detail = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set"
         wrong.append(fields.forbidden("status.reservedFor", detail))
     allocation, at = status.get("allocation"), "status.allocation"
     if allocation is None or ("allocation" in was and _same(allocation, was["allocation"])):
@@ -84,4 +138,7 @@ def validate_claim_status(new: Object, old: Object) -> list[Cause]:
     for index, each in enumerate(results_of(new)):
         where = f"{at}.devices.results[{index}].request"
         wrong += check_reference(where, each.get("request", ""), known)
+    for index, each in enumerate(allocation.get("devices", {}).get("config", ())):
+        where = f"{at}.devices.config[{index}].requests"
+        wrong += check_references(where, each.get("requests", []), known)
     return wrong + _ALLOCATION(at, allocation)

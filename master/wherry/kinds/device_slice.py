@@ -1,29 +1,28 @@
 """The spec of a ResourceSlice: resource.k8s.io `validateResourceSliceSpec`."""
 
-from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from wherry.api.errors import Cause
 from wherry.kinds.cel.device import parsed
 from wherry.kinds.cel.errors import ExpressionError
-from wherry.kinds.device_claim import by_name, check_pool_name
+from wherry.kinds.device_capacity import check_capacity
+from wherry.kinds.device_claim import by_name, check_binding, check_pool_name
 from wherry.kinds.pod.scheduling import validate_node_selector
 from wherry.kinds.pod.volume_source import check_driver_name
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.rules.table import (
     LABEL,
-    NOT_NEGATIVE,
+    LIST,
     NUMBER,
-    PRESENT,
     QUALIFIED,
     REQUIRED,
     STRUCT,
     SUBDOMAIN,
     TEXT,
     UNIQUE,
+    Check,
     Few,
-    Row,
     Rules,
     at_least,
     name,
@@ -35,39 +34,72 @@ from wherry.kinds.strategy import Object
 _PLACES: Final = ("nodeName", "nodeSelector", "allNodes")
 _PER_DEVICE: Final = "perDeviceNodeSelection"
 _MOST_PROPERTIES: Final = 32
+_EACH: Final = f"`{_PER_DEVICE}` is set to true in the ResourceSlice spec"
+_OF_SLICE: Final = (
+    f"exactly one of `nodeName`, `nodeSelector`, `allNodes`, `{_PER_DEVICE}` is required"
+)
+_OF_DEVICE: Final = (
+    f"exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when {_EACH}"
+)
 
 
-def _one_place(path: str, struct: Object, places: Sequence[str]) -> list[Cause]:
-    detail = f"exactly one of {', '.join(f'`{place}`' for place in places)} is required"
-    given = [place for place in places if struct.get(place)]
-    if len(given) <= 1:
-        return [] if given else [fields.required(path, detail)]
-    shown = f"{{{', '.join(f'`{place}`' for place in given)}}}"
-    return [fields.invalid(path, shown, f"{detail}, but multiple fields are set")]
+def _true(path: str, value: bool) -> list[Cause]:  # noqa: FBT001
+    return [] if value else [fields.invalid(path, value, "must be either unset or set to true")]
 
 
-def _places(path: str, spec: Object) -> list[Cause]:
-    wrong = _one_place(path, spec, (*_PLACES, _PER_DEVICE))
-    for index, device in enumerate(spec.get("devices", ())):
-        at = f"{path}.devices[{index}]"
-        if spec.get(_PER_DEVICE):
-            wrong += _one_place(at, device, _PLACES)
-        elif device.keys() & set(_PLACES):
-            which = "`nodeName`, `nodeSelector` and `allNodes`"
-            detail = f"{which} can only be set if `{_PER_DEVICE}` is set to true in the ResourceSlice spec"
-            wrong.append(fields.invalid(at, None, detail))
-    return wrong
+def _node_name(if_empty: str) -> Check:
+    return lambda path, text: (
+        SUBDOMAIN(path, text) if text else [fields.invalid(path, text, if_empty)]
+    )
 
 
 def _one_term(path: str, terms: list[Object]) -> list[Cause]:
     detail = "must have exactly one node selector term"
-    return [fields.invalid(path, terms, detail)] if len(terms) > 1 else []
+    return [] if len(terms) == 1 else [fields.invalid(path, terms or None, detail)]
+
+
+_NODES_OF_SLICE: Final = Rules(
+    ("nodeName", _node_name("must be either unset or set to a non-empty string")),
+    ("nodeSelector", validate_node_selector),
+    ("nodeSelector.nodeSelectorTerms", LIST, _one_term),
+    ("allNodes", _true),
+    (_PER_DEVICE, _true),
+)
+_NODES_OF_DEVICE: Final = Rules(
+    ("nodeName", _node_name("must not be empty")),
+    ("nodeSelector", validate_node_selector),
+    ("nodeSelector.nodeSelectorTerms?", _one_term),  # an allocation merges them into one
+    ("allNodes", _true),
+)
+
+
+def _one_place(path: str, struct: Object, if_none: str, if_several: str) -> list[Cause]:
+    given = [f"`{p}`" for p in (*_PLACES, _PER_DEVICE) if struct.get(p) not in (None, "", False)]
+    if len(given) <= 1:
+        return [] if given else [fields.required(path, if_none)]
+    return [fields.invalid(path, f"{{{', '.join(given)}}}", if_several)]
+
+
+def _places(path: str, spec: Object) -> list[Cause]:
+    """Check that either the slice or each of its devices says, in one way, which nodes reach it."""
+    wrong = _NODES_OF_SLICE(path, spec)
+    wrong += _one_place(path, spec, _OF_SLICE, f"{_OF_SLICE}, but multiple fields are set")
+    for index, device in enumerate(spec.get("devices", ())):
+        at = f"{path}.devices[{index}]"
+        if spec.get(_PER_DEVICE):
+            wrong += _NODES_OF_DEVICE(at, device) + _one_place(at, device, _OF_DEVICE, _OF_DEVICE)
+        elif device.keys() & set(_PLACES):
+            detail = f"`nodeName`, `nodeSelector` and `allNodes` can only be set if {_EACH}"
+            wrong.append(fields.invalid(at, None, detail))
+    return wrong
 
 
 def _one_value(path: str, attribute: Object) -> list[Cause]:
     if lists := sorted(attribute.keys() - {"bool", "int", "string", "version"}):
         return _alpha(f"{path}.{lists[0]}", None)
     detail = "exactly one value must be specified"
+    if not attribute:
+        return [fields.required(path, detail)]
     return [] if len(attribute) == 1 else [fields.invalid(path, attribute, detail)]
 
 
@@ -87,77 +119,45 @@ def _version(path: str, text: str) -> list[Cause]:
 
 def _properties(path: str, device: Object) -> list[Cause]:
     capacity = device.get("capacity", {})
-    wrong = [
-        fields.forbidden(
-            f"{path}.capacity[{key}].requestPolicy", "allowMultipleAllocations must be true"
-        )
-        for key, each in capacity.items()
-        if "requestPolicy" in each and not device.get("allowMultipleAllocations")
-    ]
+    shared = device.get("allowMultipleAllocations", False)
+    wrong = by_name(partial(check_capacity, shared=shared))(f"{path}.capacity", capacity)
     if (count := len(capacity) + len(device.get("attributes", ()))) > _MOST_PROPERTIES:
         detail = f"the total number of attributes and capacities must not exceed {_MOST_PROPERTIES}"
         wrong.append(fields.invalid(path, count, detail))
     return wrong
 
 
-def _policy(path: str, policy: Object) -> list[Cause]:
-    given = [field for field in ("validValues", "validRange") if field in policy]
-    if len(given) > 1:
-        both = 'cannot specify "validValues" and "validRange" at the same time'
-        return [fields.forbidden(path, f"exactly one policy can be specified, {both}")]
-    if given and "default" not in policy:
-        return [fields.required(f"{path}.default", f"required when {given[0]} is defined")]
-    return []
+def _counter_names(path: str, counters: Object) -> list[Cause]:
+    return [cause for key in counters for cause in LABEL(f"{path}[{key}]", key)]
 
 
-def _step(path: str, shown: str) -> list[Cause]:
-    return (
-        [] if amount_of(shown) > 0 else [fields.invalid(path, shown, "must be greater than zero")]
-    )
-
-
-_NODES: Final[tuple[Row, ...]] = (
-    ("nodeName", SUBDOMAIN),
-    ("nodeSelector", validate_node_selector),
-    ("nodeSelector.nodeSelectorTerms", _one_term),
-)
 _ATTRIBUTE: Final = Rules(("", _one_value), ("string", short(64)), ("version", short(64), _version))
-_CAPACITY: Final = Rules(
-    ("requestPolicy", _policy),
-    ("requestPolicy.validValues", Few(10)),
-    ("requestPolicy.validRange.min", PRESENT),
-    ("requestPolicy.validRange.step", _step),
-)
 _DEVICE: Final = Rules(
     ("", _properties),
     ("attributes", by_name(_ATTRIBUTE)),
-    ("capacity", by_name(_CAPACITY)),
     ("taints", Few(16)),
     ("taints[].key", TEXT, QUALIFIED),
     ("taints[].value", name(names.label_value)),
     ("taints[].effect", REQUIRED, one_of("NoExecute", "NoSchedule", "None")),
     ("consumesCounters", Few(2)),
     ("consumesCounters[].counterSet", REQUIRED, LABEL, UNIQUE),
-    ("consumesCounters[].counters", REQUIRED, Few(32)),
-    *_NODES,
-    ("bindingConditions", Few(4)),
-    ("bindingFailureConditions", Few(4)),
+    ("consumesCounters[].counters", REQUIRED, Few(32), _counter_names),
+    ("", check_binding),
     ("nodeAllocatableResourceMappings?", _alpha),
 )
 _POOL: Final = Rules(
     ("name", REQUIRED, check_pool_name),
     ("resourceSliceCount", NUMBER, at_least(1, "must be greater than zero")),
-    ("generation", NOT_NEGATIVE),
+    ("generation", at_least(0, "must be greater than or equal to zero")),
 )
 validate_slice: Final = Rules(
     ("driver", REQUIRED, check_driver_name),
     ("pool", STRUCT, _POOL),
-    *_NODES,
     ("", _places),
     ("devices", Few(128)),
-    ("devices[].name", REQUIRED, LABEL, UNIQUE),
+    ("devices[].name", TEXT, LABEL, UNIQUE),
     ("devices[]", _DEVICE),
     ("sharedCounters", Few(8)),
     ("sharedCounters[].name", REQUIRED, LABEL, UNIQUE),
-    ("sharedCounters[].counters", REQUIRED, Few(32)),
+    ("sharedCounters[].counters", REQUIRED, Few(32), _counter_names),
 )

@@ -13,6 +13,7 @@ from wherry.kinds.device_claim import (
 )
 from wherry.kinds.device_claim_status import drop_deallocated, validate_claim_status
 from wherry.kinds.device_slice import validate_slice
+from wherry.kinds.pod.resources import is_extended
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
@@ -60,11 +61,26 @@ class ResourceClaimTemplateStrategy(Strategy):
         return wrong + validate_claim("spec.spec", spec.get("spec", {}))
 
 
+def _extended(path: str, name: str) -> list[Cause]:
+    detail = "must be a valid extended resource name"
+    return [] if is_extended(name) else [fields.invalid(path, name, detail)]
+
+
 class DeviceClassStrategy(Strategy):
     """Devices of a sort."""
 
     generation = True
-    rules = Rules(("spec", Rules(*SELECTORS, ("config", Few(32)), ("config[]", CONFIGURATION))))
+    rules = Rules(
+        (
+            "spec",
+            Rules(
+                *SELECTORS,
+                ("config", Few(32)),
+                ("config[]", CONFIGURATION),
+                ("extendedResourceName", _extended),
+            ),
+        )
+    )
 
     def warnings(self, obj: Object) -> list[str]:
         """Warn of a field that the charts of drivers set, although claims work without it."""
@@ -79,6 +95,18 @@ class ResourceSliceStrategy(Strategy):
     generation = True
     rules = Rules(("spec", STRUCT, validate_slice))
     fixed = ("spec.driver", "spec.nodeName", "spec.pool.name")
+
+    def date(self, new: Object, old: Object | None, now: str) -> None:
+        """Date the taints, except those that an earlier release has stored without a time."""
+        stored = _taints(old or {})
+        for device, taint in _taints(new):
+            if "timeAdded" not in taint and (device, taint) not in stored:
+                taint["timeAdded"] = now
+
+
+def _taints(slice_: Object) -> list[tuple[str, Object]]:
+    devices = slice_.get("spec", {}).get("devices", ())
+    return [(each.get("name", ""), taint) for each in devices for taint in each.get("taints", ())]
 
 
 def _state(obj: Obj, _: float) -> str:
@@ -125,6 +153,7 @@ ROWS = (
             "Age",
         ),
         field_selectors=("spec.nodeName", "spec.driver"),
+        unknown_field_words="field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {path}",
         returns_deleted=True,
         effect="the devices that the scheduler allocates",
     ),

@@ -9,7 +9,7 @@ from wherry.kinds.columns import NONE, UNSET, Obj, columns, shortened
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import PROTOCOLS, check_endpoint_ip, check_port
+from wherry.kinds.rules.formats import PROTOCOLS, check_endpoint_ip, check_ip, check_port, parse_ip
 from wherry.kinds.rules.table import (
     LABEL,
     NUMBER,
@@ -28,7 +28,17 @@ from wherry.kinds.rules.table import (
 from wherry.kinds.strategy import Object, Strategy
 
 _PROTOCOL = one_of(*PROTOCOLS)
-_ADDRESS = Rules(("ip", TEXT, check_endpoint_ip), ("hostname?", LABEL), ("nodeName?", SUBDOMAIN))
+
+
+def _ip(path: str, text: str) -> list[Cause]:
+    """Check an address of Endpoints; upstream refuses one that cannot be parsed twice."""
+    wrong = check_endpoint_ip(path, text)
+    if wrong and parse_ip(text) is None:
+        wrong.append(fields.invalid(path, text, "must be a valid IP address"))
+    return wrong
+
+
+_ADDRESS = Rules(("ip", TEXT, _ip), ("hostname?", LABEL), ("nodeName", SUBDOMAIN))
 _REST_OF_PORT = (
     ("port", NUMBER, check_port),
     ("protocol", REQUIRED, _PROTOCOL),
@@ -83,8 +93,9 @@ def _full_name(path: str, name: str) -> list[Cause]:
 def _of_family(family: str) -> Check:
     def check(path: str, address: str) -> list[Cause]:
         wrong = check_endpoint_ip(path, address)
-        if (":" in address) != (family == "IPv6"):
-            wrong.append(fields.invalid(path, address, f"must be an {family} address"))
+        if (":" in address) != (family == "IPv6") and not check_ip(path, address):
+            of_list = path.rpartition("[")[0]
+            wrong.append(fields.invalid(of_list, address, f"must be an {family} address"))
         return wrong
 
     return check
@@ -95,8 +106,6 @@ def _endpoint(address: Check) -> Rules:
         ("[].addresses", Required("must contain at least 1 address"), Few(100)),
         ("[].addresses[]", address),
         ("[].nodeName", SUBDOMAIN),
-        ("[].deprecatedTopology", Few(16)),
-        ("[].deprecatedTopology", names.check_labels),
         ("[].hostname", LABEL),
         ("[].hints.forZones", Few(8), Rules(("[].name", TEXT, UNIQUE, name(names.label_value)))),
         ("[].hints.forNodes", Few(8), Rules(("[].name", TEXT, UNIQUE, SUBDOMAIN))),
@@ -126,7 +135,7 @@ class EndpointSliceStrategy(Strategy):
 
     generation = True
     step_first = False
-    defaults = Defaults(within={"ports": Defaults(empty={"protocol": "TCP"}, absent={"name": ""})})
+    defaults = Defaults(within={"ports": Defaults(absent={"protocol": "TCP", "name": ""})})
     rules = Rules(
         ("addressType", REQUIRED, one_of("FQDN", "IPv4", "IPv6")),
         ("", _of_type),
@@ -136,12 +145,22 @@ class EndpointSliceStrategy(Strategy):
             Rules(
                 ("[].name?", LABEL),
                 ("[].name", TEXT, UNIQUE),
-                ("[].protocol", REQUIRED, _PROTOCOL),
+                ("[].protocol", _PROTOCOL),
                 ("[].appProtocol", QUALIFIED),
                 ("[].port", check_port),
             ),
         ),
     )
+
+    def prepare_create(self, obj: Object) -> None:
+        """Drop `deprecatedTopology`, which only v1beta1 could write."""
+        for endpoint in obj.get("endpoints") or ():
+            endpoint.pop("deprecatedTopology", None)
+
+    def prepare_update(self, new: Object, old: Object) -> None:
+        """Drop it when the endpoints change."""
+        if new.get("endpoints") != old.get("endpoints"):
+            self.prepare_create(new)
 
     def is_change(self, new: Object, old: Object) -> bool:
         """Look at everything, and of the metadata at the labels: they name the Service."""

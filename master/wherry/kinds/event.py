@@ -44,6 +44,7 @@ class EventStrategy(Strategy):
     """An Event about an object, deleted after an hour."""
 
     create_on_update = True
+    any_finalizer = True
 
     check_name = staticmethod(names.path_segment)
 
@@ -81,7 +82,7 @@ def validate_step(new: Object, old: Object) -> list[Cause]:
     return wrong + [
         fields.invalid(_SHOWN.get(field, field), new.get(field, nothing), fields.IMMUTABLE)
         for field, nothing in _UNCHANGED
-        if (new.get(field) or nothing) != (old.get(field) or nothing)
+        if new.get(field, nothing) != old.get(field, nothing)
     ]
 
 
@@ -166,7 +167,10 @@ def from_stored(event: Object) -> Object:
 
 def refused(event: Object, old: Object | None) -> list[Cause]:
     """Return what this version refuses; both as stored."""
-    return validate_new(event) if old is None else validate_step(event, old)
+    wrong = validate_new(event) if old is None else validate_step(event, old)
+    for index, finalizer in enumerate(event["metadata"].get("finalizers", ())):
+        wrong += names.check_standard_finalizer(f"metadata.finalizers[{index}]", finalizer)
+    return wrong
 
 
 # -- what is served -------------------------------------------------------------------------

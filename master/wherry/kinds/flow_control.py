@@ -1,17 +1,20 @@
 """FlowSchema and PriorityLevelConfiguration: flowcontrol's validation."""
 
 import math
+from collections.abc import Mapping
 from typing import Any, ClassVar
 
 from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, Cell, Obj, columns, condition_of
+from wherry.kinds.flow_defaults import CATCH_ALL, LEVELS, SCHEMAS
 from wherry.kinds.flow_rule import FLOW_RULE
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import in_range
 from wherry.kinds.rules.table import (
+    REQUIRED,
     STRUCT,
     SUBDOMAIN,
     TEXT,
@@ -30,7 +33,7 @@ _MOST_QUEUES = 10_000_000
 _MOST_HASH_BITS = 60
 """Bits of the hash that a flow's hand of queues is dealt by."""
 _STATUS = Rules(
-    ("status.conditions[].type", TEXT, UNIQUE, Required("must not be empty")),
+    ("status.conditions[].type", TEXT, UNIQUE, REQUIRED),
 )
 
 
@@ -49,12 +52,42 @@ def _method(path: str, method: Object) -> list[Cause]:
     return [fields.unsupported(f"{path}.type", method, allowed)]
 
 
-class FlowSchemaStrategy(Strategy):
-    """Which requests belong together, and to which level."""
+class _FlowStrategy(Strategy):
+    """Of both kinds: `exempt` and `catch-all` are mandatory, and their specs are fixed.
+
+    Without them a wrong configuration could lock the administrators out, or leave a request
+    without a level.
+    """
 
     generation = True
     status_metadata = ()
+    step_first = False
     first_status: ClassVar[Object] = {}
+    status_rules = _STATUS
+    specs: ClassVar[Mapping[str, Object]]
+    """The specs of the default objects, by name."""
+
+    def validate_create(self, obj: Object) -> list[Cause]:
+        """Hold a mandatory object to its spec; the shares of the exempt level are free."""
+        name, spec = obj["metadata"].get("name"), obj["spec"]
+        if name not in (_EXEMPT_NAME, CATCH_ALL):
+            return []
+        fixed = self.specs[name]
+        free = {"exempt": None} if "exempt" in fixed else {}
+        if spec | free == fixed | free:
+            return []
+        but = " except the 'spec.exempt' field" if free else ""
+        return [fields.invalid("spec", spec, f"spec of '{name}'{but} must equal the fixed value")]
+
+    def validate_update(self, new: Object, old: Object) -> list[Cause]:
+        """Check a changed spec only: an earlier release may have stored another."""
+        return self.validate_create(new) if self.is_change(new, old) else []
+
+
+class FlowSchemaStrategy(_FlowStrategy):
+    """Which requests belong together, and to which level."""
+
+    specs = SCHEMAS
     defaults = Defaults(made={"spec": Defaults(empty={"matchingPrecedence": 1000})})
     rules = Rules(
         (
@@ -71,7 +104,6 @@ class FlowSchemaStrategy(Strategy):
         ),
         ("spec.rules[]", FLOW_RULE),
     )
-    status_rules = _STATUS
 
 
 def _type(_: str, obj: Object) -> list[Cause]:
@@ -148,12 +180,10 @@ def _queues(path: str, queuing: Object) -> list[Cause]:
     return [*wrong, fields.invalid(f"{path}.handSize", hand, detail)] if detail else wrong
 
 
-class PriorityLevelConfigurationStrategy(Strategy):
+class PriorityLevelConfigurationStrategy(_FlowStrategy):
     """How many requests of a level at a time, and how many wait."""
 
-    generation = True
-    status_metadata = ()
-    first_status: ClassVar[Object] = {}
+    specs = LEVELS
     defaults = Defaults(
         made={
             "spec": Defaults(
@@ -178,7 +208,6 @@ class PriorityLevelConfigurationStrategy(Strategy):
         }
     )
     rules = Rules(("", _type), ("spec", _level))
-    status_rules = _STATUS
 
 
 def _missing(obj: Obj, _: float) -> str:

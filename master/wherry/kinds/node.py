@@ -8,6 +8,7 @@ from wherry.kinds.columns import NONE, UNKNOWN, Cell, Obj, columns, condition_of
 from wherry.kinds.pod.resources import check_whole
 from wherry.kinds.resource import PROXY, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
+from wherry.kinds.rules.defaulting import drop_unused
 from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, amount_of, check_cidr, check_families
 from wherry.kinds.strategy import Object, Strategy
 
@@ -18,7 +19,14 @@ class NodeStrategy(Strategy):
     """An agent creates its Node with the status already in it."""
 
     def prepare_create(self, obj: Object) -> None:
+        """Keep the status. Drop the fields of dynamic kubelet configuration, which is gone."""
+        obj.get("spec", {}).pop("configSource", None)
+        obj.get("status", {}).pop("config", None)
+
+    def prepare_update(self, new: Object, old: Object) -> None:
         """Keep the status."""
+        super().prepare_update(new, old)
+        drop_unused(new.get("spec", {}), old.get("spec", {}), "configSource")
 
     def default(self, obj: Object) -> None:
         """Fill allocatable from capacity, and keep podCIDR and podCIDRs the same."""
@@ -27,8 +35,9 @@ class NodeStrategy(Strategy):
             spec["podCIDR"], spec["podCIDRs"] = cidrs[0], cidrs
         _allocatable(obj.get("status", {}))
 
-    def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
+    def prepare_status(self, new: Object, old: Object) -> None:
         """Fill allocatable from capacity."""
+        drop_unused(new.get("status", {}), old.get("status", {}), "config")
         _allocatable(new.get("status", {}))
 
     def validate(self, obj: Object) -> list[Cause]:

@@ -15,7 +15,7 @@ from wherry.kinds.pod.resources import (
 )
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import quantities
+from wherry.kinds.rules.formats import amount_of, quantities
 from wherry.kinds.strategy import Object, Strategy
 
 Parsed = dict[str, dict[str, Fraction]]
@@ -228,8 +228,11 @@ def _limit(path: str, item: Object) -> list[Cause]:
 def _bounds(path: str, item: Object) -> list[Cause]:
     wrong: list[Cause] = []
     parsed: Parsed = {
-        kind: quantities(f"{path}.{kind}", item.get(kind, {}), wrong) for kind in _KINDS
+        kind: {name: amount_of(shown) for name, shown in item.get(kind, {}).items()}
+        for kind in _KINDS
     }
+    if item.get("type") == "Pod":  # refused as such
+        parsed["default"] = parsed["defaultRequest"] = {}
     for name in sorted({name for amounts in parsed.values() for name in amounts}):
         for low, high, where, detail in _PAIRS:
             if name not in parsed[low] or name not in parsed[high]:

@@ -7,6 +7,7 @@ from wherry.kinds.resource import ALL, PROXY, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import (
+    MAPPED_IP,
     PROTOCOLS,
     check_cidr,
     check_endpoint_ip,
@@ -31,7 +32,7 @@ _TYPES = ("ClusterIP", "ExternalName", "LoadBalancer", "NodePort")
 _POLICIES = ("Cluster", "Local")
 _OUTSIDE = ("NodePort", "LoadBalancer")
 _BALANCER_ONLY = ("allocateLoadBalancerNodePorts", "loadBalancerClass")
-_DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
+_DISTRIBUTIONS = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _ONLY_BALANCED = "may only be used when `type` is 'LoadBalancer'"
 _AFFINITIES = ("ClientIP", "None")
 _AFFINITY_S = 10800
@@ -118,7 +119,10 @@ class ServiceStrategy(Strategy):
     def validate(self, obj: Object) -> list[Cause]:
         """Return everything that is wrong with the Service, in upstream's order."""
         spec, annotations = obj["spec"], obj.get("metadata", {}).get("annotations", {})
-        wrong = _topology(annotations)
+        wrong = validate_addresses(spec)
+        if _ends_validation(wrong):
+            return wrong
+        wrong += _topology(annotations)
         wrong += _of_type(spec)
         several, taken = len(spec.get("ports", ())) > 1, set[str]()
         for index, port in enumerate(spec.get("ports", ())):
@@ -126,7 +130,6 @@ class ServiceStrategy(Strategy):
         wrong += names.check_labels("spec.selector", spec.get("selector", {}))
         wrong += choice("spec", spec, "sessionAffinity", _AFFINITIES)
         wrong += _affinity(spec)
-        wrong += validate_addresses(spec)
         for index, ip in enumerate(spec.get("externalIPs", ())):
             wrong += check_endpoint_ip(f"spec.externalIPs[{index}]", ip)
         wrong += choice("spec", spec, "type", _TYPES)
@@ -137,6 +140,8 @@ class ServiceStrategy(Strategy):
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Keep address and load balancer for as long as there are any."""
         was, is_ = old["spec"], new["spec"]
+        if _ends_validation(validate_addresses(is_)):
+            return []
         wrong = validate_addresses_update(is_, was)
         if was.get("type") == is_.get("type") == "LoadBalancer":
             now = is_.get("loadBalancerClass")
@@ -172,6 +177,14 @@ class ServiceStrategy(Strategy):
     def warnings(self, obj: Object) -> list[str]:
         """Warn of what is old, and of what the type makes meaningless."""
         return service_warnings(obj)
+
+
+def _ends_validation(of_addresses: list[Cause]) -> bool:
+    """Tell whether faults of the addresses are the whole answer: upstream's allocator comes first.
+
+    The ratchet may let a stored IPv4-mapped address pass, so that one must hide no other fault.
+    """
+    return any(not cause.message.endswith(MAPPED_IP) for cause in of_addresses)
 
 
 def is_checked(spec: Object) -> bool:

@@ -29,7 +29,8 @@ from wherry.kinds.rules.table import (
     one_of,
 )
 from wherry.kinds.strategy import Object, Strategy
-from wherry.kinds.volume import check_parameters
+from wherry.kinds.volume import check_parameters, check_source
+from wherry.kinds.volume_claim_spec import check_access_modes
 
 _LEAST_PERIOD_S = 10
 _MOST_NODE_ID = 256
@@ -75,6 +76,7 @@ class CSIDriverStrategy(Strategy):
     """What a driver can do; the driver's name is the object's."""
 
     generation = True
+    first_generation = False
     unconditional_update = False
     defaults = Defaults(
         made={
@@ -176,6 +178,34 @@ def _one_source(path: str, source: Object) -> list[Cause]:
     return [fields.required(f"{path}.persistentVolumeName", detail)]
 
 
+def _inline(path: str, source: Object) -> list[Cause]:
+    """Check a volume that has no PersistentVolume: one of CSI, without what only binding needs."""
+    if source.keys() != {"inlineVolumeSpec"}:
+        return []
+    spec, path = source["inlineVolumeSpec"], f"{path}.inlineVolumeSpec"
+    refused = {
+        field: "may not be specified"
+        for field in ("claimRef", "capacity", "nodeAffinity", "storageClassName")
+        if field in spec
+    }
+    if spec.get("persistentVolumeReclaimPolicy", "Retain") != "Retain":
+        refused["persistentVolumeReclaimPolicy"] = "may only be Retain"
+    if spec.get("volumeMode", "Filesystem") != "Filesystem":
+        refused["volumeMode"] = "may not specify volumeMode other than Filesystem"
+    wrong = [
+        fields.forbidden(f"{path}.{field}", f"{why} {_INLINE}") for field, why in refused.items()
+    ]
+    return wrong + _INLINE_SPEC(path, spec)
+
+
+_INLINE = "in the context of inline volumes"
+_INLINE_SPEC = Rules(
+    ("csi", Required(f"has to be specified {_INLINE}", may_be_empty=True)),
+    ("accessModes", REQUIRED, check_access_modes),
+    ("", check_source),
+)
+
+
 def _notes(path: str, notes: dict[str, str]) -> list[Cause]:
     size = sum(len(k.encode()) + len(v.encode()) for k, v in notes.items())
     return [fields.too_long(path, _MOST_NOTES)] if size > _MOST_NOTES else []
@@ -217,13 +247,15 @@ class VolumeAttachmentStrategy(Strategy):
         ("status.detachError.errorCode", _code),
     )
 
-    _names = Rules(
-        ("attacher", TEXT, check_driver_name), ("source.persistentVolumeName", SUBDOMAIN)
+    _when_new = Rules(
+        ("attacher", TEXT, check_driver_name),
+        ("source.persistentVolumeName", SUBDOMAIN),
+        ("source", _inline),
     )
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check the names that an older version did not look at."""
-        return self._names("spec", obj.get("spec", {}))
+        """Check what an older version did not look at."""
+        return self._when_new("spec", obj.get("spec", {}))
 
 
 def _amount(path: str, shown: str) -> list[Cause]:

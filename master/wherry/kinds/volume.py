@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from fractions import Fraction
+from math import floor
 from posixpath import normpath
 from typing import Any, ClassVar, Final
 
@@ -11,7 +12,7 @@ from wherry.api.objects.storage import BETA_CLASS, IS_DEFAULT_CLASS
 from wherry.kinds.columns import UNSET, Cell, Obj, columns, field, flag, name_of
 from wherry.kinds.pod import defaults
 from wherry.kinds.pod.scheduling import validate_node_selector
-from wherry.kinds.pod.volume_source import OLD_VOLUMES, ORDER, PERSISTENT, check_portal
+from wherry.kinds.pod.volume_source import OLD_VOLUMES, PERSISTENT, check_portal
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
@@ -33,7 +34,8 @@ from wherry.kinds.volume_claim_spec import (
     VOLUME_MODE,
     check_access_modes,
     check_size,
-    mirror_data_source,
+    ignored_data_source,
+    mirrored,
     validate_claim_spec,
 )
 
@@ -46,6 +48,19 @@ _OLD_POLICY = (
     "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic "
     "provisioning."
 )
+_RESIZE_STATES: Final = (
+    "ControllerResizeInProgress",
+    "ControllerResizeInfeasible",
+    "NodeResizeInProgress",
+    "NodeResizeInfeasible",
+    "NodeResizePending",
+)
+_SOURCES: Final = """
+    hostPath gcePersistentDisk awsElasticBlockStore glusterfs flocker nfs rbd quobyte cephfs iscsi
+    cinder fc flexVolume azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk scaleIO
+    local storageos csi
+""".split()  # noqa: SIM905
+"""Of several sources of a volume, the first in this order counts."""
 _FINAL_LABELS: Final = {
     "failure-domain.beta.kubernetes.io/zone": "topology.kubernetes.io/zone",
     "failure-domain.beta.kubernetes.io/region": "topology.kubernetes.io/region",
@@ -58,10 +73,42 @@ _FINAL_LABELS: Final = {
 def _amounts(path: str, amounts: Object) -> list[Cause]:
     detail = "must be a valid resource quantity"
     return [
-        fields.invalid(f"{path}[{name}]", shown, detail)
+        fields.invalid(f"{path}[{name}]", floor(amount_of(shown)), detail)
         for name, shown in amounts.items()
         if amount_of(shown) < 0
     ]
+
+
+def _resized(path: str, name: str) -> list[Cause]:
+    """Check the name of what a claim is resized in: storage, or a resource of another domain."""
+    if wrong := QUALIFIED(path, name):
+        return wrong
+    native = "/" not in name or "kubernetes.io/" in name
+    return one_of("storage")(path, name) if native else []
+
+
+def _allocated(path: str, amounts: Object) -> list[Cause]:
+    return [
+        cause
+        for name, shown in amounts.items()
+        for cause in _resized(path, name) or _amounts(path, {name: shown})
+    ]
+
+
+def _resize_states(path: str, states: Object) -> list[Cause]:
+    """Check how far each resize is. For a wrong state, upstream shows the resource's name."""
+    wrong: list[Cause] = []
+    for name, state in states.items():
+        wrong += _resized(path, name)
+        if state not in _RESIZE_STATES:
+            wrong.append(fields.unsupported(path, name, _RESIZE_STATES))
+    return wrong
+
+
+def _settle_data_source(claim: Object, was: Object) -> None:
+    spec = claim.get("spec", {})
+    ignored = ignored_data_source(spec, was)
+    claim["spec"] = mirrored({key: value for key, value in spec.items() if key not in ignored})
 
 
 class PersistentVolumeClaimStrategy(Strategy):
@@ -71,18 +118,21 @@ class PersistentVolumeClaimStrategy(Strategy):
         made={"spec": defaults.CLAIM_SPEC, "status": Defaults(empty={"phase": "Pending"})}
     )
     rules = Rules(("spec", validate_claim_spec))
-    status_rules = Rules(("status.capacity", _amounts), ("status.allocatedResources", _amounts))
+    status_rules = Rules(
+        ("status.capacity", _amounts),
+        ("status.allocatedResourceStatuses", _resize_states),
+        ("status.allocatedResources", _allocated),
+    )
 
     def prepare_create(self, obj: Object) -> None:
         """Drop the status, and name the data source in both of its fields."""
         super().prepare_create(obj)
-        mirror_data_source(obj.get("spec", {}))
+        _settle_data_source(obj, {})
 
     def prepare_update(self, new: Object, old: Object) -> None:
         """Keep the status; a manifest that names the data source once is no change."""
         super().prepare_update(new, old)
-        if {"dataSource", "dataSourceRef"} <= old.get("spec", {}).keys():
-            mirror_data_source(new.get("spec", {}))
+        _settle_data_source(new, old.get("spec", {}))
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
         """Give a status without a phase the first."""
@@ -90,23 +140,25 @@ class PersistentVolumeClaimStrategy(Strategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Let a bound claim grow, and a claim be bound."""
-        was, is_ = old.get("spec", {}), new["spec"]
+        was, is_ = mirrored(old.get("spec", {})), new["spec"]
         bound = old.get("status", {}).get("phase") == "Bound"
         wrong = _class_annotation(new, old)
-        if _fixed(is_, is_, was, bound=bound) != _fixed(was, is_, was, bound=bound):
+        if _fixed(is_, was, bound=bound) != _fixed(was, was, bound=bound):
             wrong.append(fields.forbidden("spec", _CLAIM_IS_FIXED))
         size, has = _size(is_), old.get("status", {}).get("capacity", {}).get("storage", "0")
         if size < _size(was) and size <= amount_of(has):
             detail = "field can not be less than status.capacity"
             wrong.append(fields.forbidden("spec.resources.requests.storage", detail))
         wrong += unchanged("", is_, was, "volumeMode")
-        return wrong + _attributes(is_, was)
+        return wrong + _attributes(is_, old)
 
     def warnings(self, obj: Object) -> list[str]:
-        """Warn of a class that is named as it was once."""
-        if BETA_CLASS not in obj.get("metadata", {}).get("annotations", {}):
-            return []
-        return [f"metadata.annotations[{BETA_CLASS}]: {_OLD_CLASS}"]
+        """Warn of a data source that is dropped, and of a class that is named as it was once."""
+        ignored = ignored_data_source(obj.get("spec", {}), {})
+        found = [f"spec.{name} is ignored: {why}" for name, why in ignored.items()]
+        if BETA_CLASS in obj.get("metadata", {}).get("annotations", {}):
+            found.append(f"metadata.annotations[{BETA_CLASS}]: {_OLD_CLASS}")
+        return found
 
 
 def _class_annotation(new: Object, old: Object) -> list[Cause]:
@@ -117,7 +169,7 @@ def _class_annotation(new: Object, old: Object) -> list[Cause]:
     return [fields.invalid(f"metadata.annotations.{BETA_CLASS}", now, fields.IMMUTABLE)]
 
 
-def _fixed(spec: Object, new: Object, was: Object, *, bound: bool) -> Object:
+def _fixed(spec: Object, was: Object, *, bound: bool) -> Object:
     """Return what of `spec`, one side of an update, may not differ from the other's."""
     fixed = dict(spec)
     if not was.get("volumeName"):
@@ -126,21 +178,25 @@ def _fixed(spec: Object, new: Object, was: Object, *, bound: bool) -> Object:
         fixed.pop("storageClassName", None)
     if not bound:
         return fixed
-    if "volumeAttributesClassName" in new:
-        fixed.pop("volumeAttributesClassName", None)
+    fixed.pop("volumeAttributesClassName", None)
     resources = dict(spec.get("resources", {}))
     requests = {k: v for k, v in resources.get("requests", {}).items() if k != "storage"}
     fixed["resources"] = {**resources, "requests": requests}
     return fixed
 
 
-def _attributes(is_: Object, was: Object) -> list[Cause]:
-    """Let the class of attributes be changed for another, but not for none."""
+def _attributes(is_: Object, old: Object) -> list[Cause]:
+    """Let a class of attributes that is in effect be changed for another, but not for none."""
     at, field = "spec.volumeAttributesClassName", "volumeAttributesClassName"
-    if field not in was or is_.get(field) == was[field] or is_.get(field):
+    current = "currentVolumeAttributesClassName"
+    if (
+        is_.get(field)
+        or is_.get(field) == old["spec"].get(field)
+        or current not in old.get("status", {})
+    ):
         return []
-    what = "an empty string" if field in is_ else "nil"
-    return [fields.forbidden(at, f"update from non-nil value to {what} is forbidden")]
+    what = "empty string" if field in is_ else "nil"
+    return [fields.forbidden(at, f"update to {what} is forbidden when status.{current} is not nil")]
 
 
 def _size(spec: Object) -> Fraction:
@@ -156,29 +212,31 @@ def _capacity(path: str, capacity: Object) -> list[Cause]:
     return wrong
 
 
-def _source(_: str, volume: Object) -> list[Cause]:
-    spec = volume["spec"]
-    kinds = sorted(_source_of(spec), key=ORDER.index)
-    if not kinds:
-        return [fields.required("spec", "must specify a volume type")]
-    first, *others = kinds
-    wrong = list(PERSISTENT[first](f"spec.{first}", spec[first]))
+def check_source(path: str, spec: Object, name: str = "") -> list[Cause]:
+    """Check that the spec of the volume `name` has one source. Two paths are spelled as upstream's."""
+    given = [kind for kind in _SOURCES if kind in spec]
+    if not given:
+        return [fields.required(path, "must specify a volume type")]
+    first, *others = given
+    at = f"{path}.{'persistentDisk' if first == 'gcePersistentDisk' else first}"
+    wrong = list(PERSISTENT[first](at, spec[first]))
     if first == "iscsi":
-        wrong += check_portal("spec", volume["metadata"].get("name", ""), spec["iscsi"])
+        wrong += check_portal(path, name, spec["iscsi"])
+    if first == "local" and "nodeAffinity" not in spec:
+        wrong.append(fields.required(f"{path}.nodeAffinity", "Local volume requires node affinity"))
+    detail = "may not specify more than 1 volume type"
     return wrong + [
-        fields.forbidden(f"spec.{kind}", "may not specify more than 1 volume type")
+        fields.forbidden(f"{path}.{'cephFS' if kind == 'cephfs' else kind}", detail)
         for kind in others
     ]
 
 
+def _source(_: str, volume: Object) -> list[Cause]:
+    return check_source("spec", volume["spec"], volume["metadata"].get("name", ""))
+
+
 def _source_of(spec: Object) -> Object:
     return {kind: value for kind, value in spec.items() if kind in PERSISTENT}
-
-
-def _local(path: str, spec: Object) -> list[Cause]:
-    if "local" not in spec or "nodeAffinity" in spec:
-        return []
-    return [fields.required(f"{path}.nodeAffinity", "Local volume requires node affinity")]
 
 
 def _recycled(path: str, spec: Object) -> list[Cause]:
@@ -244,7 +302,7 @@ class PersistentVolumeStrategy(Strategy):
             validate_node_selector,
         ),
         ("", _source),
-        ("spec", _local, _recycled),
+        ("spec", _recycled),
         ("spec.storageClassName?", SUBDOMAIN),
         *under("spec", VOLUME_MODE),
         ("spec", _attributes_class),
@@ -253,6 +311,15 @@ class PersistentVolumeStrategy(Strategy):
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
         """Give a status without a phase the first."""
         new.setdefault("status", {}).setdefault("phase", "Pending")
+
+    def date(self, new: Object, old: Object | None, now: str) -> None:
+        """Date the phase when it changes, unless the client has."""
+        status, was = new.get("status", {}), (old or {}).get("status", {})
+        stated, since = (each.get("lastPhaseTransitionTime") for each in (status, was))
+        if status.get("phase") != was.get("phase") and stated in (None, since):
+            status["lastPhaseTransitionTime"] = now
+        elif since and not stated:
+            status["lastPhaseTransitionTime"] = since
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Keep the source and the mode."""
@@ -313,6 +380,19 @@ def _lower_name(path: str, name: str) -> list[Cause]:
     return names.check(path, name.lower(), names.qualified_name)
 
 
+def _topologies(path: str, terms: list[Object]) -> list[Cause]:
+    """Refuse a term that was there before; an empty one counts as such."""
+    seen: set[frozenset[object]] = {frozenset()}
+    wrong: list[Cause] = []
+    for index, term in enumerate(terms):
+        expressions = term.get("matchLabelExpressions", ())
+        by_key = {each.get("key"): frozenset(each.get("values", ())) for each in expressions}
+        if (found := frozenset(by_key.items())) in seen:
+            wrong.append(fields.duplicate(f"{path}[{index}].matchLabelExpressions", ""))
+        seen.add(found)
+    return wrong
+
+
 class StorageClassStrategy(Strategy):
     """How storage of a sort is made."""
 
@@ -322,8 +402,9 @@ class StorageClassStrategy(Strategy):
         ("parameters", check_parameters),
         ("reclaimPolicy", one_of("Delete", "Retain")),
         ("volumeBindingMode", one_of("Immediate", "WaitForFirstConsumer")),
-        ("allowedTopologies[].matchLabelExpressions[].values", REQUIRED),
+        ("allowedTopologies[].matchLabelExpressions[].values", REQUIRED, Rules(("[]", UNIQUE))),
         ("allowedTopologies[].matchLabelExpressions[].key", TEXT, QUALIFIED, UNIQUE),
+        ("allowedTopologies", _topologies),
     )
     fixed = ("volumeBindingMode",)
 

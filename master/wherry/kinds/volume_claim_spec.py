@@ -11,6 +11,7 @@ from wherry.kinds.rules.table import SUBDOMAIN, Required, Row, Rules, one_of
 
 Object = dict[str, Any]
 _MODES = ("ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod")
+_CLASSIC_SOURCES = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))
 VOLUME_MODE: Final[Row] = ("volumeMode", one_of("Block", "Filesystem"))
 
 
@@ -48,12 +49,33 @@ def _source(path: str, source: Object) -> list[Cause]:
     return wrong
 
 
-def mirror_data_source(spec: Object) -> None:
-    """Copy `dataSource` and `dataSourceRef` to each other; a provisioner may read only one."""
-    source = spec.get("dataSourceRef") or spec.get("dataSource")
-    if source and not source.get("namespace") and not _source("", source):
-        for field in ("dataSource", "dataSourceRef"):
-            spec.setdefault(field, {key: source[key] for key in source if key != "namespace"})
+def ignored_data_source(spec: Object, was: Object) -> dict[str, str]:
+    """Return the data sources that are dropped from a claim, each with the reason.
+
+    `dataSource` alone has always ignored what it does not know. A source in another namespace is
+    behind a gate that is off. `was` is the stored spec, whose sources stay.
+    """
+    ignored: dict[str, str] = {}
+    if spec.get("dataSourceRef", {}).get("namespace") and "dataSourceRef" not in was:
+        ignored["dataSourceRef"] = "a source in another namespace is not supported"
+    source = spec.get("dataSource")
+    alone = "dataSourceRef" in ignored or "dataSourceRef" not in spec
+    if source is None or not alone or "dataSource" in was or "dataSourceRef" in was:
+        return ignored
+    if (source.get("apiGroup", ""), source.get("kind")) not in _CLASSIC_SOURCES:
+        ignored["dataSource"] = (
+            "it names no PersistentVolumeClaim or VolumeSnapshot; use dataSourceRef"
+        )
+    return ignored
+
+
+def mirrored(spec: Object) -> Object:
+    """Return the spec with its data source in both fields; a provisioner may read only one."""
+    source = spec.get("dataSourceRef", spec.get("dataSource"))
+    if source is None or source.get("namespace"):
+        return spec
+    plain = {key: value for key, value in source.items() if key != "namespace"}
+    return {"dataSource": plain, "dataSourceRef": dict(plain)} | spec
 
 
 def _same_source(path: str, spec: Object) -> list[Cause]:

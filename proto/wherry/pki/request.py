@@ -12,8 +12,8 @@ from ipaddress import IPv4Address, IPv6Address
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import NameOID
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+from cryptography.x509.oid import NameOID, SignatureAlgorithmOID
 
 from wherry.pki.certificates import PublicKey, alternative_names, distinguished_name
 from wherry.pki.subject import Subject
@@ -57,7 +57,7 @@ def parse_request(pem: bytes) -> Request:
         raise ValueError("PEM block type must be CERTIFICATE REQUEST")
     try:
         request = x509.load_pem_x509_csr(pem)
-        signed = request.is_signature_valid
+        signed = request.is_signature_valid or _is_signed_with_sha1(request)
         key = request.public_key()
         names = _alternative_names(request)
     except (
@@ -125,6 +125,27 @@ def signed_by(certificate: bytes, ca: bytes, *, now_s: float) -> bool:
         return False
     now = datetime.fromtimestamp(now_s, UTC)
     return loaded.not_valid_before_utc <= now < loaded.not_valid_after_utc
+
+
+def _is_signed_with_sha1(request: x509.CertificateSigningRequest) -> bool:
+    """Verify a signature that Kubernetes accepts and `is_signature_valid` does not.
+
+    It only proves that the requester has the key. The certificate is never signed with SHA-1.
+    """
+    key, algorithm = request.public_key(), request.signature_algorithm_oid
+    signed, sha1 = (request.signature, request.tbs_certrequest_bytes), hashes.SHA1()  # noqa: S303
+    try:
+        if algorithm == SignatureAlgorithmOID.RSA_WITH_SHA1 and isinstance(key, rsa.RSAPublicKey):
+            key.verify(*signed, padding.PKCS1v15(), sha1)
+        elif algorithm == SignatureAlgorithmOID.ECDSA_WITH_SHA1 and isinstance(
+            key, ec.EllipticCurvePublicKey
+        ):
+            key.verify(*signed, ec.ECDSA(sha1))
+        else:
+            return False
+    except InvalidSignature:
+        return False
+    return True
 
 
 def _private(key: bytes) -> ec.EllipticCurvePrivateKey:

@@ -47,7 +47,7 @@ def one(**fields: Any) -> Json:
         ({"devices": [{"name": "a"}] * 2}, ['spec.devices[1].name: Duplicate value: "a"']),
         (one(attributes={"v": {"version": "1"}}), [f"{D}.attributes[v].version: Invalid"]),
         (one(attributes={"a-b": {"int": 1}}), [f'{D}.attributes[a-b]: Invalid value: "a-b"']),
-        (one(attributes={"v": {}}), [f"{D}.attributes[v]: Invalid"]),
+        (one(attributes={"v": {}}), [f"{D}.attributes[v]: Required"]),
         (one(attributes={"v": {"ints": [1]}}), [f"{D}.attributes[v].ints: Forbidden"]),
         (
             one(capacity={"c": {"value": "1", "requestPolicy": {}}}),
@@ -68,7 +68,7 @@ def test_slices(spec: Json, expected: list[str]) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("", "Required"),
+        ("", "Syntax error"),
         ("1 +", "compilation failed"),
         ("device.typo", "undefined field"),
         ("device.driver", "must evaluate to bool"),

@@ -34,7 +34,9 @@ def behavior(**rules: Any) -> dict[str, Any]:
     [
         ({}, []),
         ({"spec": {"minReplicas": 0}},
-         ["spec.minReplicas: Invalid value: 0: must be greater than or equal to 1"]),
+         ["spec.minReplicas: Invalid value: 0: must be greater than or equal to 1",
+          "spec.metrics: Forbidden: must specify at least one Object or External metric to support "
+          "scaling to zero replicas"]),
         ({"spec": {"minReplicas": -1, "maxReplicas": -2}},
          ["spec.minReplicas: Invalid value: -1: must be greater than or equal to 1",
           "spec.maxReplicas: Invalid value: -2: must be greater than 0",
@@ -120,8 +122,7 @@ def behavior(**rules: Any) -> dict[str, Any]:
          ["spec.behavior.scaleUp.policies: Required value: must specify at least one Policy"]),
         (behavior(scaleUp={"tolerance": "0.05"}), []),
         (behavior(scaleUp={"tolerance": "-1m"}),
-         ['spec.behavior.scaleUp.tolerance: Invalid value: "-1m": must be greater than or equal to '
-          "zero"]),
+         ['spec.behavior.scaleUp.tolerance: Invalid value: "-1m": must be greater than or equal to 0']),
     ],
 )  # fmt: skip
 def test_autoscalers(change: dict[str, Any], expected: list[str]) -> None:

@@ -42,7 +42,7 @@ SUB = {"name": "b", "deviceClassName": "gpu"}
         (claim(), []),
         (claim({"name": "a", "firstAvailable": [SUB]}), []),
         (claim({"name": "A", "exactly": GPU}), [f'{Q}.name: Invalid value: "A"']),
-        (claim({"exactly": GPU}), [f"{Q}.name: Required value"]),
+        (claim({"exactly": GPU}), [f'{Q}.name: Invalid value: ""']),
         (claim({"name": "a"}), [f"{Q}: Required value: {ONE_OF}"]),
         (claim({"name": "a", "exactly": GPU, "firstAvailable": [SUB]}),
          [f"{Q}: Invalid value: null: {ONE_OF}, but multiple fields are set"]),

@@ -107,7 +107,7 @@ def test_the_server_says_who_asks_whatever_the_client_says() -> None:
             },
             "cannot read the certificate request",
         ),
-        ({"usages": []}, "spec.usages: Required value: usages must be provided"),
+        ({"usages": []}, "spec.usages: Required value"),
         ({"usages": ["fly"]}, 'spec.usages[0]: Unsupported value: "fly"'),
         ({"usages": ["any", "any"]}, 'spec.usages[1]: Duplicate value: "any"'),
         ({"usages": ["x", "x"]}, 'spec.usages[1]: Duplicate value: "x"'),

@@ -57,7 +57,6 @@ RBAC = "rbac.authorization.k8s.io/v1"
             [
                 'spec.nfs.path: Invalid value: "p": must be an absolute path',
                 "spec.local: Forbidden: may not specify more than 1 volume type",
-                "spec.nodeAffinity: Required value: Local volume requires node affinity",
             ],
         ),
         (

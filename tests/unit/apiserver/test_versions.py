@@ -70,7 +70,10 @@ STATUS = {
     "currentReplicas": 2,
     "desiredReplicas": 3,
     "currentMetrics": [
-        {"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 9}}},
+        {
+            "type": "Resource",
+            "resource": {"name": "cpu", "current": {"averageUtilization": 9, "averageValue": "9m"}},
+        },
         {
             "type": "Pods",
             "pods": {"metric": {"name": "requests"}, "current": {"averageValue": "7"}},
@@ -111,7 +114,15 @@ def test_v1_says_metrics_in_its_own_words() -> None:
         {"type": "Resource", "resource": {"name": "memory", "targetAverageUtilization": 70}}
     ]
     assert orjson.loads(notes[autoscaling.CURRENT_METRICS]) == [
-        {"type": "Pods", "pods": {"metricName": "requests", "currentAverageValue": "7"}}
+        {
+            "type": "Resource",
+            "resource": {
+                "name": "cpu",
+                "currentAverageUtilization": 9,
+                "currentAverageValue": "9m",
+            },
+        },
+        {"type": "Pods", "pods": {"metricName": "requests", "currentAverageValue": "7"}},
     ]
 
 

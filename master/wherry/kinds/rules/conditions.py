@@ -41,10 +41,10 @@ def _condition(path: str, condition: Object) -> list[Cause]:
         detail = "must be greater than or equal to zero"
         wrong.append(fields.invalid(f"{path}.observedGeneration", observed, detail))
     if not condition.get("lastTransitionTime"):
-        wrong.append(fields.required(f"{path}.lastTransitionTime", "must be set"))
+        wrong.append(fields.required(f"{path}.lastTransitionTime"))
     at = f"{path}.reason"
     if not reason:
-        wrong.append(fields.required(at, "must be set"))
+        wrong.append(fields.required(at))
     else:
         if not _REASON.fullmatch(reason):
             wrong.append(fields.invalid(at, reason, _REASON_TEXT))

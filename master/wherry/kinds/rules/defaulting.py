@@ -67,3 +67,10 @@ class Defaults:
 
 NOTHING = Defaults()
 """The table of a struct that is only made."""
+
+
+def drop_unused(new: Object, old: Object, *fields: str) -> None:
+    """Drop the fields of a feature that is off, unless the stored struct `old` has them."""
+    for field in fields:
+        if field not in old:
+            new.pop(field, None)

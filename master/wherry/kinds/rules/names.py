@@ -340,11 +340,12 @@ def _finalizers(finalizers: list[str], *, any_name: bool) -> list[Cause]:
         detail = "finalizer orphan and foregroundDeletion cannot be both set"
         wrong.append(fields.invalid(path, finalizers, detail))
     for index, finalizer in enumerate(() if any_name else finalizers):
-        wrong += _standard(f"{path}[{index}]", finalizer)
+        wrong += check_standard_finalizer(f"{path}[{index}]", finalizer)
     return wrong
 
 
-def _standard(path: str, finalizer: str) -> list[Cause]:
+def check_standard_finalizer(path: str, finalizer: str) -> list[Cause]:
+    """Check that a finalizer is one of Kubernetes' own, or has a domain."""
     if "/" in finalizer or finalizer in _STANDARD_FINALIZERS:
         return []
     detail = "name is neither a standard finalizer name nor is it fully qualified"
@@ -353,7 +354,7 @@ def _standard(path: str, finalizer: str) -> list[Cause]:
 
 def check_finalizer(path: str, finalizer: str) -> list[Cause]:
     """Check the name of one who is asked before an object goes."""
-    return check(path, finalizer, qualified_name) + _standard(path, finalizer)
+    return check(path, finalizer, qualified_name) + check_standard_finalizer(path, finalizer)
 
 
 def validate_metadata_update(new: dict[str, Any], old: dict[str, Any]) -> list[Cause]:

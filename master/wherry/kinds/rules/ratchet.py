@@ -17,10 +17,40 @@ from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import MAPPED_CIDR, MAPPED_IP
 
 _INDEX: Final = re.compile(r"\[\d+\]")
-_LATER: Final = re.compile(
-    r"\.windowsOptions\.\w+: Invalid|: If pod contains any hostProcess|: hostNetwork must be true if"
-    r"|\.volumeDevices: Forbidden|\.appProtocol: Invalid|^allowedTopologies\S+: Duplicate"
+_PATTERNS: Final = (
+    # pods
+    r"\.windowsOptions\.\w+: Invalid",
+    r": If pod contains any hostProcess",
+    r": hostNetwork must be true if",
+    r"\.volumeDevices: Forbidden",
+    r"\.fileKeyRef\.volumeName: ",
+    r"\.clusterTrustBundle\.(labelSelector|signerName)",
+    r"\.resources: Forbidden: may not be set for a windows",
+    r"aggregate container limits",
+    r"^spec\.ephemeralContainers\S+: Forbidden",
+    r"^scheduling\.tolerations\S+: Duplicate",
+    r"^spec\.template\.spec\.volumes\S+\.(name|claimName): Required",
+    r"^status\.\S*(allocatedResourcesStatus|extendedResourceClaimStatus|user\.linux)",
+    r"^status\.\S*(observedGeneration|terminatingReplicas)",
+    # CEL
+    r": ERROR: <input>:\S+ (expected type '|found no matching overload for 'reverse')",
+    # network
+    r"\.appProtocol: Invalid",
+    r"^subsets\S+\.nodeName: Invalid",
+    # storage
+    r"^allowedTopologies\S+: Duplicate",
+    r"^status\.allocatedResource(s|Statuses): ",
+    # devices
+    r"^spec\.extendedResourceName: ",
+    r"\.(allNodes|perDeviceNodeSelection): Invalid",
+    r"\.binding(Failure)?Conditions",
+    r"\.counters\[",
+    r"\.requestPolicy\.valid",
+    r"^status\.devices\[",
+    # autoscalers
+    r"^spec\.behavior\.\w+\.policies: Required",
 )
+_LATER: Final = re.compile("|".join(_PATTERNS))
 """Causes of rules that release 8e0634af did not have, as `field: message`."""
 
 

@@ -5,21 +5,30 @@ from typing import Final
 import orjson
 
 from wherry.api import kinds
-from wherry.apiserver.access.authorization.references import values_at
+from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.device_claim_status import results_of
+from wherry.kinds.rules import fields
 
 _LABEL: Final = "resource.kubernetes.io/admin-access"
-_PATHS: Final = (
-    "spec.devices.requests.exactly.adminAccess",
-    "spec.spec.devices.requests.exactly.adminAccess",
-    "status.allocation.devices.results.adminAccess",
-)
 
 
-def _asked(obj: Object) -> set[str]:
-    return {path for path in _PATHS if any(values_at(obj, path))}
+def _asked(obj: Object) -> dict[str, str]:
+    """Return the path of the first `adminAccess` in the spec and in the status, as upstream has it."""
+    spec = obj.get("spec", {})
+    requests = spec.get("spec", spec).get("devices", {}).get("requests", ())
+    lists = {
+        "spec.devices.requests": [request.get("exactly", {}) for request in requests],
+        "status.allocation.devices.results": results_of(obj),
+    }
+    found: dict[str, str] = {}
+    for path, entries in lists.items():
+        for index, entry in enumerate(entries):
+            if entry.get("adminAccess"):
+                found.setdefault(path, f"{path}[{index}].adminAccess")
+    return found
 
 
 class DeviceAdminAccess(Plugin):
@@ -31,7 +40,9 @@ class DeviceAdminAccess(Plugin):
 
     async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse a new request or allocation with `adminAccess` in other namespaces."""
-        if _asked(attempt.object) <= _asked(attempt.old or {}):
+        granted = _asked(attempt.old or {})
+        asked = [at for part, at in _asked(attempt.object).items() if part not in granted]
+        if not asked:
             return
         found = await view.find(
             BUILT_IN[kinds.NAMESPACE], "", attempt.request.namespace, fresh=True
@@ -39,4 +50,6 @@ class DeviceAdminAccess(Plugin):
         labels = orjson.loads(found.object)["metadata"].get("labels", {}) if found else {}
         if labels.get(_LABEL) != "true":
             needs = f"the `{_LABEL}: true` label on the containing namespace"
-            raise attempt.forbidden(f"admin access to devices requires {needs}")
+            cause = fields.forbidden(asked[0], f"admin access to devices requires {needs}")
+            name = attempt.object["metadata"]["name"]
+            raise refusal.invalid(attempt.request.resource, name, [cause])
