@@ -8,6 +8,7 @@ import msgspec
 import orjson
 
 from wherry.api.errors import AlreadyExistsError, Cause, InvalidError, NotFoundError
+from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.bodies.patch import copy_json
@@ -144,6 +145,8 @@ async def _plan_part(
             new = _finalized(sent, old)
             prepare.check_status(request, new, old, _added_finalizers)
     attempt.object = managed.on_change(request, new, old, edited, now=now)
+    if request.subresource == "status":  # after the tracking: the writer does not own these times
+        request.resource.strategy.date(attempt.object, old, format_time(now))
     await parts.admission.validate(attempt, parts)
     return Plan(_planned(request, attempt.object, old, stored, current).value, attempt.guards)
 
@@ -170,6 +173,7 @@ async def _plan_whole(
     sent = Edited(new, edited.managers, new["metadata"].get("managedFields"))
     asked = None if request.applies else intent.of_update(resource, new)
     prepare.begin_update(request, new, old)
+    resource.strategy.date(new, old, format_time(now))
     track = partial(managed.on_change, request, new, old, sent, asked, now=now)
     new = await computed(track, long=is_large(current.value))
     if request.subresource == "scale":
