@@ -59,7 +59,9 @@ def keep_addresses(spec: Object, was: Object) -> None:
     """Keep the addresses that an update does not mention; SingleStack releases the second one."""
     if "ExternalName" in (spec.get("type"), was.get("type")):
         return
-    for field in ("clusterIP", "ipFamilyPolicy", "ipFamilies"):
+    if "ipFamilyPolicy" not in spec:
+        keep(spec, was, "ipFamilyPolicy")
+    for field in ("clusterIP", "ipFamilies"):
         if not spec.get(field):
             keep(spec, was, field)
     if not spec.get("clusterIPs") and spec.get("clusterIP") == was.get("clusterIP"):
@@ -147,7 +149,7 @@ def _matching(spec: Object) -> list[Cause]:
         return wrong
     for index, (ip, family) in enumerate(zip(ips, families, strict=False)):
         address = parse_ip(ip)
-        if address is not None and family != f"IPv{address.version}":
+        if address is not None and family in _FAMILIES and family != f"IPv{address.version}":
             detail = f"expected an {family} value as indicated by `ipFamilies[{index}]`"
             wrong.append(fields.invalid(f"{_IPS}[{index}]", ip, detail))
     return wrong
@@ -193,6 +195,8 @@ def validate_addresses_update(new: Object, old: Object) -> list[Cause]:
         return []
     if is_headless(new) and is_headless(old):
         return []
+    if validate_addresses(new) and not validate_addresses(old):
+        return []  # the update is refused for that alone
     policy = new.get("ipFamilyPolicy")
     wrong = [
         fields.invalid(_POLICY, policy, f"must be 'SingleStack' to release the secondary {what}")

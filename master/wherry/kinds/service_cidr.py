@@ -1,5 +1,7 @@
 """ServiceCIDR and IPAddress: networking's validation."""
 
+from typing import ClassVar
+
 from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
@@ -33,8 +35,8 @@ def _ranges(path: str, spec: Object) -> list[Cause]:
 class ServiceCIDRStrategy(Strategy):
     """A range of cluster addresses."""
 
+    first_status: ClassVar[Object] = {}
     status_metadata = ()
-    rules = Rules(("spec", STRUCT, _ranges))
 
     def prepare_create(self, obj: Object) -> None:
         """Mark the default one as Ready: it shows the ranges of the API server's flag."""
@@ -49,16 +51,22 @@ class ServiceCIDRStrategy(Strategy):
             }
             obj["status"] = {"conditions": [ready]}
 
+    def validate_create(self, obj: Object) -> list[Cause]:
+        """Check the ranges."""
+        return _ranges("spec", obj.get("spec", {}))
+
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Keep the ranges; a range of the other IP family may be added."""
         now, was = (each.get("spec", {}).get("cidrs", []) for each in (new, old))
         if len(now) != len(was) and (len(was), len(now)) != (1, 2):
             return [fields.invalid("spec.cidrs", now, fields.IMMUTABLE)]
-        return [
+        changed = [
             fields.invalid(f"spec.cidrs[{index}]", now[index], fields.IMMUTABLE)
             for index, cidr in enumerate(was)
             if now[index] != cidr
         ]
+        # Kubernetes reports these as `spec.cidrs.cidrs`.
+        return changed + (_ranges("spec.cidrs", new["spec"]) if len(now) > len(was) else [])
 
 
 class IPAddressStrategy(Strategy):
