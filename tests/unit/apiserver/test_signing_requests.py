@@ -25,7 +25,7 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pem import certificates_fault
 from wherry.pki.certificates import create_ca, create_key, issue
 from wherry.pki.node import API_CLIENT, SIGNER
-from wherry.pki.request import create_request
+from wherry.pki.request import create_request, parse_request
 from wherry.pki.subject import Subject
 
 JOINING = User(
@@ -125,6 +125,44 @@ def test_what_is_no_request_is_refused(spec: dict[str, Any], said: str) -> None:
         assert said in refused.value.message
 
     in_world(run)
+
+
+SHA1_RSA = """
+MIICUzCCATsCAQAwDjEMMAoGA1UEAwwDb2xkMIIBIjANBgkqhkiG9w0BAQEFAAOC
+AQ8AMIIBCgKCAQEAyJQvDzwc8mbDmOIwHITSn27MKCSl8JlKEUNQrO4XhrQMq0ei
+mFAnYHXVwaxoSYSXQn7GaZemTS1rZ230btvTy/Vge5jKJE5pOwVnChhOF/10JeLM
+n+ORlkyXmOfrscMnfFvB3zkZmQRDUQiMugrImtB6xtdAvCl0OsrTAdth22VmbHmW
+ocacjHM165aVRWvGoY+ES/cxdZQTDaqAXMHcYPF/Y1NfruUBS+vAsoAnRTR04xyX
+kdoxotrCDMWn+upY0Iv9KCBtFmepMWik+l5b0T8+iqUt8ZxLGgTxk/lQZfcqZeTB
+FTfJEiTAc2wtMObi8q7N06JRyck4pvuCNR4GaQIDAQABoAAwDQYJKoZIhvcNAQEF
+BQADggEBACbrjE6gX0d2vM7Mg9HgeWk2xlJVvQWkI8SIhZJFfjMKV3wnHRvd8LND
+tEvNcg8OLQIOnWv0WEwz7IzI5t2iO94cgbHZEBSmjbE1VwdXo2I2oLtsxLfIOeE/
+ZyeMk9O+a1zd923GPid9VogmIg7Uh0hdoxuq2IrapGhl4PQZslPChaLd6Yz6tyoN
+1T08Pdw4oRcmxHWvEWQk1TyATIYpCL1Ewp92mXmQKdmjQw3hKIqz0lXzZbqPvR/a
+iRPWwto9r6cDZ47SaqnUIpZBfy0nLCHSZCtRkjol7E+GlP2i3uojb3LfGUzAbVML
+k5jwEcFvAFmdgWcWa1AsrNELGS0wDgI=
+"""
+SHA1_ECDSA = """
+MIHHMHACAQAwDjEMMAoGA1UEAwwDb2xkMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcD
+QgAEQHnfiFWPFxqWlNXyKe3Nzv7QuaiwYWB08WIZVJb+BmVctOBJ678FphiypIQ/
+keprXWCigKxKF2QhbLVH/o7VVqAAMAkGByqGSM49BAEDSAAwRQIhAPSo0Mm+EuHZ
+Iy1CbfYCOaWW4SdrGvedSZqCjoLBoVZeAiAGEfIOUDaJloCoYBCZdW97tVqT72VT
+jZThawLbxSxcBA==
+"""
+
+
+@pytest.mark.parametrize("text", [SHA1_RSA, SHA1_ECDSA], ids=["rsa", "ecdsa"])
+def test_a_signature_with_sha1_is_verified(text: str) -> None:
+    """The requests are from `openssl req -sha1`; `cryptography` signs none with it."""
+
+    def pem(der: bytes) -> bytes:
+        armor = b"-----BEGIN CERTIFICATE REQUEST-----\n%b-----END CERTIFICATE REQUEST-----"
+        return armor % base64.encodebytes(der)
+
+    der = base64.b64decode(text)
+    assert parse_request(pem(der)).user == "old"
+    with pytest.raises(ValueError, match="not signed by its own key"):
+        parse_request(pem(der.replace(b"old", b"new")))
 
 
 def test_a_request_signed_by_another_key_is_refused() -> None:

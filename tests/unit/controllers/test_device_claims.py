@@ -17,7 +17,7 @@ from support.objects.claims import (
     uses,
 )
 from support.virtual_loop import until
-from wherry.api.errors import ForbiddenError
+from wherry.api.errors import InvalidError
 from wherry.api.kinds import NAMESPACE, NODE, POD, RESOURCE_CLAIM_TEMPLATE, RESOURCE_SLICE
 from wherry.api.kinds import RESOURCE_CLAIM as CLAIM
 
@@ -141,7 +141,9 @@ def test_admin_access_needs_a_label_on_the_namespace() -> None:
         watcher = device_claim("c", request(adminAccess=True))
         template = manifest(RESOURCE_CLAIM_TEMPLATE, "t", spec={"spec": watcher[1]["spec"]})
         for each in (watcher, template):
-            with pytest.raises(ForbiddenError, match="admin access to devices requires"):
+            with pytest.raises(
+                InvalidError, match="adminAccess: Forbidden: admin access to devices requires"
+            ):
                 await s.create(each)
         labels = {"resource.kubernetes.io/admin-access": "true"}
         await s.patch(NAMESPACE, "default", metadata={"labels": labels})
