@@ -43,6 +43,10 @@ def resources(**fields: Any) -> Object:
     return {"spec": {"containers": [{"name": "c", "resources": fields}]}}
 
 
+def init(**fields: Any) -> Object:
+    return {"spec": {"initContainers": [{"name": "i", **fields}]}}
+
+
 def test_an_update_keeps_the_default_tolerations() -> None:
     async def run(w: World) -> None:
         before, own = await pod(w), {"key": "a", "operator": "Exists"}
@@ -124,12 +128,12 @@ def test_a_resize_changes_cpu_and_memory_and_nothing_else() -> None:
             "spec.containers[0].resources.requests: Forbidden: resource requests cannot be removed",
         ),
         (
-            {"spec": {"resources": {"limits": {"memory": "1Gi"}}}},
-            "spec.resources: Forbidden: pod-level resources cannot be added",
+            {"spec": {"resources": {"limits": {"memory": "1Gi", "hugepages-2Mi": "2Mi"}}}},
+            "spec: Forbidden: only cpu and memory resources are mutable at pod-level",
         ),
         (
             resources(requests={"cpu": "1", "memory": "128Mi"}),
-            'spec: Invalid value: "Guaranteed": Pod QOS Class may not change',
+            'spec: Invalid value: "Burstable": Pod QOS Class may not change',
         ),
         (
             resources(requests={"cpu": "2"}),
@@ -144,9 +148,16 @@ def test_a_resize_changes_cpu_and_memory_and_nothing_else() -> None:
             "spec.containers: Forbidden: containers may not be added or removed on resize",
         ),
         (
-            {"spec": {"initContainers": [{"name": "i", "resources": {"limits": {"cpu": "2"}}}]}},
-            "spec.initContainers[0].resources: Forbidden: resources for non-sidecar init "
-            "containers are immutable",
+            init(resources={"limits": {"ephemeral-storage": "1Gi"}}),
+            "spec.initContainers[0]: Forbidden: only cpu and memory resources for init or sidecar",
+        ),
+        (
+            init(resources={"limits": {"cpu": None}}),
+            "spec.initContainers[0].resources.limits: Forbidden: resource limits cannot be removed",
+        ),
+        (
+            init(resizePolicy=[{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]),
+            "non-sidecar init containers with a resize policy of RestartContainer cannot be",
         ),
     ],
 )
@@ -156,6 +167,38 @@ def test_resizes_that_are_refused(patch: Object, message: str) -> None:
         with pytest.raises(InvalidError) as refused:
             await patched(w, "resize", patch)
         assert message in refused.value.message
+
+    in_world(run)
+
+
+def test_a_resize_changes_an_init_container_and_adds_pod_level_resources() -> None:
+    async def run(w: World) -> None:
+        await pod(w)
+        await patched(w, "status", {"status": {"containerStatuses": [{"name": "c"}]}})
+        after = await patched(w, "resize", init(resources={"limits": {"cpu": "2"}}))
+        assert after["spec"]["initContainers"][0]["resources"]["limits"]["cpu"] == "2"
+        after = await patched(w, "resize", {"spec": {"resources": {"limits": {"memory": "1Gi"}}}})
+        assert after["spec"]["resources"]["requests"] == {"cpu": "1", "memory": "64Mi"}
+        with pytest.raises(InvalidError, match="pod-level resources cannot be removed"):
+            await patched(w, "resize", {"spec": {"resources": None}})
+
+    in_world(run)
+
+
+@pytest.mark.parametrize(
+    ("metadata", "spec", "sort"),
+    [
+        ({"annotations": {"kubernetes.io/config.mirror": "x"}}, {"nodeName": "n"}, "static"),
+        ({}, {"os": {"name": "windows"}}, "windows"),
+    ],
+)
+def test_pods_that_are_never_resized(metadata: Object, spec: Object, sort: str) -> None:
+    async def run(w: World) -> None:
+        containers = [{"name": "c", "image": "nginx", "resources": SMALL}]
+        made = {"metadata": {"name": "p", **metadata}, "spec": {"containers": containers, **spec}}
+        await w.api.create(kinds.POD, orjson.dumps(made), "default")
+        with pytest.raises(InvalidError, match=f"{sort} pods cannot be resized"):
+            await patched(w, "resize", resources(requests={"cpu": "200m"}))
 
     in_world(run)
 

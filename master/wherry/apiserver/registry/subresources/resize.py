@@ -1,8 +1,7 @@
 """The resize subresource of pods: changes requests and limits of running containers. Pure.
 
 Only cpu and memory can change, no request or limit can be removed, and the pod keeps its QoS class.
-The same holds for pod-level resources, which a pod must have had from its creation.
-Source: core `ValidatePodResize`, without the resize of plain init containers.
+The same holds for pod-level resources, which a resize may also add. Source: core `ValidatePodResize`.
 """
 
 from collections.abc import Iterator
@@ -12,6 +11,7 @@ from wherry.api.errors import Cause
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import ApiRequest
+from wherry.kinds.pod import MIRROR
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.rules import fields
 from wherry.kinds.strategy import keep
@@ -36,10 +36,7 @@ def resized(request: ApiRequest, sent: Object, old: Object) -> Object:
             keep(container, new, "resources")
             keep(container, new, "resizePolicy")
     return prepare.update_containers(
-        request,
-        old,
-        spec,
-        lambda new: order or _causes(new["spec"], old["spec"]) + _pod_level(new["spec"], old),
+        request, old, spec, lambda new: _never(old) or order or _causes(new["spec"], old)
     )
 
 
@@ -54,11 +51,11 @@ def _order(new: Object, old: Object) -> list[Cause]:
     for field in _LISTS:
         now, was = new.get(field, ()), old.get(field, ())
         if len(now) != len(was):
-            why = "containers may not be added or removed on resize"
+            why = f"{field} may not be added or removed on resize"
             return [fields.forbidden(f"spec.{field}", why)]
         wrong += [
             fields.forbidden(
-                f"spec.{field}[{i}].name", "containers may not be renamed or reordered on resize"
+                f"spec.{field}[{i}].name", f"{field} may not be renamed or reordered on resize"
             )
             for i, (a, b) in enumerate(zip(now, was, strict=True))
             if a.get("name") != b["name"]
@@ -66,23 +63,43 @@ def _order(new: Object, old: Object) -> list[Cause]:
     return wrong
 
 
-def _causes(new: Object, old: Object) -> list[Cause]:
-    wrong = []
-    if (qos := qos_class(new)) != qos_class(old):
+def _never(pod: Object) -> list[Cause]:
+    if MIRROR in pod["metadata"].get("annotations", {}):
+        return [fields.forbidden("", "static pods cannot be resized")]
+    if pod["spec"].get("os", {}).get("name") == "windows":
+        return [fields.forbidden("", "windows pods cannot be resized")]
+    return []
+
+
+def _causes(new: Object, pod: Object) -> list[Cause]:
+    old, wrong = pod["spec"], []
+    if qos_class(new) != (qos := qos_class(old)):
         why = "Pod QOS Class may not change as a result of resizing"
         wrong.append(fields.invalid("spec", qos, why))
+    wrong += _pod_level(new, pod)
     for field in _LISTS:
         both = zip(new.get(field, ()), old.get(field, ()), strict=True)
         for index, (container, was) in enumerate(both):
-            path = f"spec.{field}[{index}].resources"
-            if field == "initContainers" and was.get("restartPolicy") != "Always":
-                if container.get("resources") != was.get("resources"):
-                    why = "resources for non-sidecar init containers are immutable"
-                    wrong.append(fields.forbidden(path, why))
-                continue
-            wrong += _container(path, container, was)
-    if any(_fixed(a) != _fixed(b) for a, b in _pairs(new, old)):
-        wrong.append(fields.forbidden("spec", "only cpu and memory resources are mutable"))
+            path = f"spec.{field}[{index}]"
+            wrong += _removed(f"{path}.resources", container, was, "resource")
+            if field == "initContainers":
+                wrong += _init_container(path, container, was)
+            elif _fixed(container) != _fixed(was):
+                wrong.append(fields.forbidden("spec", "only cpu and memory resources are mutable"))
+    return wrong
+
+
+def _init_container(path: str, container: Object, was: Object) -> list[Cause]:
+    wrong = []
+    if _fixed(container) != _fixed(was):
+        why = "only cpu and memory resources for init or sidecar containers are mutable"
+        wrong.append(fields.forbidden(path, why))
+    policies = [each.get("restartPolicy") for each in container.get("resizePolicy", ())]
+    if container != was and was.get("restartPolicy") != "Always" and "RestartContainer" in policies:
+        why = (
+            "non-sidecar init containers with a resize policy of RestartContainer cannot be resized"
+        )
+        wrong.append(fields.forbidden(path, why))
     return wrong
 
 
@@ -90,26 +107,25 @@ def _pod_level(new: Object, pod: Object) -> list[Cause]:
     old, status = pod["spec"], pod.get("status", {})
     if new.get("resources", {}) == old.get("resources", {}):
         return []
-    if not (old.get("resources") and new.get("resources")):
-        why = f"pod-level resources cannot be {'removed' if old.get('resources') else 'added'}"
-        return [fields.forbidden("spec.resources", why)]
-    if status.get("containerStatuses") and "resources" not in status:  # an older agent
+    if "resources" not in new:
+        return [fields.forbidden("spec.resources", "pod-level resources cannot be removed")]
+    # An agent of an earlier release neither reports pod-level resources nor resizes them.
+    if old.get("resources") and status.get("containerStatuses") and "resources" not in status:
         return [fields.forbidden("spec", "Pod running on node without support for resize")]
-    wrong = _container("spec.resources", new, old)
+    wrong = _removed("spec.resources", new, old, "pod-level resource")
     if _fixed(new)["resources"] != _fixed(old)["resources"]:
         why = "only cpu and memory resources are mutable at pod-level"
         wrong.append(fields.forbidden("spec", why))
     return wrong
 
 
-def _container(path: str, container: Object, was: Object) -> list[Cause]:
-    new, old = container.get("resources", {}), was.get("resources", {})
-    wrong = []
-    for part in ("requests", "limits"):
-        had = {name for name in _MUTABLE if name in old.get(part, {})}
-        if had - new.get(part, {}).keys():
-            wrong.append(fields.forbidden(f"{path}.{part}", f"resource {part} cannot be removed"))
-    return wrong
+def _removed(path: str, holder: Object, was: Object, what: str) -> list[Cause]:
+    new, old = holder.get("resources", {}), was.get("resources", {})
+    return [
+        fields.forbidden(f"{path}.{part}", f"{what} {part} cannot be removed")
+        for part in ("requests", "limits")
+        if old.get(part, {}).keys() - new.get(part, {}).keys()
+    ]
 
 
 def _fixed(container: Object) -> Object:
