@@ -30,11 +30,10 @@ from wherry.kinds.pod.warnings import warn_of_template
 from wherry.kinds.resource import ALL, STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
-from wherry.kinds.rules.formats import unchanged
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
 from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Rules, one_of
-from wherry.kinds.strategy import Object, Strategy
-from wherry.kinds.workload import check_labels_selected
+from wherry.kinds.strategy import Object
+from wherry.kinds.workload import Templated, check_labels_selected
 
 _UID_LABELS = ("controller-uid", "batch.kubernetes.io/controller-uid")
 _NAME_LABELS = ("job-name", "batch.kubernetes.io/job-name")
@@ -70,7 +69,7 @@ def _own_pods(path: str, spec: Object) -> list[Cause]:
     return validate_label_selector(at, selector) or check_labels_selected(spec, selector)
 
 
-class JobStrategy(Strategy):
+class JobStrategy(Templated):
     """A Job. Its selector is its own uid, unless `manualSelector` is set."""
 
     generation = True
@@ -79,7 +78,7 @@ class JobStrategy(Strategy):
 
     def prepare_create(self, obj: Object) -> None:
         """Begin with nothing done, and with a selector that no other job has."""
-        obj["status"] = dict(self.first_status)
+        super().prepare_create(obj)
         spec = obj.setdefault("spec", {})
         if not spec.get("manualSelector"):
             _select_own(obj["metadata"], spec)
@@ -114,7 +113,7 @@ class JobStrategy(Strategy):
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check what was made up for the job, and whether its pods' names will be host names."""
         spec, meta = obj["spec"], obj["metadata"]
-        wrong = [] if spec.get("manualSelector") else _generated(meta, spec)
+        wrong = _generated(meta, spec)
         last = f"{meta.get('name', '')}-{spec.get('completions', 0) - 1}"
         indexed = spec["completionMode"] == "Indexed" and spec.get("completions", 0) > 0
         if indexed and names.dns1123_label(last):
@@ -125,12 +124,15 @@ class JobStrategy(Strategy):
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Keep what the pods that are there were made from, but for a job that rests."""
         was, is_ = old.get("spec", {}), new["spec"]
-        wrong = _completions(is_, was) + unchanged("spec", is_, was, "selector")
+        wrong = _completions(is_, was) + _unchanged(is_, was, "selector")
+        if not _generated(
+            old["metadata"], was
+        ):  # an earlier release let `manualSelector` be turned off
+            wrong += _generated(new["metadata"], is_)
         resting = was.get("suspend") and not old.get("status", {}).get("active")
         if not resting or _steered(is_) != _steered(was):
-            wrong += unchanged("spec", is_, was, "template")
-        return wrong + unchanged(
-            "spec",
+            wrong += _unchanged(is_, was, "template")
+        return wrong + _unchanged(
             is_,
             was,
             "completionMode",
@@ -145,6 +147,15 @@ class JobStrategy(Strategy):
         return validate_job_status(new, old)
 
 
+def _unchanged(new: Object, old: Object, *names_: str) -> list[Cause]:
+    """Refuse changes of fields of the spec; 0 and {} are not the same as none."""
+    return [
+        fields.invalid(f"spec.{name}", new.get(name), fields.IMMUTABLE)
+        for name in names_
+        if new.get(name) != old.get(name)
+    ]
+
+
 def _too_much(spec: Object) -> list[str]:
     much = spec.get("completions", 0) > _MANY and spec.get("parallelism", 0) > _MANY_AT_ONCE
     return [_TOO_MUCH] if much and spec.get("completionMode") == "Indexed" else []
@@ -153,7 +164,7 @@ def _too_much(spec: Object) -> list[str]:
 def _completions(new: Object, old: Object) -> list[Cause]:
     """Let an indexed job do more or less work where it does all of it at once."""
     if new.get("completionMode") != "Indexed":
-        return unchanged("spec", new, old, "completions")
+        return _unchanged(new, old, "completions")
     count = new.get("completions")
     if count in (None, old.get("completions"), new.get("parallelism")):
         return []
@@ -172,14 +183,19 @@ def _select_own(meta: Object, spec: Object) -> None:
 
 
 def _generated(meta: Object, spec: Object) -> list[Cause]:
+    """Check that selector and labels are those of `_select_own`, unless the selector is manual."""
+    if spec.get("manualSelector") or "selector" not in spec:
+        return []
     labels = spec["template"].get("metadata", {}).get("labels", {})
     wrong: list[Cause] = []
     wanted: dict[str, str] = {}
     for uid_label, name_label in zip(_UID_LABELS, _NAME_LABELS, strict=True):
         wanted |= {uid_label: meta.get("uid", ""), name_label: meta.get("name", "")}
     for label, value in wanted.items():
-        if labels.get(label) != value:
-            path, detail = f"spec.template.metadata.labels[{label}]", f"must be '{value}'"
+        path, detail = f"spec.template.metadata.labels[{label}]", f"must be '{value}'"
+        if label not in labels:
+            wrong.append(fields.required(path, detail))
+        elif labels[label] != value:
             wrong.append(fields.invalid(path, labels, detail))
     selector = spec["selector"]
     if not validate_label_selector("", selector) and not compile_selector(selector).matches(wanted):
@@ -224,9 +240,10 @@ def _no_selector(path: str, spec: Object) -> list[Cause]:
     return wrong
 
 
-class CronJobStrategy(Strategy):
+class CronJobStrategy(Templated):
     """Jobs by the clock."""
 
+    pod_spec = "spec.jobTemplate.spec.template.spec"
     generation = True
 
     @staticmethod

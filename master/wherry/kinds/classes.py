@@ -6,12 +6,11 @@ from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import UNSET, columns, flag
 from wherry.kinds.pod.resources import validate_resources
-from wherry.kinds.pod.scheduling import validate_toleration
+from wherry.kinds.pod.scheduling import check_preemption, validate_toleration
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import PREEMPTION
-from wherry.kinds.rules.table import LABEL, REQUIRED, Rules, one_of
+from wherry.kinds.rules.table import LABEL, REQUIRED, Rules
 from wherry.kinds.strategy import Object, Strategy
 
 _HIGHEST_OF_USERS = 1_000_000_000
@@ -20,6 +19,7 @@ SYSTEM_CLASSES: Final[dict[str, int]] = {
     "system-cluster-critical": 2_000_000_000,
 }
 """The PriorityClasses of every cluster; their names and values are reserved."""
+_MATCHED = ("key", "operator", "value", "effect")
 _RESERVED = "priority class names with 'system-' prefix are reserved for system use only"
 
 
@@ -48,8 +48,12 @@ class PriorityClassStrategy(Strategy):
 
     generation = True
     defaults = Defaults(absent={"preemptionPolicy": "PreemptLowerPriority", "value": 0})
-    rules = Rules(("", _number), ("preemptionPolicy", one_of(*PREEMPTION)))
     fixed = ("preemptionPolicy",)
+    _once = Rules(("", _number), ("preemptionPolicy", check_preemption))
+
+    def validate_create(self, obj: Object) -> list[Cause]:
+        """Check number and policy."""
+        return self._once("", obj)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Keep number and policy."""
@@ -62,9 +66,20 @@ def _overhead(path: str, overhead: Object) -> list[Cause]:
     return validate_resources(path, {"limits": overhead.get("podFixed", {})})
 
 
+def _distinct(path: str, tolerations: list[Object]) -> list[Cause]:
+    """Refuse tolerations that differ in their seconds at most."""
+    first: dict[tuple[str, ...], int] = {}
+    return [
+        fields.duplicate(f"{path}[{index}]", each)
+        for index, each in enumerate(tolerations)
+        if first.setdefault(tuple(each.get(field, "") for field in _MATCHED), index) != index
+    ]
+
+
 class RuntimeClassStrategy(Strategy):
     """Which handler of the container runtime runs a pod."""
 
+    any_finalizer = True
     create_on_update = True
     unconditional_update = False
     rules = Rules(
@@ -72,6 +87,7 @@ class RuntimeClassStrategy(Strategy):
         ("overhead", _overhead),
         ("scheduling.nodeSelector", names.check_labels),
         ("scheduling.tolerations[]", validate_toleration),
+        ("scheduling.tolerations", _distinct),
     )
     fixed = ("handler",)
 

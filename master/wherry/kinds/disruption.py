@@ -29,6 +29,7 @@ class PodDisruptionBudgetStrategy(Strategy):
     """How many pods of a set may be missing at a time. Source: policy `ValidatePodDisruptionBudget`."""
 
     check_name = staticmethod(names.path_segment)
+    any_finalizer = True
     generation = True
     unconditional_update = False
     step_first = False

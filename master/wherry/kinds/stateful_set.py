@@ -56,9 +56,20 @@ _CLAIM = Defaults(
 )
 
 
-def _rolling(spec: Object) -> None:
-    if spec["updateStrategy"]["type"] == "RollingUpdate":
-        spec["updateStrategy"].setdefault("rollingUpdate", {}).setdefault("partition", 0)
+def _rolling(strategy: Object) -> None:
+    """Fill in the strategy. Only one without a type gets a `rollingUpdate`, as in Kubernetes."""
+    if not strategy.get("type"):
+        strategy["type"] = "RollingUpdate"
+        strategy.setdefault("rollingUpdate", {})
+    if strategy["type"] == "RollingUpdate" and "rollingUpdate" in strategy:
+        strategy["rollingUpdate"].setdefault("partition", 0)
+
+
+def _meant(spec: Object) -> Object:
+    """Return the spec with the `rollingUpdate` that the controller works with."""
+    strategy = spec.get("updateStrategy", {})
+    rolling = {"partition": 0, "maxUnavailable": 1} | strategy.get("rollingUpdate", {})
+    return spec | {"updateStrategy": strategy | {"rollingUpdate": rolling}}
 
 
 _RETENTION = one_of("Retain", "Delete")
@@ -73,22 +84,17 @@ def _template(path: str, spec: Object) -> list[Cause]:
     wrong, readable = validate_owned(spec, "statefulset", "")
     if not readable:
         return wrong
-    template = _with_claims(spec["template"], spec.get("volumeClaimTemplates", ()))
+    template = _as_in_pods(spec["template"], spec.get("volumeClaimTemplates", ()))
     return wrong + validate_endless_template(f"{path}.template", template, "StatefulSet")
 
 
-def _with_claims(template: Object, claims: Sequence[Object]) -> Object:
-    """Return the template with a volume for each claim: its containers mount them by name."""
-    pod = template["spec"]
-    volumes = pod.get("volumes", [])
-    taken = {volume.get("name") for volume in volumes}
-    claimed = [claim.get("metadata", {}).get("name") for claim in claims]
-    made = [
-        {"name": name, "persistentVolumeClaim": {"claimName": name}}
-        for name in dict.fromkeys(claimed)
-        if name and name not in taken
-    ]
-    return {**template, "spec": {**pod, "volumes": [*volumes, *made]}} if made else template
+def _as_in_pods(template: Object, claims: Sequence[Object]) -> Object:
+    """Return the template as the controller uses it: it names the host, and claims replace volumes."""
+    pod = {k: v for k, v in template["spec"].items() if k not in ("hostname", "subdomain")}
+    claimed = dict.fromkeys(claim.get("metadata", {}).get("name", "") for claim in claims)
+    made = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in claimed]
+    own = [volume for volume in pod.get("volumes", ()) if volume.get("name", "") not in claimed]
+    return template | {"spec": pod | {"volumes": made + own}}
 
 
 def _update(path: str, strategy: Object) -> list[Cause]:
@@ -120,13 +126,12 @@ class StatefulSetStrategy(Workload):
                 empty={"podManagementPolicy": "OrderedReady"},
                 absent={"replicas": 1, "revisionHistoryLimit": 10},
                 made={
-                    "updateStrategy": Defaults(empty={"type": "RollingUpdate"}),
+                    "updateStrategy": Defaults(then=_rolling),
                     _CLAIM_POLICY: Defaults(
                         empty={"whenDeleted": "Retain", "whenScaled": "Retain"}
                     ),
                 },
                 within={"volumeClaimTemplates": _CLAIM},
-                then=_rolling,
             )
         }
     )
@@ -149,6 +154,10 @@ class StatefulSetStrategy(Workload):
 
     _once = Rules(("serviceName?", LABEL), ("volumeClaimTemplates[].spec", validate_claim_spec))
 
+    def is_change(self, new: Object, old: Object) -> bool:
+        """Do not count a `rollingUpdate` that comes or goes with the values of an absent one."""
+        return _meant(new["spec"]) != _meant(old.get("spec", {}))
+
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check what never changes: the Service, and the claims that pods will have."""
         return self._once("spec", obj["spec"])
@@ -167,13 +176,21 @@ class StatefulSetStrategy(Workload):
         return [fields.forbidden("spec", _FIXED)] if changed else []
 
 
+def _object(path: str, data: object) -> list[Cause]:
+    detail = "data must be a valid JSON object"
+    return [] if isinstance(data, dict) else [fields.required(path, detail)]
+
+
 class ControllerRevisionStrategy(Strategy):
     """An old pod template, which is immutable."""
 
-    rules = Rules(
-        ("data", Required("data is mandatory", may_be_empty=True)), ("revision", NOT_NEGATIVE)
-    )
+    rules = Rules(("revision", NOT_NEGATIVE))
     fixed = ("data",)
+    _once = Rules(("data", Required("data is mandatory", may_be_empty=True), _object))
+
+    def validate_create(self, obj: Object) -> list[Cause]:
+        """Check the data."""
+        return self._once("", obj)
 
 
 def _controller(obj: Obj, _: float) -> str:

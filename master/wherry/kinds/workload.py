@@ -1,5 +1,6 @@
 """ReplicationController, ReplicaSet, Deployment, DaemonSet, and what all workloads share."""
 
+import re
 from collections.abc import Sequence
 from typing import Any, ClassVar
 
@@ -7,6 +8,7 @@ from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import SELECTOR, TEMPLATE, Obj, columns, labels_text, of_containers
 from wherry.kinds.pod.defaults import default_template
+from wherry.kinds.pod.gated import drop_gated_below
 from wherry.kinds.pod.spec import validate_endless_template, validate_template
 from wherry.kinds.pod.warnings import warn_of_template
 from wherry.kinds.resource import ALL, SCALE, STATUS, Resource
@@ -17,13 +19,30 @@ from wherry.kinds.rules.selector import compile_selector, validate_label_selecto
 from wherry.kinds.rules.table import NOT_NEGATIVE, PRESENT, REQUIRED, Check, Rules
 from wherry.kinds.strategy import Object, Strategy
 
+_TEMPLATES = "deprecated.daemonset.template.generation"
 _MORE = "cannot be greater than {}"
 _MISMATCH = "`selector` does not match template `labels`"
 _REPLICATED = Defaults(made={"spec": Defaults(absent={"replicas": 1})})
 _QUARTERS = Defaults(absent={"maxUnavailable": "25%", "maxSurge": "25%"})
 
 
-class Workload(Strategy):
+class Templated(Strategy):
+    """A kind with a pod template."""
+
+    pod_spec: ClassVar[str] = "spec.template.spec"
+
+    def prepare_create(self, obj: Object) -> None:
+        """Drop the status, and the pod's fields whose feature gates are off."""
+        super().prepare_create(obj)
+        drop_gated_below(self.pod_spec, obj, {})
+
+    def prepare_update(self, new: Object, old: Object) -> None:
+        """Keep the status; such fields stay only where the stored template has them."""
+        super().prepare_update(new, old)
+        drop_gated_below(self.pod_spec, new, old)
+
+
+class Workload(Templated):
     """A selector and a template. Its status begins with the fields that Go always writes."""
 
     generation = True
@@ -134,7 +153,7 @@ class ReplicaSetStrategy(Workload):
 
     first_status: ClassVar[Object] = {"replicas": 0}
     defaults = _REPLICATED
-    counts = _REPLICAS
+    counts = (*_REPLICAS, "terminatingReplicas")
     shares = _REPLICAS[1:]
     rules = Rules(
         ("spec.replicas", NOT_NEGATIVE), ("spec.minReadySeconds", NOT_NEGATIVE), ("spec", _selected)
@@ -244,6 +263,7 @@ class DeploymentStrategy(Workload):
         "readyReplicas",
         "availableReplicas",
         "unavailableReplicas",
+        "terminatingReplicas",
     )
     shares = ("updatedReplicas", "readyReplicas", "availableReplicas")
     rules = Rules(
@@ -333,10 +353,47 @@ class DaemonSetStrategy(Workload):
         ("spec.revisionHistoryLimit", NOT_NEGATIVE),
     )
 
+    def prepare_create(self, obj: Object) -> None:
+        """Begin to count templates, at the number of a restored object if it has one."""
+        super().prepare_create(obj)
+        _note_templates(obj, str(_templates(obj)))
 
-class PodTemplateStrategy(Strategy):
+    def prepare_update(self, new: Object, old: Object) -> None:
+        """Count another template; a client cannot change the count."""
+        super().prepare_update(new, old)
+        self.default(new)  # the stored template has its defaults
+        same = new["spec"]["template"] == old["spec"]["template"]
+        _note_templates(new, _noted_templates(old) if same else str(_templates(old) + 1))
+
+    def prepare_status(self, new: Object, old: Object) -> None:
+        """Keep the count of templates."""
+        _note_templates(new, _noted_templates(old))
+
+
+def _noted_templates(obj: Object) -> str | None:
+    """Return the annotation that counts templates; earlier releases did not write it."""
+    noted: str | None = obj["metadata"].get("annotations", {}).get(_TEMPLATES)
+    return noted
+
+
+def _templates(obj: Object) -> int:
+    noted = _noted_templates(obj) or ""
+    return max(int(noted), 1) if re.fullmatch("[0-9]{1,18}", noted) else 1
+
+
+def _note_templates(obj: Object, count: str | None) -> None:
+    meta = obj["metadata"]
+    annotations = {k: v for k, v in meta.pop("annotations", {}).items() if k != _TEMPLATES}
+    if count is not None:
+        annotations[_TEMPLATES] = count
+    if annotations:
+        meta["annotations"] = annotations
+
+
+class PodTemplateStrategy(Templated):
     """A pod template as an object of its own."""
 
+    pod_spec = "template.spec"
     generation = True
     rules = Rules(("template", validate_template))
 
@@ -443,6 +500,9 @@ ROWS = (
         categories=ALL,
         subresources=(STATUS, SCALE),
         field_selectors=("status.replicas",),
+        unknown_field_words=(
+            '"{path}" is not a known field selector: only "metadata.name", "metadata.namespace"'
+        ),
         effect="ReplicaSet controller",
     ),
 )

@@ -268,7 +268,7 @@ def test_a_job_that_rests_may_still_be_steered(
          ["spec.backoffLimitPerIndex: Invalid value: 2: field is immutable"]),
         (indexed(), spec(completionMode="NonIndexed"),
          ['spec.completionMode: Invalid value: "NonIndexed": field is immutable']),
-        (spec(), spec(selector={"matchLabels": {"a": "b"}}), ["spec.selector"]),
+        (spec(), spec(selector={"matchLabels": {"a": "b"}}), ["spec.selector", "spec.selector"]),
     ],
 )  # fmt: skip
 def test_what_of_a_job_changes(

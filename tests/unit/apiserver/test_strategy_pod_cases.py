@@ -119,7 +119,7 @@ POD: list[tuple[Object, list[str]]] = [
     ({"schedulingGates": [{"name": ""}]}, ['spec.schedulingGates[0]: Invalid value: "": name part must be non-empty', "spec.schedulingGates[0]: Inv"]),
     ({"readinessGates": [{"conditionType": "a.b/C"}]}, []),
     ({"os": {"name": "linux"}}, []),
-    ({"os": {}}, ["spec.os.name: Required value: cannot be empty"]),
+    ({"os": {}}, ["spec.os.name: Required value"]),
     ({"os": {"name": "plan9"}}, ['spec.os: Unsupported value: "plan9": supported values: "linux", "windows"']),
     ({"os": {"name": "windows"}, "hostIPC": True, "securityContext": {"runAsUser": 1}}, ["spec.hostIPC: Forbidden: cannot be set for a windows pod", "spec.securityContext.runAsUser: Forbidden: cannot"]),
     ({"os": {"name": "linux"}, "securityContext": {"windowsOptions": {}}}, ["spec.securityContext.windowsOptions: Forbidden: windows options cannot be set for a linux pod"]),

@@ -143,10 +143,10 @@ def test_what_has_ended_stays_ended(policy: str, code: int, refused: bool) -> No
 REPORTS: list[tuple[Object, list[str]]] = [
     ({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]}, []),
     ({"podIPs": [{"ip": "x"}]}, ['status.podIPs[0]: Invalid value: "x": must be a valid IP address']),
-    ({"podIPs": [{"ip": "10.0.0.1"}, {"ip": "10.0.0.1"}]}, ["status.podIPs: Invalid value: [", "status.podIPs[1]: Duplicate value: {"]),
+    ({"podIPs": [{"ip": "10.0.0.1"}, {"ip": "10.0.0.1"}]}, ["status.podIPs: Invalid value: ["]),
     ({"hostIP": "10.0.0.1", "hostIPs": [{"ip": "10.0.0.2"}]}, ['status.hostIPs[0].ip: Invalid value: "10.0.0.2": must be equal to `hostIP`']),
     ({"nominatedNodeName": "N"}, ['status.nominatedNodeName: Invalid value: "N"']),
-    ({"conditions": [{"type": "Ready"}, {"type": "a b"}]}, ['metadata.conditions[1].Type: Invalid value: "a b"']),
+    ({"conditions": [{"type": "Ready"}, {"type": "a b"}]}, ['status.conditions[1].Type: Invalid value: "a b"']),
     ({"resourceClaimStatuses": [{"name": "x"}]}, ["status.resourceClaimStatuses[0].name: Invalid value: \"x\": must match the name of an entry"]),
 ]  # fmt: skip
 

@@ -127,7 +127,7 @@ def test_what_a_status_update_changes_besides(sample: Object) -> None:
         owner = {"apiVersion": "v1", "kind": "Pod", "name": "o", "uid": "u"}
         wanted: Object = {
             "labels": {**made["metadata"].get("labels", {}), "a": "b"},
-            "annotations": {"a": "b"},
+            "annotations": {**made["metadata"].get("annotations", {}), "a": "b"},
             "finalizers": ["example.test/hold"],
             "ownerReferences": [owner],
         }

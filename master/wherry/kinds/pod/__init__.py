@@ -9,7 +9,8 @@ spec           validates the whole spec, and templates; it uses
   security       security contexts; windows: their `windowsOptions`
 annotations    annotations with a meaning for pods
 warnings       what is allowed and probably a mistake
-status, update which changes of an existing pod are allowed
+gated          fields that are dropped, because their feature gates are off
+status, update which changes of an existing pod are allowed; reports: users and devices in a status
 columns        what `kubectl get pods` shows
 """
 
@@ -24,6 +25,7 @@ from wherry.kinds.pod.annotations import (
     validate_profiles,
 )
 from wherry.kinds.pod.columns import COLUMNS
+from wherry.kinds.pod.gated import drop_gated
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.pod.scheduling import select_own_labels
 from wherry.kinds.pod.warnings import warn_of_pod
@@ -50,7 +52,8 @@ class PodStrategy(Strategy):
         spec_ = obj.get("spec", {})
         obj["status"] = {"phase": "Pending", "qosClass": qos_class(spec_)}
         if spec_.get("schedulingGates"):
-            obj["status"]["conditions"] = [dict(status.GATED)]
+            obj["status"]["conditions"] = [{**status.GATED, **_since(obj["metadata"])}]
+        drop_gated(spec_, {})
         select_own_labels(spec_, obj["metadata"].get("labels", {}))
         if annotations := _annotations(obj):
             copy_app_armor(annotations, spec_)
@@ -60,6 +63,7 @@ class PodStrategy(Strategy):
     def prepare_update(self, new: Object, old: Object) -> None:
         """Keep the status. The manifest that made the pod is no change, though its creation changed it."""
         super().prepare_update(new, old)
+        drop_gated(new.get("spec", {}), old["spec"])
         if new.get("spec", {}).get(_GRACE, 0) < 0 < old["spec"].get(_GRACE, 0):
             new["spec"][_GRACE] = 1
 
@@ -92,7 +96,7 @@ class PodStrategy(Strategy):
             wrong.append(fields.forbidden("spec.nodeName", detail))
         if annotations := _annotations(obj):
             wrong += validate_profiles(annotations, made)
-        return wrong + spec.validate_env_files("spec", made)
+        return wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Check that only what may change has changed."""
@@ -112,6 +116,11 @@ class PodStrategy(Strategy):
     def warnings(self, obj: Object) -> list[str]:
         """Warn of what is old, repeated or matches nothing."""
         return warn_of_pod(obj)
+
+
+def _since(meta: Object) -> Object:
+    """Date a condition to the pod's creation; a static pod has no such time."""
+    return {"lastTransitionTime": meta["creationTimestamp"]} if "creationTimestamp" in meta else {}
 
 
 def _annotations(pod: Object) -> dict[str, str]:

@@ -86,7 +86,7 @@ def validate_init_container(
     """Return everything wrong with an init container; restartPolicy Always makes it a sidecar."""
     wrong = validate_common(path, container, pod)
     if "restartPolicy" in container or "restartPolicyRules" in container:
-        wrong += _restart(path, container)
+        wrong += _restart(path, container, init=True)
     wrong += _unique(path, container, taken)
     if container.get("restartPolicy") == "Always":
         return wrong + validate_handlers(path, container, pod.grace_s)
@@ -171,7 +171,7 @@ def _resize(path: str, policies: list[Object], restart_policy: str) -> list[Caus
     return wrong
 
 
-def _restart(path: str, container: Object) -> list[Cause]:
+def _restart(path: str, container: Object, *, init: bool = False) -> list[Cause]:
     """Check when the container is started again, whatever its pod says."""
     policy = container.get("restartPolicy")
     wrong: list[Cause] = []
@@ -180,7 +180,7 @@ def _restart(path: str, container: Object) -> list[Cause]:
     elif policy is None and container.get("restartPolicyRules"):
         detail = "must specify restartPolicy when restart rules are used"
         wrong.append(fields.required(f"{path}.restartPolicy", detail))
-    return wrong + _RESTART_RULES(path, container)
+    return wrong if init and policy is None else wrong + _RESTART_RULES(path, container)
 
 
 # -- environment variables, and references that volumes have as well ----------------------------
@@ -216,7 +216,8 @@ RESOURCE_FIELDS: Final = tuple(
 _CPU_DIVISORS = ("1m", "1")
 _BYTE_DIVISORS = ("1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei")
 _NO_SOURCE = (
-    "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
+    "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or "
+    "`fileKeyRef`"
 )
 
 

@@ -3,15 +3,23 @@
 The tables follow the types; defaults that depend on two fields are in the functions below them.
 """
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
-from wherry.kinds.pod.resources import default_pod_requests
+from wherry.kinds.pod.resources import default_pod_level
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 
 Object = dict[str, Any]
 CONTAINER_LISTS = ("initContainers", "containers", "ephemeralContainers")
 _MODE = 0o644
+_WORD = "[a-zA-Z0-9]++(?:-++[a-zA-Z0-9]++)*+"
+_PART = "[a-z0-9]++(?:(?:__|[._]|-++)[a-z0-9]++)*+"
+_HOST = re.compile(rf"(?:{_WORD}(?:\.{_WORD})*+|\[[a-fA-F0-9:]++])(?::[0-9]++)?")
+_PATH = re.compile(f"{_PART}(?:/{_PART})*+")
+"""An image's name is `[HOST/]PATH[:TAG][@DIGEST]`. Source: the grammar of `distribution/reference`."""
+_IMAGE_ID = re.compile("[a-f0-9]{64}")
+_MOST_PATH = 255
 
 
 def default_pod(spec: Object) -> None:
@@ -40,10 +48,14 @@ def containers(spec: Object) -> Iterator[Object]:
 
 
 def pull_policy(image: str) -> str:
-    """Return Always for `:latest` and for no tag at all, IfNotPresent for the rest."""
-    name, _, digest = image.partition("@")
-    tag = name.rpartition("/")[2].partition(":")[2]
-    return "Always" if not digest and tag in ("", "latest") else "IfNotPresent"
+    """Return Always for `:latest` and for no tag at all; IfNotPresent for the rest, wrong names too."""
+    name = image.removesuffix(":latest")
+    if ":" in name.rpartition("/")[2] or _IMAGE_ID.fullmatch(image):
+        return "IfNotPresent"
+    first, slash, rest = name.partition("/")
+    has_host = slash and (first != first.lower() or first == "localhost" or {".", ":"} & {*first})
+    path = rest if has_host and _HOST.fullmatch(first) else name if slash else f"library/{name}"
+    return "Always" if len(path) <= _MOST_PATH and _PATH.fullmatch(path) else "IfNotPresent"
 
 
 def _container(container: Object) -> None:
@@ -73,7 +85,7 @@ def _pod(spec: Object) -> None:
             if spec.get("hostNetwork"):
                 _open_on_host(container)
     if spec.get("resources"):
-        default_pod_requests(spec)
+        default_pod_level(spec)
 
 
 def _open_on_host(container: Object) -> None:

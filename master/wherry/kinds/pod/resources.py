@@ -189,13 +189,18 @@ def _is_divisible(name: str, amount: Fraction) -> bool:
 _SUPPORTED = ("cpu", HUGE, "memory")
 
 
-def default_pod_requests(spec: Object) -> None:
-    """Request for the pod what its containers request, and what is left to its own limits."""
+def default_pod_level(spec: Object) -> None:
+    """Give the pod its containers' huge pages and requests; its own limits fill the other requests."""
     resources = spec["resources"]
-    limits = resources.get("limits")
-    if not limits:
+    limits, requests = resources.get("limits", {}), resources.get("requests", {})
+    pages = {
+        name: shown
+        for name, (_, shown) in _together(spec, "limits").items()
+        if name.startswith(HUGE) and name not in requests
+    }
+    if not (limits or (requests and pages)):
         return
-    requests = resources.get("requests", {})
+    resources["limits"] = limits = pages | limits
     of_containers = {
         name: shown
         for name, (_, shown) in _together(spec).items()
@@ -208,17 +213,20 @@ def default_pod_requests(spec: Object) -> None:
 def validate_pod_level(path: str, spec: Object, claims: Collection[str]) -> list[Cause]:
     """Return everything wrong with the resources of the pod, alone and beside its containers'."""
     resources = spec["resources"]
+    if spec.get("os", {}).get("name") == "windows":
+        return [fields.forbidden(path, "may not be set for a windows pod")]
     wrong: list[Cause] = []
     if "claims" in resources:
-        detail = "claims cannot be set for Resources at pod-level"
+        detail = "claims may not be set for Resources at pod-level"
         wrong.append(fields.forbidden(f"{path}.claims", detail))
     wrong += validate_resources(path, resources, claims, _check_name)
-    requests, limits = resources.get("requests", {}), resources.get("limits", {})
-    for name, (amount, shown) in _together(spec).items():
-        of_pod = requests.get(name, "0")
-        if amount > amount_of(of_pod):
-            detail = f"must be greater than or equal to aggregate container requests of {shown}"
-            wrong.append(fields.invalid(f"{path}.requests[{name}]", of_pod, detail))
+    limits = resources.get("limits", {})
+    pages = {name: limit for name, limit in limits.items() if name.startswith(HUGE)}
+    for part, of_pod in (("requests", resources.get("requests", {})), ("limits", pages)):
+        for name, (amount, shown) in _together(spec, part).items():
+            if name in of_pod and amount > amount_of(of_pod[name]):
+                detail = f"must be greater than or equal to aggregate container {part} of {shown}"
+                wrong.append(fields.invalid(f"{path}.{part}[{name}]", of_pod[name], detail))
     for index, container in enumerate(spec.get("containers", ())):
         for name, limit in container.get("resources", {}).get("limits", {}).items():
             if name in limits and amount_of(limit) > amount_of(limits[name]):
@@ -239,8 +247,8 @@ def _check_name(path: str, name: str) -> list[Cause]:
     return wrong
 
 
-def _together(spec: Object) -> dict[str, tuple[Fraction, str]]:
-    """Return what the containers request together at most, and how it is written.
+def _together(spec: Object, part: str = "requests") -> dict[str, tuple[Fraction, str]]:
+    """Return the containers' requests or limits together at their peak, and how it is written.
 
     App containers and sidecars run at the same time; before them each init container runs with
     the sidecars that were started before it.
@@ -251,9 +259,9 @@ def _together(spec: Object) -> dict[str, tuple[Fraction, str]]:
     binary: set[str] = set()
 
     def amounts(container: Object) -> list[tuple[str, Fraction]]:
-        requests = container.get("resources", {}).get("requests", {})
-        binary.update(name for name, shown in requests.items() if str(shown).endswith("i"))
-        return [(name, amount_of(shown)) for name, shown in requests.items()]
+        asked = container.get("resources", {}).get(part, {})
+        binary.update(name for name, shown in asked.items() if str(shown).endswith("i"))
+        return [(name, amount_of(shown)) for name, shown in asked.items()]
 
     for container in spec.get("containers", ()):
         for name, amount in amounts(container):

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import option
+from wherry.kinds.rules.formats import PREEMPTION, option
 from wherry.kinds.rules.selector import validate_label_selector
 from wherry.kinds.rules.table import NUMBER, STRUCT, Rules, Test
 
@@ -152,6 +152,13 @@ validate_affinity: Final = Rules(
     ("podAntiAffinity", _POD_AFFINITY),
 )
 """Of the nodes and pods that a pod wants to be beside."""
+
+
+def check_preemption(path: str, policy: str) -> list[Cause]:
+    """Check the `preemptionPolicy` of a pod or a PriorityClass."""
+    if policy in PREEMPTION:
+        return []
+    return [fields.unsupported(path, policy, PREEMPTION) if policy else fields.required(path)]
 
 
 def validate_toleration(path: str, toleration: Object) -> list[Cause]:

@@ -190,7 +190,7 @@ def validate_os(path: str, spec: Object) -> list[Cause]:
         return []
     system = spec["os"].get("name", "")
     if not system:
-        return [fields.required(f"{path}.os.name", "cannot be empty")]
+        return [fields.required(f"{path}.os.name")]
     if system not in _SYSTEMS:
         return [fields.unsupported(f"{path}.os", system, _SYSTEMS)]
     contexts = [(f"{path}.securityContext", spec.get("securityContext", {}))]

@@ -13,7 +13,12 @@ from wherry.kinds.pod.container import (
     validate_init_container,
 )
 from wherry.kinds.pod.resources import validate_pod_level, validate_resources
-from wherry.kinds.pod.scheduling import validate_affinity, validate_spreads, validate_toleration
+from wherry.kinds.pod.scheduling import (
+    check_preemption,
+    validate_affinity,
+    validate_spreads,
+    validate_toleration,
+)
 from wherry.kinds.pod.security import (
     each_container,
     validate_host_users,
@@ -23,8 +28,8 @@ from wherry.kinds.pod.security import (
 from wherry.kinds.pod.volume import validate_volumes
 from wherry.kinds.pod.windows import validate_host_process
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import PREEMPTION, check_ip, choice, in_range
-from wherry.kinds.rules.table import LABEL, QUALIFIED, SUBDOMAIN, TEXT, Rules, Test, one_of
+from wherry.kinds.rules.formats import check_ip, choice, in_range
+from wherry.kinds.rules.table import LABEL, QUALIFIED, SUBDOMAIN, TEXT, Rules, Test
 
 Object = dict[str, Any]
 _RESTART_POLICIES = ("Always", "OnFailure", "Never")
@@ -71,20 +76,20 @@ def validate_pod(path: str, spec: Object, meta: Object) -> list[Cause]:
     return wrong
 
 
-def validate_env_files(path: str, spec: Object) -> list[Cause]:
-    """Check that each `fileKeyRef` names an emptyDir; of new pods only, as older ones may not."""
+def _env_files(path: str, spec: Object) -> list[Cause]:
+    """Check that each `fileKeyRef` names an emptyDir."""
     wrong = []
-    for field in ("initContainers", "containers"):
-        for index, container in enumerate(spec.get(field, ())):
-            for place, variable in enumerate(container.get("env", ())):
-                if name := variable.get("valueFrom", {}).get("fileKeyRef", {}).get("volumeName"):
-                    at = f"{path}.{field}[{index}].env[{place}].valueFrom.fileKeyRef.volumeName"
-                    wrong += _env_volume(at, name, spec.get("volumes", []))
+    for at, container in each_container(path, spec):
+        for index, variable in enumerate(container.get("env", ())):
+            if "valueFrom" in variable and "fileKeyRef" in variable["valueFrom"]:
+                name = variable["valueFrom"]["fileKeyRef"].get("volumeName", "")
+                where = f"{at}.env[{index}].valueFrom.fileKeyRef.volumeName"
+                wrong += _env_volume(where, name, spec.get("volumes", []))
     return wrong
 
 
 def _env_volume(path: str, name: str, volumes: list[Object]) -> list[Cause]:
-    volume = next((each for each in volumes if each.get("name") == name), None)
+    volume = next((each for each in reversed(volumes) if each.get("name", "") == name), None)
     if volume is None:
         return [fields.not_found(path, name)]
     detail = "referenced volume must be of type emptyDir"
@@ -138,7 +143,7 @@ def validate_spec(path: str, spec: Object, meta: Object | None = None) -> list[C
     wrong += validate_host_users(path, spec)
     if "hostnameOverride" in spec:
         wrong += _hostname_override(f"{path}.hostnameOverride", spec)
-    return wrong + _REST(path, spec) + validate_os(path, spec)
+    return wrong + _REST(path, spec) + validate_os(path, spec) + _env_files(path, spec)
 
 
 def _hostname_override(path: str, spec: Object) -> list[Cause]:
@@ -190,7 +195,7 @@ _REST = Rules(
     ("hostAliases[].hostnames[]", SUBDOMAIN),
     ("priorityClassName?", SUBDOMAIN),
     ("runtimeClassName", SUBDOMAIN),
-    ("preemptionPolicy", one_of(*PREEMPTION)),
+    ("preemptionPolicy", check_preemption),
     ("overhead?", _overhead),
 )
 """Fields that mean nothing to each other."""
@@ -363,7 +368,7 @@ def validate_ephemeral(
         wrong += [
             fields.forbidden(f"{at}.{field}", "cannot be set for an Ephemeral Container")
             for field in _NOT_EPHEMERAL
-            if container.get(field)
+            if container.get(field) or (field in container and field != "resources")
         ]
         for number, mount in enumerate(container.get("volumeMounts", ())):
             for field in ("subPath", "subPathExpr"):

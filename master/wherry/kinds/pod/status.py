@@ -4,8 +4,10 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from wherry.api.errors import Cause
+from wherry.kinds.pod.reports import validate_extended_claim, validate_reports
 from wherry.kinds.rules import fields, names
-from wherry.kinds.rules.formats import check_families, check_ip
+from wherry.kinds.rules.formats import check_ip
+from wherry.kinds.rules.table import Rules, Test, at_least
 
 Object = dict[str, Any]
 GATED: Final[Mapping[str, str]] = {
@@ -14,27 +16,38 @@ GATED: Final[Mapping[str, str]] = {
     "reason": "SchedulingGated",
     "message": "Scheduling is blocked due to non-empty scheduling gates",
 }
-_SYSTEM_CONDITIONS = ("PodScheduled", "Ready", "Initialized")
+_GENERATION = at_least(0, "must be a non-negative integer")
+_TYPE = Test(
+    lambda condition: not names.qualified_name(condition.get("type", "")),
+    lambda at, condition: names.check(
+        f"{at}.Type", condition.get("type", ""), names.qualified_name
+    ),
+)
+"""Upstream's path has a capital letter."""
+_CONDITIONS = Rules(
+    ("conditions[].observedGeneration", _GENERATION),
+    ("conditions[]", _TYPE),
+    ("observedGeneration", _GENERATION),
+)
 
 
 def validate_status(new: Object, old: Object) -> list[Cause]:
     """Return what is wrong with the step from the old status."""
     status, was = new.get("status", {}), old.get("status", {})
-    wrong: list[Cause] = []
-    for index, condition in enumerate(status.get("conditions", ())):
-        kind = condition.get("type", "")
-        if kind not in _SYSTEM_CONDITIONS:
-            at = f"metadata.conditions[{index}].Type"  # upstream's path
-            wrong += names.check(at, kind, names.qualified_name)
+    spec = new.get("spec", {})
+    wrong = _CONDITIONS("status", status)
     nominated = status.get("nominatedNodeName")
     if nominated and nominated != was.get("nominatedNodeName"):
         wrong += _nominated("status.nominatedNodeName", nominated, old.get("spec", {}))
     if was.get("qosClass") and status.get("qosClass") != was["qosClass"]:
         wrong.append(fields.invalid("status.qosClass", status.get("qosClass"), fields.IMMUTABLE))
     for field in ("container", "initContainer", "ephemeralContainer"):
-        wrong += _restarted(field, status, was, new.get("spec", {}))
+        wrong += _restarted(field, status, was, spec)
+        wrong += validate_reports(field, status.get(f"{field}Statuses", []), spec)
     if "resourceClaimStatuses" in status:
-        wrong += _claims(status["resourceClaimStatuses"], new.get("spec", {}))
+        wrong += _claims(status["resourceClaimStatuses"], spec)
+    if (claim := status.get("extendedResourceClaimStatus")) is not None:
+        wrong += validate_extended_claim("status.extendedResourceClaimStatus", claim, spec)
     for field in ("podIPs", "hostIPs"):
         if status.get(field) and status[field] != was.get(field):
             wrong += _addresses(f"status.{field}", status[field])
@@ -80,7 +93,10 @@ def _addresses(path: str, addresses: list[Object]) -> list[Cause]:
     """Check that there is one address of each family at most."""
     texts = [each.get("ip", "") for each in addresses]
     wrong = [c for index, ip in enumerate(texts) for c in check_ip(f"{path}[{index}]", ip)]
-    return wrong or check_families(path, texts, addresses, "IP")
+    if not wrong and len({":" in ip for ip in texts}) < len(texts):
+        detail = "may specify no more than one IP for each IP family"
+        wrong.append(fields.invalid(path, addresses, detail))
+    return wrong
 
 
 def _claims(statuses: list[Object], spec: Object) -> list[Cause]:

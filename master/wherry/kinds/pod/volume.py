@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from wherry.api.errors import Cause
+from wherry.kinds.certificate import check_signer
 from wherry.kinds.pod.container import FILE_FIELDS, check_field_ref, check_resource_ref
 from wherry.kinds.pod.volume_source import ORDER, SHARED, check_driver_name, check_portal
 from wherry.kinds.pod_certificate import PATHS, validate_projection
@@ -18,6 +19,7 @@ from wherry.kinds.rules.formats import (
     check_token_lifetime,
     need,
 )
+from wherry.kinds.rules.selector import validate_label_selector
 from wherry.kinds.rules.table import (
     PRESENT,
     REQUIRED,
@@ -41,6 +43,8 @@ _PROJECTED = (
     "clusterTrustBundle",
     "podCertificate",
 )
+_SPELLED = {"cephfs": "cephFS", "downwardAPI": "downwarAPI"}
+"""Upstream's paths of a volume's second source."""
 
 
 def validate_volumes(
@@ -101,7 +105,9 @@ def _source(path: str, volume: Object, *, is_pod: bool) -> list[Cause]:
     if first == "iscsi":
         wrong += check_portal(path, volume.get("name", ""), volume["iscsi"])
     return wrong + [
-        fields.forbidden(f"{path}.{kind}", "may not specify more than 1 volume type")
+        fields.forbidden(
+            f"{path}.{_SPELLED.get(kind, kind)}", "may not specify more than 1 volume type"
+        )
         for kind in kinds[1:]
     ]
 
@@ -199,13 +205,30 @@ def _bundle(path: str, source: Object) -> list[Cause]:
     if "name" in source and "signerName" in source:
         wrong.append(fields.invalid(path, source, "only one of name and signerName may be used"))
     elif "name" in source:
-        name, signer = source["name"], source["name"].rpartition(":")[0].replace(":", "/")
-        wrong += [fields.invalid(f"{path}.name", name, why) for why in name_faults(name, signer)]
-    elif not source.get("signerName"):
+        wrong += _named_bundle(path, source)
+    elif "signerName" in source:
+        at, signer = f"{path}.signerName", source["signerName"]
+        wrong += [] if signer else [fields.required(at, "must be a valid signer name")]
+        wrong += check_signer(at, signer)
+        wrong += validate_label_selector(f"{path}.labelSelector", source.get("labelSelector", {}))
+    else:
         wrong.append(fields.required(path, "either name or signerName must be specified"))
     if not source.get("path"):
         return [*wrong, fields.required(f"{path}.path")]
     return wrong + check_file_name(f"{path}.path", source["path"])
+
+
+def _named_bundle(path: str, source: Object) -> list[Cause]:
+    at, name = f"{path}.name", source["name"]
+    wrong = [] if name else [fields.required(at, "must be a valid object name")]
+    wrong += [
+        fields.invalid(at, name, f"not a valid clustertrustbundlename: {why}")
+        for why in name_faults(name, name.rpartition(":")[0].replace(":", "/"))
+    ]
+    if "labelSelector" in source:
+        detail = "labelSelector must be unset if name is specified"
+        wrong.append(fields.invalid(f"{path}.labelSelector", source["labelSelector"], detail))
+    return wrong
 
 
 def _only_notes(path: str, meta: Object) -> list[Cause]:

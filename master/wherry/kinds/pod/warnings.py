@@ -79,6 +79,7 @@ def _warn(path: str, meta: Object, spec: Object) -> list[str]:
     for field, key in (("hostAliases", "ip"), ("imagePullSecrets", "name")):
         if field in spec:
             found += _repeated(f"{at}.{field}", spec[field], key)
+    found += _dropped(at, spec, "schedulingGroup", "GenericWorkload")
     if "overhead" in spec:
         found += _fractions(f"{at}.overhead", spec["overhead"])
     found += _of_containers(at, spec)
@@ -90,6 +91,11 @@ def _warn(path: str, meta: Object, spec: Object) -> list[str]:
     if "affinity" in spec:
         found += _pod_affinity(f"{at}.affinity", spec["affinity"])
     return found
+
+
+def _dropped(path: str, struct: Object, field: str, gate: str) -> list[str]:
+    """Tell of a field that `gated` drops. Kubernetes drops it silently."""
+    return [f"{path}.{field}: dropped, the feature gate {gate} is off"] if field in struct else []
 
 
 def _of_containers(path: str, spec: Object) -> list[str]:
@@ -196,6 +202,8 @@ def _container(path: str, container: Object) -> list[str]:
     if resources:
         for part in ("limits", "requests"):
             found += _fractions(f"{path}.resources.{part}", resources.get(part, {}))
+    if lifecycle := container.get("lifecycle"):
+        found += _dropped(f"{path}.lifecycle", lifecycle, "stopSignal", "ContainerStopSignals")
     env = container.get("env", ())
     if len(env) > 1:
         seen: set[str] = set()

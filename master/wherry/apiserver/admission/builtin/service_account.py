@@ -14,6 +14,7 @@ from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod import MIRROR
+from wherry.kinds.rules import names
 from wherry.system.name import generate_name
 
 _ACCOUNT = BUILT_IN[kinds.SERVICE_ACCOUNT]
@@ -50,8 +51,10 @@ class ServiceAccount(Plugin):
         account = await self._account(attempt, name, view)
         if account is None:
             where = f"{attempt.request.namespace}/{name}"
-            why = f'error looking up service account {where}: serviceaccount "{name}" not found'
-            raise attempt.forbidden(why)
+            why = f'serviceaccount "{name}" not found'
+            if faults := names.path_segment(name):
+                why = f'invalid resource name "{name}": [{" ".join(faults)}]'
+            raise attempt.forbidden(f"error looking up service account {where}: {why}")
         if wants_token(spec, account):
             mount_token(spec, generate_name(VOLUME_PREFIX, self._rng))
         if not spec.get("imagePullSecrets") and account.get("imagePullSecrets"):

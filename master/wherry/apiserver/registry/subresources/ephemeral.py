@@ -10,6 +10,7 @@ from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.pod import MIRROR
+from wherry.kinds.pod.gated import drop_gated
 from wherry.kinds.rules import fields
 
 Object = dict[str, Any]
@@ -26,6 +27,7 @@ def added(request: ApiRequest, sent: Object, old: Object) -> Object:
     spec["ephemeralContainers"] = sent.get("spec", {}).get("ephemeralContainers", [])
     if not spec["ephemeralContainers"]:
         del spec["ephemeralContainers"]
+    drop_gated(spec, old["spec"])
     return prepare.update_containers(request, old, spec, lambda new: _causes(new, old))
 
 

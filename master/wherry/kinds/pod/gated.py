@@ -1,0 +1,33 @@
+"""Drops the fields of pods whose feature gates are off in Kubernetes 1.36, and that Wherry lacks.
+
+An object that an earlier release stored with such a field may keep it: otherwise a change of a label
+would start a rollout, or be refused as a change of a pod's spec. Source: `DropDisabledPodFields`.
+"""
+
+from typing import Any
+
+from wherry.kinds.pod.defaults import containers
+
+Object = dict[str, Any]
+
+
+def drop_gated(spec: Object, old: Object) -> None:
+    """Remove `schedulingGroup` and each `stopSignal` from a pod spec, unless the `old` one uses them."""
+    if "schedulingGroup" not in old:
+        spec.pop("schedulingGroup", None)
+    if (signalled := _signalled(spec)) and not _signalled(old):
+        for container in signalled:
+            del container["lifecycle"]["stopSignal"]
+            if not container["lifecycle"]:
+                del container["lifecycle"]
+
+
+def drop_gated_below(path: str, obj: Object, old: Object) -> None:
+    """Do the same for the pod spec at a dotted path of an object; `old` is {} for a new one."""
+    for name in path.split("."):
+        obj, old = obj.get(name, {}), old.get(name, {})
+    drop_gated(obj, old)
+
+
+def _signalled(spec: Object) -> list[Object]:
+    return [each for each in containers(spec) if "stopSignal" in each.get("lifecycle", ())]

@@ -1,0 +1,112 @@
+"""Rules for what a pod's status reports of users and devices: parts of `ValidatePodStatusUpdate`."""
+
+from typing import Any, Final
+
+from wherry.api.errors import Cause
+from wherry.kinds.rules import fields, names
+from wherry.kinds.rules.formats import in_range
+from wherry.kinds.rules.table import (
+    REQUIRED,
+    SUBDOMAIN,
+    TEXT,
+    UNIQUE,
+    Required,
+    Rules,
+    Test,
+    one_of,
+    short,
+)
+
+Object = dict[str, Any]
+_DEVICES: Final = "allocatedResourcesStatus"
+_ID = Test(lambda id_: 0 <= id_ < 1 << 32, lambda path, id_: in_range(path, id_, 0, (1 << 31) - 1))
+"""Takes every id of Linux: an image may name one above 2^31, and its pod still needs a status."""
+_USER = Rules(("uid", _ID), ("gid", _ID), ("supplementalGroups[]", _ID))
+_HEALTH = Rules(
+    ("resources[].health", TEXT, one_of("Healthy", "Unhealthy", "Unknown")),
+    ("resources[].message", Test(bool, Required("must be non-empty if specified")), short(1024)),
+    ("resources[].resourceID", TEXT, UNIQUE),
+)
+_NO_CLAIM = (
+    "must match one of the container's resource claims in a format 'claim:<claimName>/<request>' "
+    "or 'claim:<claimName>' if request is empty"
+)
+_NO_CONTAINER = (
+    "must match the name of an entry in spec.initContainers.name or spec.containers.name"
+)
+_NO_REQUEST = (
+    "must match the extended resource name of an entry in spec.initContainers.resources.requests "
+    "or spec.containers.resources.requests"
+)
+
+
+def validate_reports(sort: str, statuses: list[Object], spec: Object) -> list[Cause]:
+    """Check users and devices in the statuses of one sort of container, such as `initContainer`."""
+    wrong: list[Cause] = []
+    for index, status in enumerate(statuses):
+        at, user = f"status.{sort}Statuses[{index}]", status.get("user", {}).get("linux")
+        if user is not None and spec.get("os", {}).get("name") == "windows":
+            wrong.append(fields.forbidden(f"{at}.user.linux", "cannot be set for a windows pod"))
+        elif user is not None:
+            wrong += _USER(f"{at}.user.linux", user)
+        if not status.get(_DEVICES):
+            continue
+        if sort == "ephemeralContainer":
+            detail = "must not be specified in container status"
+            wrong.append(fields.forbidden(f"{at}.{_DEVICES}", detail))
+        else:
+            asked = _resources_by_name(spec, f"{sort}s").get(status.get("name", ""))
+            wrong += _devices(f"{at}.{_DEVICES}", status[_DEVICES], asked)
+    return wrong
+
+
+def _resources_by_name(spec: Object, *lists: str) -> dict[str, Object]:
+    return {c["name"]: c.get("resources", {}) for field in lists for c in spec.get(field, ())}
+
+
+def _devices(path: str, reports: list[Object], asked: Object | None) -> list[Cause]:
+    """Check the health of devices. `asked` are the container's resources, if the spec has it."""
+    wrong: list[Cause] = []
+    for index, report in enumerate(reports):
+        at, name = f"{path}[{index}]", report.get("name", "")
+        if asked is not None and (why := _not_asked(name, asked)):
+            wrong.append(fields.invalid(f"{at}.name", name, why))
+        wrong += _HEALTH(at, report)
+    return wrong
+
+
+def _not_asked(name: str, asked: Object) -> str:
+    if not name.startswith("claim:"):
+        known = name in asked.get("requests", {})
+        return "" if known else "must match one of the container's resource requests"
+    claims = {
+        f"claim:{claim['name']}/{claim.get('request', '')}".removesuffix("/")
+        for claim in asked.get("claims", ())
+    }
+    return "" if name in claims else _NO_CLAIM
+
+
+_CLAIM = Rules(
+    ("requestMappings", Required("at least one request mapping is required")),
+    ("resourceClaimName", REQUIRED, SUBDOMAIN),
+)
+_MAPPING: Final = ("containerName", "resourceName", "requestName")
+
+
+def validate_extended_claim(path: str, status: Object, spec: Object) -> list[Cause]:
+    """Check which requests of a generated ResourceClaim stand for which extended resources."""
+    asked = _resources_by_name(spec, "initContainers", "containers")
+    wrong = _CLAIM(path, status)
+    seen: set[tuple[str, ...]] = set()
+    for index, mapping in enumerate(status.get("requestMappings", ())):
+        at = f"{path}.requestMappings[{index}]"
+        container, resource, request = key = tuple(mapping.get(field, "") for field in _MAPPING)
+        if container not in asked:
+            wrong.append(fields.invalid(f"{at}.containerName", container, _NO_CONTAINER))
+        elif resource not in asked[container].get("requests", {}):
+            wrong.append(fields.invalid(f"{at}.resourceName", resource, _NO_REQUEST))
+        wrong += names.check(f"{path}.requestName", request, names.dns1123_label)  # upstream's path
+        if key in seen:
+            wrong += [fields.duplicate(f"{at}.{f}", mapping.get(f, "")) for f in _MAPPING]
+        seen.add(key)
+    return wrong

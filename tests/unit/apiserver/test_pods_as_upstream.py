@@ -1,0 +1,285 @@
+"""Rules of pods and workloads in which `scripts/compare` found Wherry unlike kube-apiserver."""
+
+import orjson
+import pytest
+
+from support.apiserver.registry_world import in_world
+from support.objects.every_kind import row_of, samples
+from support.objects.strategy_cases import created, cut, refused, status_refused, step_refused
+from wherry.api.errors import ForbiddenError, InvalidError
+from wherry.apiserver.bodies.patch import merge_patch
+from wherry.apiserver.cache.storage import encode
+from wherry.kinds.pod.defaults import pull_policy
+from wherry.kinds.pod.warnings import warn_of_pod
+from wherry.store.kv import Put
+
+SAMPLES = {each["kind"]: each for each in reversed(samples())}
+POD_SPECS = {
+    "Pod": "spec",
+    "PodTemplate": "template.spec",
+    "CronJob": "spec.jobTemplate.spec.template.spec",
+    **dict.fromkeys(
+        ("Deployment", "DaemonSet", "StatefulSet", "Job", "ReplicationController"),
+        "spec.template.spec",
+    ),
+}
+COUNT = "deprecated.daemonset.template.generation"
+LABEL = {"metadata": {"labels": {"a": "b"}}}
+
+
+def below(path, value):
+    for name in reversed(path.split(".")):
+        value = {name: value}
+    return value
+
+
+def at(obj, path):
+    for name in path.split("."):
+        obj = obj[name]
+    return obj
+
+
+def in_pod(kind, **spec):
+    return below(POD_SPECS[kind], spec)
+
+
+def container(**fields):
+    return [{"name": "c", "image": "i", **fields}]
+
+
+def bundle(**source):
+    projected = {"sources": [{"clusterTrustBundle": {"path": "p", **source}}]}
+    return in_pod("Deployment", volumes=[{"name": "v", "projected": projected}])
+
+
+def address(kind):
+    return f"{SAMPLES[kind]['apiVersion']}/{kind}"
+
+
+class Sample:
+    """The sample of one kind, in a world."""
+
+    def __init__(self, w, name):
+        self.w, self.sample, self.row = w, SAMPLES[name], row_of(SAMPLES[name])
+        self.namespace = "default" if self.row.kind.namespaced else ""
+
+    async def create(self, change):
+        body = orjson.dumps(merge_patch(self.sample, change))
+        return orjson.loads(await self.w.api.create(self.row.kind, body, self.namespace))
+
+    async def of_earlier_release(self, change):
+        old = merge_patch(await self.create({}), change)
+        self.row.strategy.default(old)
+        await self.w.store.txn((), [Put(self.row.key(self.namespace, "sample"), encode(old))])
+        return old
+
+    async def patch(self, change, part=""):
+        kind, body = self.row.kind, orjson.dumps(change)
+        done = await self.w.api.patch(kind, "sample", body, self.namespace, subresource=part)
+        return orjson.loads(done)
+
+
+FROM_FILE = {"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": "x", "path": "p", "key": "k"}}}
+PAGES = {"limits": {"hugepages-2Mi": "4Mi", "cpu": "1"}}
+TWICE = [{"key": "a", "effect": "NoExecute", "tolerationSeconds": s} for s in (1, 2)]
+CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+STRICTER = [
+    ("Deployment", in_pod("Deployment", containers=container(env=[FROM_FILE])), 'volumeName: Not found: "x"'),
+    ("Deployment", bundle(name="a", labelSelector={}), "labelSelector must be unset"),
+    ("Deployment", bundle(signerName="a"), "signerName: Invalid value"),
+    ("Deployment", bundle(signerName="a.b/c", labelSelector={"matchLabels": {"*": ""}}), "matchLabels: Invalid"),
+    ("Pod", {"spec": {"os": {"name": "windows"}, "resources": {}}}, "may not be set for a windows pod"),
+    ("Job", in_pod("Job", containers=container(resources=PAGES), resources={"limits": {"hugepages-2Mi": "2Mi", "cpu": "1"}}), "aggregate container limits of 4Mi"),
+    ("Pod", {"spec": {"ephemeralContainers": container(name="e", lifecycle={})}}, "lifecycle: Forbidden"),
+    ("RuntimeClass", {"scheduling": {"tolerations": TWICE}}, r"tolerations\[1\]: Duplicate"),
+    ("StatefulSet", {"spec": {"volumeClaimTemplates": [{"metadata": {}, "spec": CLAIM}]}}, "claimName: Required"),
+]  # fmt: skip
+
+
+@pytest.mark.parametrize(("kind", "change", "message"), STRICTER)
+def test_what_is_refused_stays_where_an_earlier_release_stored_it(kind, change, message):
+    async def story(w):
+        with pytest.raises(InvalidError, match=message):
+            await Sample(w, kind).create(change)
+        await Sample(w, kind).of_earlier_release(change)
+        assert (await Sample(w, kind).patch(LABEL))["metadata"]["labels"]["a"] == "b"
+
+    in_world(story)
+
+
+RULES = [{"action": "?"}]
+TWO_SOURCES = [{"name": "v", "cephfs": {"monitors": ["a"]}, "quobyte": {}, "downwardAPI": {}}]
+
+
+@pytest.mark.parametrize(
+    ("kind", "change", "expected"),
+    [
+        ("Pod", {"spec": {"resources": {}}}, []),
+        ("Pod", {"spec": {"resources": {"requests": {"memory": "1Gi"}}}}, []),
+        ("Pod", {"spec": {"preemptionPolicy": ""}}, ["spec.preemptionPolicy: Required value"]),
+        ("PriorityClass", {"preemptionPolicy": ""}, ["preemptionPolicy: Required value"]),
+        ("Pod", {"spec": {"initContainers": container(name="i", restartPolicyRules=RULES)}}, ["spec.initContainers[0].restartPolicy: Required"]),
+        ("Pod", {"spec": {"containers": container(), "volumes": TWO_SOURCES}}, ["spec.volumes[0].quobyte: Forbidden", "spec.volumes[0].downwarAPI: Forbidden"]),
+        ("StatefulSet", in_pod("StatefulSet", hostname="A", subdomain="B"), []),
+        ("ControllerRevision", {"data": [1]}, ["data: Required value: data must be a valid JSON object"]),
+    ],
+)  # fmt: skip
+def test_creations(kind, change, expected):
+    assert cut(refused(address(kind), SAMPLES[kind], change), expected) == expected
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({"backoffLimitPerIndex": 0}, "spec.backoffLimitPerIndex: Invalid value: 0: field is immutable"),
+        ({"podFailurePolicy": {}}, "spec.podFailurePolicy: Invalid value: {}: field is immutable"),
+        ({"template": {"metadata": {"labels": {"job-name": None}}}}, "spec.template.metadata.labels[job-name]: Required value: must be 'sample'"),
+    ],
+)  # fmt: skip
+def test_changes_of_a_suspended_job(change, expected):
+    job = created(address("Job"), SAMPLES["Job"], {"spec": {"suspend": True}})
+    assert step_refused(address("Job"), job, {"spec": change}) == [expected]
+
+
+def reported(sort="container", **fields):
+    return {f"{sort}Statuses": [{"name": "c", **fields}]}
+
+
+def devices(name, *resources):
+    return reported(allocatedResourcesStatus=[{"name": name, "resources": list(resources)}])
+
+
+def mapped(*changes):
+    good = {"containerName": "c", "resourceName": "a.b/gpu", "requestName": "r"}
+    claim = {"resourceClaimName": "x", "requestMappings": [good | each for each in changes]}
+    return {"extendedResourceClaimStatus": claim}
+
+
+WELL = {"resourceID": "0", "health": "Healthy"}
+GPU = {"limits": {"a.b/gpu": "1"}, "claims": [{"name": "x"}, {"name": "y", "request": "z"}]}
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [
+        (devices("a.b/gpu", WELL), []),
+        (devices("claim:x"), []),
+        (devices("claim:y/z"), []),
+        (devices("claim:y"), ["name: Invalid"]),
+        (devices("cpu"), ["name: Invalid"]),
+        (devices("a.b/gpu", WELL, {"resourceID": "0", "message": ""}), ["health: Unsupported", "message: Required", "resourceID: Duplicate"]),
+        (reported("ephemeralContainer", allocatedResourcesStatus=[{}]), ["allocatedResourcesStatus: Forbidden"]),
+        (reported(user={"linux": {"uid": (1 << 32) - 2}}), []),
+        (reported(user={"linux": {"uid": -1, "supplementalGroups": [1 << 32]}}), ["uid: Invalid", "supplementalGroups[0]: Invalid"]),
+        (mapped({}, {"requestName": "s"}), []),
+        (mapped(), ["requestMappings: Required"]),
+        (mapped({"containerName": "d"}, {"resourceName": "cpu", "requestName": "R"}), ["containerName: Invalid", "resourceName: Invalid", "requestName: Invalid"]),
+        (mapped({}, {}), ["containerName: Duplicate", "resourceName: Duplicate", "requestName: Duplicate"]),
+        ({"observedGeneration": -1}, ["observedGeneration: Invalid"]),
+    ],
+)  # fmt: skip
+def test_the_status_of_a_pod(status, expected):
+    pod = created("v1/Pod", {"spec": {"containers": container(resources=GPU)}})
+    found = [text.split(": ", 1) for text in status_refused("v1/Pod", pod, status)]
+    assert cut((f"{path.rpartition('.')[2]}: {why}" for path, why in found), expected) == expected
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "ReplicaSet"])
+def test_terminating_replicas_are_not_negative(kind):
+    made = created(address(kind), SAMPLES[kind])
+    (cause,) = status_refused(address(kind), made, {"terminatingReplicas": -1})
+    assert cause.startswith("status.terminatingReplicas: Invalid")
+
+
+@pytest.mark.parametrize(
+    ("policy", "images"),
+    [
+        ("Always", ["a__b/c--d.e", "Host/a", "[::1]:5/a:latest", "a_b.c/d", "a" * 247]),
+        ("IfNotPresent", ["", "-a", "A", "a b", "a/", "a:5/B", "a" * 64, "a" * 248, "a:1:latest"]),
+    ],
+)
+def test_only_a_valid_image_name_is_pulled_always(policy, images):
+    assert [image for image in images if pull_policy(image) != policy] == []
+
+
+def test_a_pod_gets_the_huge_pages_of_its_containers():
+    spec = {"containers": container(resources=PAGES), "resources": {"requests": {"cpu": "1"}}}
+    assert created("v1/Pod", {"spec": spec})["spec"]["resources"] == {
+        "limits": {"hugepages-2Mi": "4Mi"},
+        "requests": {"hugepages-2Mi": "4Mi", "cpu": "1"},
+    }
+
+
+GATED = {
+    "containers": container(lifecycle={"stopSignal": "SIGINT"}),
+    "schedulingGroup": {"podGroupName": "g"},
+}
+
+
+@pytest.mark.parametrize("kind", POD_SPECS)
+def test_fields_whose_gates_are_off_are_dropped(kind):
+    async def story(w):
+        made = await Sample(w, kind).create(in_pod(kind, **GATED))
+        assert "schedulingGroup" not in at(made, POD_SPECS[kind])
+        assert "lifecycle" not in at(made, POD_SPECS[kind])["containers"][0]
+        assert await Sample(w, kind).patch(in_pod(kind, **GATED)) == made
+
+    in_world(story)
+
+
+@pytest.mark.parametrize("kind", ["Pod", "Deployment", "DaemonSet"])
+def test_they_stay_where_an_earlier_release_stored_them(kind):
+    async def story(w):
+        old = await Sample(w, kind).of_earlier_release(in_pod(kind, **GATED))
+        new = await Sample(w, kind).patch(LABEL)
+        assert (new["spec"], new["metadata"]["generation"]) == (old["spec"], 1)
+
+    in_world(story)
+
+
+def test_the_client_is_told_what_is_dropped():
+    assert [text.partition(": dropped")[0] for text in warn_of_pod({"spec": GATED})] == [
+        "spec.schedulingGroup",
+        "spec.containers[0].lifecycle.stopSignal",
+    ]
+
+
+@pytest.mark.parametrize("first", ["7", None])
+def test_a_daemon_set_counts_its_templates(first):
+    def counted(obj):
+        return obj["metadata"].get("annotations", {}).get(COUNT)
+
+    async def story(w):
+        daemons, noted = Sample(w, "DaemonSet"), {"metadata": {"annotations": {COUNT: first}}}
+        await (daemons.create(noted) if first else daemons.of_earlier_release(noted))
+        for part in ("", "status"):
+            forged = {"metadata": {"annotations": {COUNT: "99"}}, "spec": {"minReadySeconds": 1}}
+            assert counted(await daemons.patch(forged, part)) == first
+        other = in_pod("DaemonSet", containers=container())
+        for _ in range(2):
+            assert counted(await daemons.patch(other)) == ("8" if first else "2")
+
+    in_world(story)
+
+
+def test_a_stateful_set_with_a_type_gets_no_rolling_update_and_no_new_generation():
+    async def story(w):
+        sets = Sample(w, "StatefulSet")
+        await sets.create({})
+        for rolling in (None, {"partition": 0, "maxUnavailable": 1}):
+            new = await sets.patch(below("spec.updateStrategy.rollingUpdate", rolling))
+            assert new["spec"]["updateStrategy"].get("rollingUpdate") == rolling
+            assert new["metadata"]["generation"] == 1
+
+    in_world(story)
+
+
+def test_the_condition_of_a_gated_pod_is_dated():
+    async def story(w):
+        with pytest.raises(ForbiddenError, match='invalid resource name "a/b"'):
+            await Sample(w, "Pod").create({"spec": {"serviceAccountName": "a/b"}})
+        pod = await Sample(w, "Pod").create({"spec": {"schedulingGates": [{"name": "a"}]}})
+        (condition,) = pod["status"]["conditions"]
+        assert condition["lastTransitionTime"] == pod["metadata"]["creationTimestamp"]
+
+    in_world(story)
