@@ -353,41 +353,39 @@ class DaemonSetStrategy(Workload):
         ("spec.revisionHistoryLimit", NOT_NEGATIVE),
     )
 
+    def default(self, obj: Object) -> None:
+        """Add the annotation that counts templates, too: the creator owns it, as in Kubernetes."""
+        super().default(obj)
+        meta = obj.setdefault("metadata", {})
+        meta["annotations"] = {_TEMPLATES: "0"} | meta.get("annotations", {})
+
     def prepare_create(self, obj: Object) -> None:
         """Begin to count templates, at the number of a restored object if it has one."""
         super().prepare_create(obj)
-        _note_templates(obj, str(_templates(obj)))
+        _note_templates(obj, _templates(obj))
 
     def prepare_update(self, new: Object, old: Object) -> None:
         """Count another template; a client cannot change the count."""
         super().prepare_update(new, old)
         self.default(new)  # the stored template has its defaults
-        same = new["spec"]["template"] == old["spec"]["template"]
-        _note_templates(new, _noted_templates(old) if same else str(_templates(old) + 1))
+        changed = new["spec"]["template"] != old["spec"]["template"]
+        _note_templates(new, _templates(old) + changed)
 
     def prepare_status(self, new: Object, old: Object) -> None:
         """Keep the count of templates."""
-        _note_templates(new, _noted_templates(old))
-
-
-def _noted_templates(obj: Object) -> str | None:
-    """Return the annotation that counts templates; earlier releases did not write it."""
-    noted: str | None = obj["metadata"].get("annotations", {}).get(_TEMPLATES)
-    return noted
+        if any(_TEMPLATES in obj["metadata"].get("annotations", ()) for obj in (new, old)):
+            _note_templates(new, _templates(old))
 
 
 def _templates(obj: Object) -> int:
-    noted = _noted_templates(obj) or ""
+    """Return how many templates a DaemonSet has had; 1 where an earlier release did not count."""
+    noted = obj["metadata"].get("annotations", {}).get(_TEMPLATES, "")
     return max(int(noted), 1) if re.fullmatch("[0-9]{1,18}", noted) else 1
 
 
-def _note_templates(obj: Object, count: str | None) -> None:
+def _note_templates(obj: Object, count: int) -> None:
     meta = obj["metadata"]
-    annotations = {k: v for k, v in meta.pop("annotations", {}).items() if k != _TEMPLATES}
-    if count is not None:
-        annotations[_TEMPLATES] = count
-    if annotations:
-        meta["annotations"] = annotations
+    meta["annotations"] = meta.get("annotations", {}) | {_TEMPLATES: str(count)}
 
 
 class PodTemplateStrategy(Templated):

@@ -70,6 +70,7 @@ class Sample:
     async def of_earlier_release(self, change):
         old = merge_patch(await self.create({}), change)
         self.row.strategy.default(old)
+        old["metadata"].pop("annotations", None)
         await self.w.store.txn((), [Put(self.row.key(self.namespace, "sample"), encode(old))])
         return old
 
@@ -254,7 +255,7 @@ def test_a_daemon_set_counts_its_templates(first):
         await (daemons.create(noted) if first else daemons.of_earlier_release(noted))
         for part in ("", "status"):
             forged = {"metadata": {"annotations": {COUNT: "99"}}, "spec": {"minReadySeconds": 1}}
-            assert counted(await daemons.patch(forged, part)) == first
+            assert counted(await daemons.patch(forged, part)) == (first or "1")
         other = in_pod("DaemonSet", containers=container())
         for _ in range(2):
             assert counted(await daemons.patch(other)) == ("8" if first else "2")
