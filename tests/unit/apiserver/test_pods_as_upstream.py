@@ -90,7 +90,7 @@ STRICTER = [
     ("Deployment", bundle(signerName="a"), "signerName: Invalid value"),
     ("Deployment", bundle(signerName="a.b/c", labelSelector={"matchLabels": {"*": ""}}), "matchLabels: Invalid"),
     ("Pod", {"spec": {"os": {"name": "windows"}, "resources": {}}}, "may not be set for a windows pod"),
-    ("Job", in_pod("Job", containers=container(resources=PAGES), resources={"limits": {"hugepages-2Mi": "2Mi", "cpu": "1"}}), "aggregate container limits of 4Mi"),
+    ("Job", in_pod("Job", containers=container(resources=PAGES) + container(name="d", resources=PAGES), resources=PAGES), "aggregate container limits of 8Mi"),
     ("Pod", {"spec": {"ephemeralContainers": container(name="e", lifecycle={})}}, "lifecycle: Forbidden"),
     ("RuntimeClass", {"scheduling": {"tolerations": TWICE}}, r"tolerations\[1\]: Duplicate"),
     ("StatefulSet", {"spec": {"volumeClaimTemplates": [{"metadata": {}, "spec": CLAIM}]}}, "claimName: Required"),
