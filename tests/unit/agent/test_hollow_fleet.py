@@ -299,8 +299,9 @@ def test_a_resize_waits_until_another_pod_leaves_room() -> None:
     play(scenario)
 
 
+@pytest.mark.parametrize("added", [False, True])
 @pytest.mark.parametrize(("policy", "restarts"), [("NotRequired", 0), ("RestartContainer", 1)])
-def test_pod_level_resources_are_resized(policy: str, restarts: int) -> None:
+def test_pod_level_resources_are_resized(policy: str, restarts: int, *, added: bool) -> None:
     def cpu(amount: str) -> Json:
         return {"requests": {"cpu": amount}, "limits": {"cpu": amount}}
 
@@ -312,15 +313,17 @@ def test_pod_level_resources_are_resized(policy: str, restarts: int) -> None:
     async def scenario(bench: Bench) -> None:
         policies = [{"resourceName": "cpu", "restartPolicy": policy}]
         containers = [{"name": "c", "image": "nginx", "resizePolicy": policies}]
-        await bench.create("p", containers=containers, resources=cpu("1"))
-        assert (await bench.until(ready))["status"]["resources"] == cpu("1")
+        first = {} if added else {"resources": cpu("1")}
+        await bench.create("p", containers=containers, **first)
+        assert (await bench.until(ready))["status"].get("resources") == first.get("resources")
         await resize(bench, "99")
         await bench.until(lambda p: "Infeasible" in str(p["status"]))
         await bench.kill()
         bench.start()
         await asyncio.sleep(30)
         status = (await bench.until(ready))["status"]
-        assert (status["resources"], status["allocatedResources"]) == (cpu("1"), {"cpu": "1"})
+        shown = status["resources"], status.get("allocatedResources")
+        assert shown == (({}, None) if added else (cpu("1"), {"cpu": "1"}))
         await resize(bench, "2")
         await bench.until(lambda p: p["status"]["resources"] == cpu("2"))
         await asyncio.sleep(60)

@@ -92,6 +92,15 @@ def test_what_is_done(
     assert sync_pod(seen(resized(asked, **container), made_with(before))) == Plan(actions)
 
 
+def test_an_init_container_is_resized_while_it_runs_and_holds_nothing_afterwards() -> None:
+    init = {"name": "c", "image": "i:1", "resources": BIG, "resizePolicy": RESTART}
+    of = pod({"initContainers": [init], "containers": [{"name": "app", "image": "i:1"}]})
+    assert sync_pod(seen(of, made_with(SMALL))) == Plan((RESIZE,))
+    for code, cpu in ((1, 100), (0, 200)):
+        over = dataclasses.replace(exited(code=code), annotations=made_with(SMALL).annotations)
+        assert promised(of, has(sandbox(), over), {}).cpu_millicores == cpu
+
+
 def test_a_container_of_an_older_agent_is_left_alone() -> None:
     assert sync_pod(seen(resized(BIG), running())) == Plan()
 

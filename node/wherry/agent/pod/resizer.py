@@ -21,7 +21,7 @@ from wherry.agent.pod.lifecycle.resize import (
 from wherry.agent.pod.lifecycle.state import ending
 from wherry.agent.resources.cgroups.values import container_resources
 from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError, ended
-from wherry.agent.spec.resources import NodeSize, memory_bytes
+from wherry.agent.spec.resources import NO_RESOURCES, NodeSize, memory_bytes
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.objects import ResourceRequirements
 
@@ -50,8 +50,7 @@ class Resizer:
             return
         known = {c.id for c in snapshot.runtime.containers}
         self.applied = {i: r for i, r in self.applied.items() if i.rpartition("/")[2] in known}
-        if pod.spec.resources is not None:
-            self._note_pod_level(snapshot.runtime, pod.status.resources or pod.spec.resources)
+        self._note_pod_level(snapshot.runtime, pod.status.resources or pod.spec.resources)
         running = as_running(pod, snapshot.runtime, self.applied)
         granted = running
         if running is not pod and not resize_pending(snapshot, pod)[0]:
@@ -61,13 +60,14 @@ class Resizer:
         self.granted = granted
         await self._node.host.limit(granted, running)
 
-    def _note_pod_level(self, runtime: RuntimePod, given: ResourceRequirements) -> None:
+    def _note_pod_level(self, runtime: RuntimePod, given: ResourceRequirements | None) -> None:
+        """Remember what containers began with; also none, because a resize may add them."""
         for container in runtime.containers:
-            self.applied.setdefault(pod_level_key(container.id), given)
+            self.applied.setdefault(pod_level_key(container.id), given or NO_RESOURCES)
 
     def mark(self, runtime: RuntimePod) -> RuntimePod:
         """Mark containers that were stopped for a resize: they have neither finished nor crashed."""
-        if self.granted is not None and self.granted.spec.resources is not None:
+        if self.granted is not None:
             self._note_pod_level(runtime, self.granted.spec.resources)  # new ones have these
         if not self._replaced:
             return runtime

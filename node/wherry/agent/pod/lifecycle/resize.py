@@ -65,7 +65,12 @@ def written(container: Container) -> str:
 
 
 def actual(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequirements | None:
-    """Return a container's resources; None if they are unknown (an older agent created it)."""
+    """Return a container's resources; None if they are unknown (an older agent created it).
+
+    An init container that has succeeded holds none, so that the pod counts with those of the spec.
+    """
+    if _succeeded_init(pod, record):
+        return None
     if record.id in applied:
         return applied[record.id]
     said = pod.container_status(record.name)
@@ -73,6 +78,12 @@ def actual(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequi
         return said.resources
     text = record.annotations.get(RESOURCES_ANNOTATION)
     return _decode(text) if text else None
+
+
+def _succeeded_init(pod: Pod, record: ContainerRecord) -> bool:
+    if record.state is not ContainerState.EXITED or record.exit_code:
+        return False
+    return any(c.name == record.name and not c.sidecar for c in pod.spec.init_containers)
 
 
 def pod_level_key(container_id: str) -> str:
@@ -92,8 +103,8 @@ def _pod_level(pod: Pod, runtime: RuntimePod, applied: Applied) -> ResourceRequi
     """Return the pod's own resources, if a resize of them is not complete."""
     if pod.spec.resources is None:
         return None
-    names = (c.name for c in (*pod.spec.containers, *pod.spec.sidecars))
-    records = [record for name in names if (record := newest(runtime, name))]
+    names = (c.name for c in (*pod.spec.containers, *pod.spec.init_containers))
+    records = [r for name in names if (r := newest(runtime, name)) and not _succeeded_init(pod, r)]
     running = [record for record in records if record.state is ContainerState.RUNNING]
     return next(filter(None, (_outdated(pod, r, applied) for r in running or records)), None)
 
@@ -101,7 +112,7 @@ def _pod_level(pod: Pod, runtime: RuntimePod, applied: Applied) -> ResourceRequi
 def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
     """Return the running containers whose resources are not those of the spec."""
     found = []
-    for container in (*pod.spec.containers, *pod.spec.sidecars):
+    for container in (*pod.spec.containers, *pod.spec.init_containers):
         record = next((r for r in runtime.containers if r.name == container.name), None)
         if record is None or record.state is not ContainerState.RUNNING:
             continue
@@ -111,7 +122,9 @@ def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
             continue
         own = pod.spec.resources
         before, after = _inheriting(now, outdated or own), _inheriting(container.resources, own)
-        found.append(Wanted(record, container, _restarts(container, before, after)))
+        runs_once = not container.sidecar and container in pod.spec.init_containers
+        restart = not runs_once and _restarts(container, before, after)
+        found.append(Wanted(record, container, restart))
     return found
 
 
