@@ -34,6 +34,7 @@ from wherry.machine.parts import PARTS, parse_parts
 from wherry.machine.plan import (
     PORTS,
     Machine,
+    plan,
     ports_from,
 )
 from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
@@ -42,6 +43,7 @@ from wherry.machine.up.supervise import supervise
 from wherry.process.command import process_command, read_flags
 from wherry.process.flags import DIRECTORY, Flag, with_flags
 from wherry.process.run import ProcessOptions, run
+from wherry.process.spare import fork_spares
 from wherry.process.supervisor import STOP_ALL_S
 from wherry.store.backup.flags import SnapshotFlags
 
@@ -252,13 +254,22 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     # The supervisor bounds the time itself; what is left is for our own tasks.
     process = replace(process, drain_s=STOP_ALL_S + 10)
     in_kubeconfig = _in_kubeconfig(flags.kubeconfig_context, machine.directory)
+    spares = fork_spares(len(plan(machine)))  # before the lock, whose file they must not hold
     try:
         with locked(machine.directory, "wherry up") as lock:
             main = partial(
-                supervise, machine, lock, name=flags.name, during=in_kubeconfig, on_ready=_greet
+                supervise,
+                machine,
+                lock,
+                name=flags.name,
+                spares=spares,
+                during=in_kubeconfig,
+                on_ready=_greet,
             )
             run(main, process)
     finally:
+        for spare in spares:
+            spare.dismiss()
         if scratch:
             discard_directory(machine.directory)
 

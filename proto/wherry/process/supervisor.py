@@ -32,6 +32,7 @@ from wherry.api.errors import ConfigError
 from wherry.client.backoff import Backoff
 from wherry.process.log_file import LogFile
 from wherry.process.parent import child_environment, die_with_parent
+from wherry.process.spare import Spare
 
 log = logging.getLogger(__name__)
 HEALTHY_S: Final = 10.0
@@ -127,6 +128,8 @@ class Supervisor:
         stop_s: How long one child may take to end before it is killed.
         stop_all_s: How long all may take together.
         healthy_s: How long a child must live for its earlier ends to be forgotten.
+        spares: Become the children that start first; for children that are `python -m MODULE`
+            with our own interpreter and environment. A restart takes none.
     """
 
     def __init__(
@@ -137,7 +140,9 @@ class Supervisor:
         stop_s: float = STOP_S,
         stop_all_s: float = STOP_ALL_S,
         healthy_s: float = HEALTHY_S,
+        spares: Sequence[Spare] = (),
     ) -> None:
+        self._spares = list(spares)
         self._children = children
         self._rng = rng
         self._stop_s = stop_s
@@ -219,6 +224,10 @@ class Supervisor:
 
     async def _run_once(self, child: Child, life: _Life) -> int:
         with life.log.pipe() if life.log else nullcontext() as output:
+            if self._spares and output is not None and not life.restarts:
+                spare = self._spares.pop(0)
+                if spare.become(child.argv, output, child.inherits):
+                    return await self._wait(child, life, spare)
             process = await asyncio.create_subprocess_exec(
                 *child.argv,
                 stdin=asyncio.subprocess.DEVNULL,
@@ -231,7 +240,9 @@ class Supervisor:
             )
             return await self._wait(child, life, process)
 
-    async def _wait(self, child: Child, life: _Life, process: asyncio.subprocess.Process) -> int:
+    async def _wait(
+        self, child: Child, life: _Life, process: asyncio.subprocess.Process | Spare
+    ) -> int:
         life.pid = process.pid
         probe = asyncio.ensure_future(self._probe(child, life))
         exited = asyncio.ensure_future(process.wait())

@@ -27,6 +27,7 @@ from wherry.machine.up.prepare import prepare, remember_masters
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.health import not_ready
 from wherry.process.run import Runtime
+from wherry.process.spare import Spare
 from wherry.process.supervisor import Child, Supervisor
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
@@ -38,6 +39,7 @@ async def supervise(
     runtime: Runtime,
     *,
     name: str,
+    spares: Sequence[Spare],
     during: AbstractContextManager[None],
     on_ready: Callable[[Machine], None],
 ) -> None:
@@ -48,6 +50,7 @@ async def supervise(
         lock: Of the data directory.
         runtime: Of this process.
         name: The value of `--name`, "" if the flag was not given.
+        spares: One for each process, or fewer.
         during: Entered after the preparation, and left after the last process has ended.
         on_ready: Called once all processes have been ready.
     """
@@ -55,7 +58,8 @@ async def supervise(
         machine.directory, partial(prepare, machine, name, runtime.clock)
     )
     planned = plan(machine)
-    supervisor = Supervisor([child_of(machine, p, lock) for p in planned], rng=runtime.rng)
+    children = [child_of(machine, each, lock) for each in planned]
+    supervisor = Supervisor(children, rng=runtime.rng, spares=spares)
     lists = LatestWrite()
     stores = "master" in machine.roles and not machine.ephemeral
     member = _member(machine, lists, runtime) if stores else None

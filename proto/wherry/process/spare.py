@@ -1,0 +1,110 @@
+"""Spare processes: forks of a supervisor, each of which waits to become one of its children.
+
+A child that begins as a new interpreter imports again what its supervisor has imported, and keeps
+its own copy. A fork has these modules already, in memory that it shares (ADR 135). Threads, gRPC and
+an event loop do not survive a fork, so a supervisor forks all its spares before it has any of them.
+A child for which no spare is left, such as a restarted one, begins as a new interpreter.
+
+From outside, both look the same: a child of the supervisor, in a session of its own, with its own
+command line in `ps`. Only Linux lets a process replace that line; elsewhere there are no spares.
+"""
+
+import asyncio
+import gc
+import json
+import multiprocessing
+import os
+import runpy
+import socket
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from wherry.process.command_line import set_command_line
+from wherry.process.parent import die_with_parent
+
+_MOST_BYTES: Final = 1 << 20
+_MOST_DESCRIPTORS: Final = 16
+
+
+class Spare:
+    """One fork; once it has `become` a child, it is used like an `asyncio.subprocess.Process`."""
+
+    def __init__(self, earlier: Sequence["Spare"]) -> None:
+        self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        ours = [each._orders for each in (*earlier, self)]  # noqa: SLF001  # of this class
+        self._process = multiprocessing.get_context("fork").Process(
+            target=_wait_for_order, args=(theirs, ours)
+        )
+        with theirs:
+            self._process.start()
+        self.pid = self._process.pid or 0
+
+    def become(self, argv: Sequence[str], output: int, inherits: Sequence[int]) -> bool:
+        """Have it run `python -m MODULE ...` and write to `output`; False if it cannot."""
+        with self._orders, suppress(OSError):  # it was killed, or the arguments are too long
+            socket.send_fds(self._orders, [json.dumps(argv).encode()], [output, *inherits])
+            return True
+        return False
+
+    async def wait(self) -> int:
+        """Return its exit code, or the negative number of the signal that ended it."""
+        loop, ended = asyncio.get_running_loop(), asyncio.Event()
+        handle = os.pidfd_open(self.pid)
+        loop.add_reader(handle, ended.set)
+        try:
+            while (code := self._process.exitcode) is None:
+                await ended.wait()
+                ended.clear()
+        finally:
+            loop.remove_reader(handle)
+            os.close(handle)
+        return code
+
+    def terminate(self) -> None:
+        """Send SIGTERM."""
+        self._process.terminate()
+
+    def kill(self) -> None:
+        """Send SIGKILL."""
+        self._process.kill()
+
+    def dismiss(self) -> None:
+        """End it, unless it has become a child."""
+        self._orders.close()
+
+
+def fork_spares(count: int) -> list[Spare]:
+    """Return so many spares, or fewer where they cannot be had; call `dismiss` on each at the end."""
+    spares: list[Spare] = []
+    with suppress(OSError):
+        if not set_command_line(sys.orig_argv) or len(list(Path("/proc/self/task").iterdir())) > 1:
+            return spares
+        os.close(os.pidfd_open(os.getpid()))  # Linux 5.3
+        gc.freeze()  # or the first collection of each process would write to every shared page
+        for _ in range(count):
+            spares.append(Spare(spares))
+    return spares
+
+
+def _wait_for_order(orders: socket.socket, supervisors: Sequence[socket.socket]) -> None:
+    os.setsid()
+    die_with_parent()
+    for each in supervisors:
+        each.close()
+    with orders:
+        order, descriptors, _, _ = socket.recv_fds(orders, _MOST_BYTES, _MOST_DESCRIPTORS)
+    if not order:
+        return
+    argv = json.loads(order)
+    _python, _option, module, *arguments = argv
+    with open(os.devnull, "rb") as nothing:  # noqa: PTH123
+        os.dup2(nothing.fileno(), 0)
+    os.dup2(descriptors[0], 1)
+    os.dup2(descriptors[0], 2)
+    os.close(descriptors[0])
+    set_command_line(argv)
+    sys.argv[1:] = arguments
+    runpy.run_module(module, run_name="__main__", alter_sys=True)
