@@ -15,6 +15,7 @@ from wherry.kinds.cel.admission import ANNOTATION, MESSAGE, MUTATIONS, VALIDATIO
 from wherry.kinds.cel.message import has_line_break
 from wherry.kinds.cel.types import IDENTIFIER, RESERVED
 from wherry.kinds.columns import UNSET, Obj, columns, selector_text
+from wherry.kinds.custom import jsonpath
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.conditions import validate_conditions
@@ -85,7 +86,7 @@ def _expressions(spec: Object) -> Iterator[tuple[str, str, Purpose]]:
 
 
 def _compiles(path: str, spec: Object) -> list[Cause]:
-    compiler = Compiler(spec)
+    compiler = Compiler(spec, strict=True)
     wrong = [
         fields.invalid(f"{path}.variables[{index}].expression", text, str(error))
         for index, error in compiler.errors.items()
@@ -115,6 +116,7 @@ class AdmissionPolicyStrategy(Strategy):
     generation = True
     unconditional_update = False
     status_metadata = ()
+    any_finalizer = True
     defaults = Defaults(
         made={
             "spec": Defaults(absent={"failurePolicy": "Fail"}, within={"matchConstraints": MATCH})
@@ -201,6 +203,13 @@ def _notes(_: str, obj: Object) -> list[Cause]:
     return wrong
 
 
+def _field_ref(path: str, text: str) -> list[Cause]:
+    if not (text := text.strip()):
+        return [fields.required(path)]
+    fault = jsonpath.syntax_error(text)
+    return [fields.invalid(path, text, f"invalid JSONPath: {fault}")] if fault else []
+
+
 class ValidatingAdmissionPolicyStrategy(AdmissionPolicyStrategy):
     """A rule that refuses."""
 
@@ -220,7 +229,7 @@ class ValidatingAdmissionPolicyStrategy(AdmissionPolicyStrategy):
     )
     status_rules = Rules(
         ("status.typeChecking.expressionWarnings[].warning", REQUIRED),
-        ("status.typeChecking.expressionWarnings[].fieldRef", TEXT, said()),
+        ("status.typeChecking.expressionWarnings[].fieldRef", TEXT, _field_ref),
         ("status.conditions", validate_conditions),
     )
 
@@ -251,6 +260,7 @@ class AdmissionPolicyBindingStrategy(Strategy):
 
     generation = True
     unconditional_update = False
+    any_finalizer = True
     defaults = Defaults(made={"spec": Defaults(within={"matchResources": MATCH})})
 
 

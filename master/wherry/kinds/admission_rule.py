@@ -96,7 +96,7 @@ def check_expression(path: str, text: str, compiler: Compiler, purpose: Purpose)
 
 def _conditions(path: str, owner: Object) -> list[Cause]:
     wrong: list[Cause] = []
-    compiler = Compiler(owner | {"variables": ()})
+    compiler = Compiler(owner | {"variables": ()}, strict=True)
     for index, condition in enumerate(owner.get("matchConditions", ())[:_MOST_CONDITIONS]):
         at = f"{path}.matchConditions[{index}].expression"
         wrong += check_expression(at, condition.get("expression", ""), compiler, CONDITION)

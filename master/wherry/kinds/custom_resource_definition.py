@@ -5,26 +5,26 @@ versions have in common stands directly in `spec` there, and the schema is calle
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import takewhile
 from typing import Any, Final
+
+import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.custom import formats, jsonpath, status
-from wherry.kinds.custom.schema_rules import check_ahead, check_schema, places
+from wherry.kinds.custom.schema_rules import Written, check_ahead, check_schema, everywhere, places
 from wherry.kinds.custom.validation import check_kind, same
 from wherry.kinds.custom.version import value_at
 from wherry.kinds.resource import STATUS, Resource
-from wherry.kinds.rules import fields
+from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.table import (
-    LABEL_1035,
     LIST,
     REQUIRED,
-    SUBDOMAIN,
     TEXT,
-    UNIQUE,
     Check,
-    Few,
+    Required,
     Rules,
     one_of,
     under,
@@ -34,6 +34,10 @@ from wherry.kinds.webhook import check_client_config, check_review_versions
 
 _MOST_STEPS: Final = 64
 """Of a path of the scale subresource, which creates the objects on its way."""
+_MOST_SELECTABLE: Final = 8
+_REVIEWED: Final = "conversionReviewVersions"
+_ONLY_DEPRECATED: Final = "can only be set for deprecated versions"
+_COLUMN_TYPES: Final = ("boolean", "date", "integer", "number", "string")
 
 
 def _must(passes: Callable[[Any], Any], detail: str) -> Check:
@@ -44,19 +48,32 @@ def _among(*allowed: str) -> Check:
     return _must(allowed.__contains__, f"must be one of {','.join(allowed)}")
 
 
-def _below(*roots: str) -> Check:
-    where = f"either {' or '.join(roots)}" if len(roots) > 1 else roots[0]
-    starts = tuple(f"{root}." for root in roots)
-    return _must(
-        lambda text: text.startswith(starts) and text.count(".") <= _MOST_STEPS,
-        f"should be a json path under {where}",
+def _joined(rule: names.NameRule) -> Check:
+    """Hold a name to a rule; all its reasons are one cause."""
+    return lambda path, text: (
+        [fields.invalid(path, text, ",".join(reasons))] if (reasons := rule(text)) else []
     )
 
 
-def _name(_: str, obj: Object) -> list[Cause]:
+def _below(*roots: str) -> Check:
+    where = f"either {' or '.join(roots)}" if len(roots) > 1 else roots[0]
+    starts = tuple(f"{root}." for root in roots)
+    is_below = _must(
+        lambda text: text.startswith(starts) and text.count(".") <= _MOST_STEPS,
+        f"should be a json path under {where}",
+    )
+    return lambda path, text: _SIMPLE_PATH(path, text) or is_below(path, text)
+
+
+def _name(obj: Object) -> list[Cause]:
     wanted = f"{obj['spec']['names'].get('plural', '')}.{obj['spec'].get('group', '')}"
-    check = _must(wanted.__eq__, 'must be spec.names.plural+"."+spec.group')
+    check = _must(("", wanted).__contains__, 'must be spec.names.plural+"."+spec.group')
     return check("metadata.name", obj["metadata"].get("name", ""))
+
+
+def _group(path: str, group: str) -> list[Cause]:
+    has_dot = _must(lambda text: "." in text, "should be a domain with at least one dot")
+    return _joined(names.dns1123_subdomain)(path, group) or has_dot(path, group)
 
 
 def _list_kind(path: str, named: Object) -> list[Cause]:
@@ -73,40 +90,80 @@ def _versions(path: str, versions: list[Object]) -> list[Cause]:
     if sum(each["storage"] for each in versions) != 1:
         detail = "must have exactly one version marked as storage version"
         wrong.append(fields.invalid(path, named, detail))
+    if named and named[0]:
+        wrong += _LABEL("spec.version", named[0])
     return wrong
 
 
 def _version(path: str, version: Object) -> list[Cause]:
-    if "openAPIV3Schema" not in version.get("schema", ()):
-        return [fields.required(f"{path}.schema.openAPIV3Schema")]
-    if "deprecationWarning" in version and not version.get("deprecated"):
-        detail = "can only be set for deprecated versions"
-        return [fields.invalid(f"{path}.deprecationWarning", version["deprecationWarning"], detail)]
-    return []
+    has_schema = "openAPIV3Schema" in version.get("schema", ())
+    wrong = [] if has_schema else [fields.required(f"{path}.schema.openAPIV3Schema")]
+    if (text := version.get("deprecationWarning")) is not None:
+        faults = _warning_faults(text) if version.get("deprecated") else [_ONLY_DEPRECATED]
+        wrong += [fields.invalid(f"{path}.deprecationWarning", text, each) for each in faults]
+    return wrong
+
+
+def _warning_faults(text: str) -> Iterator[str]:
+    if len(text) > 256:
+        yield "must be <= 256 characters long"
+    if not text:
+        yield "must not be an empty string"
+    if not text.isprintable():
+        index = len("".join(takewhile(str.isprintable, text)).encode())
+        where = f"non-printable character found at index {index}"
+        yield f"must only contain printable UTF-8 characters; {where}"
 
 
 def _conversion(path: str, conversion: Object) -> list[Cause]:
     webhook, at = conversion.get("webhook", {}), f"{path}.webhookClientConfig"
-    if conversion["strategy"] != "Webhook":
+    if conversion.get("strategy") != "Webhook":
+        given = {at: "clientConfig" in webhook, f"{path}.{_REVIEWED}": webhook.get(_REVIEWED)}
         detail = "should not be set when strategy is not set to Webhook"
-        return [fields.forbidden(at, detail)] if webhook else []
-    if "clientConfig" not in webhook:
-        return [fields.required(at, "required when strategy is set to Webhook")]
-    return check_client_config(at, webhook["clientConfig"]) + _REVIEWS(path, webhook)
+        return [fields.forbidden(field, detail) for field, is_set in given.items() if is_set]
+    if "clientConfig" in webhook:
+        wrong = check_client_config(at, webhook["clientConfig"])
+    else:
+        wrong = [fields.required(at, "required when strategy is set to Webhook")]
+    return wrong + _REVIEWS(path, webhook)
+
+
+def _unpruned(path: str, spec: Object) -> list[Cause]:
+    """Refuse `preserveUnknownFields`, and name what else would not work with it."""
+    at = f"{path}.preserveUnknownFields"
+    if not (preserves := spec.get("preserveUnknownFields")):
+        return []
+    detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead"
+    wrong = [fields.invalid(at, preserves, detail)]
+    schemas = map(_schema_of, spec.get("versions", ()))
+    if any("default" in each for schema in schemas for _, each in everywhere("", schema)):
+        detail = "must be false in order to use defaults in the schema"
+        wrong.append(fields.invalid(at, preserves, detail))
+    if (strategy := spec["conversion"].get("strategy", "")) != "None":
+        detail = "must be None if spec.preserveUnknownFields is true"
+        wrong.append(fields.invalid(f"{path}.conversion.strategy", strategy, detail))
+    return wrong
 
 
 def _stored_versions(_: str, obj: Object) -> list[Cause]:
-    known = {each.get("name") for each in obj["spec"].get("versions", ())}
-    return [
+    path, stored = "status.storedVersions", obj["status"].get("storedVersions")
+    if not stored:
+        return [fields.invalid(path, None, "must have at least one stored version")]
+    left = {name: index for index, name in enumerate(stored)}
+    wrong = [
+        fields.invalid(path, stored, f"must have the storage version {name}")
+        for version in obj["spec"].get("versions", ())
+        if left.pop(name := version.get("name", ""), None) is None and version["storage"]
+    ]
+    return wrong + [
         fields.invalid(
-            f"status.storedVersions[{index}]",
+            f"{path}[{index}]",
             name,
             f"missing from spec.versions; {name} was previously a storage version, and must remain "
             f"in spec.versions until a storage migration ensures no data remains persisted in {name} "
             f"and removes {name} from status.storedVersions",
         )
-        for index, name in enumerate(obj["status"].get("storedVersions", ()))
-        if name not in known
+        for name, index in left.items()
     ]
 
 
@@ -121,15 +178,16 @@ def _approval(_: str, obj: Object) -> list[Cause]:
             return []
 
 
-_REVIEWS: Final = Rules(("conversionReviewVersions", REQUIRED, check_review_versions))
+_LABEL: Final = _joined(names.dns1035_label)
+_REVIEWS: Final = Rules((_REVIEWED, REQUIRED, check_review_versions))
 _NAMES: Final = Rules(
-    ("plural?", LABEL_1035),
-    ("singular?", LABEL_1035),
+    ("plural?", _LABEL),
+    ("singular?", _LABEL),
     ("kind?", check_kind),
     ("listKind?", check_kind),
-    ("shortNames[]", LABEL_1035),
+    ("shortNames[]", _LABEL),
     ("", _list_kind),
-    ("categories[]", LABEL_1035),
+    ("categories[]", _LABEL),
 )
 _SIMPLE_PATH: Final = _must(
     lambda text: text[0] == ".", "must be a simple json path starting with ."
@@ -137,6 +195,7 @@ _SIMPLE_PATH: Final = _must(
 _FORMAT: Final = _among(
     "byte", "date", "date-time", "double", "float", "int32", "int64", "password"
 )
+_COLUMN_PATH: Final = Rules(("JSONPath", REQUIRED, _SIMPLE_PATH))
 _PARTS: Final = Rules(
     ("subresources.scale.specReplicasPath", REQUIRED, _below(".spec")),
     ("subresources.scale.statusReplicasPath", REQUIRED, _below(".status")),
@@ -144,12 +203,10 @@ _PARTS: Final = Rules(
     *under(
         "additionalPrinterColumns[]",
         ("name", REQUIRED),
-        ("type", REQUIRED, _among("boolean", "date", "integer", "number", "string")),
+        ("type", Required(f"must be one of {','.join(_COLUMN_TYPES)}"), _among(*_COLUMN_TYPES)),
         ("format?", _FORMAT),
-        ("jsonPath", REQUIRED, _SIMPLE_PATH),
+        ("", lambda path, column: _COLUMN_PATH(path, {"JSONPath": column.get("jsonPath", "")})),
     ),
-    ("selectableFields", Few(8)),
-    ("selectableFields[].jsonPath", REQUIRED, _SIMPLE_PATH, UNIQUE),
 )
 
 
@@ -168,43 +225,56 @@ def _parts(spec: Object, name: str) -> list[tuple[str, Object]]:
     ]
 
 
-def _schemas(spec: Object, checked: Sequence[Object]) -> Iterator[tuple[str, Object, bool]]:
-    """Yield the path and schema of each version not `checked`, and whether it has a status."""
+def _checked_part(version: Object) -> tuple[Object, bool]:
+    return _schema_of(version), "status" in version.get("subresources", ())
+
+
+def _schemas(spec: Object, checked: Sequence[Object]) -> Iterator[Written]:
+    """Yield the schemas that the `checked` versions do not have."""
     for path, version in _parts(spec, "schema"):
-        if not any(same(version, each) for each in checked):
+        schema, has_status = part = _checked_part(version)
+        is_new = not any(same(part, _checked_part(each)) for each in checked)
+        if is_new and "openAPIV3Schema" in version["schema"]:
             at = "spec.validation" if path == "spec" else f"{path}.schema"
-            has_status = "status" in version.get("subresources", ())
-            yield f"{at}.openAPIV3Schema", _schema_of(version), has_status
+            yield Written(f"{at}.openAPIV3Schema", schema, has_status, orjson.dumps(checked))
 
 
 def _version_causes(spec: Object, checked: Sequence[Object]) -> list[Cause]:
     """Check the parts of all versions, except for the schemas of those that were `checked`."""
-    wrong: list[Cause] = []
-    for path, schema, has_status in _schemas(spec, checked):
-        wrong += check_schema(path, schema, has_status=has_status)
-    for name in ("subresources", "additionalPrinterColumns", "selectableFields"):
+    wrong = [cause for written in _schemas(spec, checked) for cause in check_schema(written)]
+    for name in ("subresources", "additionalPrinterColumns"):
         for path, version in _parts(spec, name):
             wrong += _PARTS(path, {name: version[name]})
     for path, version in _parts(spec, "selectableFields"):
-        for index, each in enumerate(version["selectableFields"]):
-            if (text := each.get("jsonPath")) and (why := _not_selectable(version, text)):
-                wrong.append(
-                    fields.invalid(f"{path}.selectableFields[{index}].jsonPath", text, why)
-                )
+        wrong += _selectable(f"{path}.selectableFields", version)
     return list(dict.fromkeys(wrong))
 
 
-def _not_selectable(version: Object, path: str) -> str:
-    if path.startswith(".metadata."):
-        return "must not point to fields in metadata"
-    schema: Any = _schema_of(version)
-    for name in path[1:].split("."):
-        schema = schema.get("properties", {}).get(name, schema.get("additionalProperties"))
-        if not isinstance(schema, dict):
-            return "is an invalid path: does not refer to a valid field"
-    if schema.get("type") in ("string", "boolean", "integer"):
-        return ""
-    return "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed."
+def _selectable(path: str, version: Object) -> Iterator[Cause]:
+    if "schema" not in version:
+        yield fields.invalid(path, "", "may only be set when validations.schema is included")
+        return
+    seen: set[str] = set()
+    for index, each in enumerate(version["selectableFields"]):
+        at, text = f"{path}[{index}].jsonPath", each.get("jsonPath")
+        if not text:
+            yield fields.required(at)
+            continue
+        try:
+            _, schema = jsonpath.follow(_schema_of(version), text, brackets=False)
+        except ValueError as error:
+            yield fields.invalid(at, text, f"is an invalid path: {error}")
+            continue
+        if text.split(".")[1] == "metadata":
+            yield fields.invalid(at, text, "must not point to fields in metadata")
+        if schema.get("type") not in ("string", "boolean", "integer"):
+            detail = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed."
+            yield fields.invalid(at, text, detail)
+        if text in seen:
+            yield fields.duplicate(at, text)
+        seen.add(text)
+    if len(seen) > _MOST_SELECTABLE:
+        yield fields.too_many(path, len(seen), _MOST_SELECTABLE)
 
 
 def _ignored(version: Object) -> Iterator[str]:
@@ -224,16 +294,20 @@ def _default_names(named: Object) -> None:
         Defaults(empty={"singular": kind.lower(), "listKind": f"{kind}List"}).apply(named)
 
 
+def _default_conversion(spec: Object) -> None:
+    spec.setdefault("conversion", {"strategy": "None"})
+
+
 _CLIENT: Final = Defaults(within={"service": Defaults(absent={"port": 443})})
 _SPEC: Final = Defaults(
     made={
         "names": Defaults(then=_default_names),
-        "conversion": Defaults(
-            empty={"strategy": "None"},
-            within={"webhook": Defaults(within={"clientConfig": _CLIENT})},
-        ),
     },
-    within={"versions": Defaults(absent={"served": False, "storage": False})},
+    within={
+        "versions": Defaults(absent={"served": False, "storage": False}),
+        "conversion": Defaults(within={"webhook": Defaults(within={"clientConfig": _CLIENT})}),
+    },
+    then=_default_conversion,
 )
 
 
@@ -252,35 +326,16 @@ class CustomResourceDefinitionStrategy(Strategy):
     )
     fixed = ("spec.group", "spec.names.plural")
     rules = Rules(
-        ("", _name),
-        (
-            "spec.group",
-            REQUIRED,
-            SUBDOMAIN,
-            _must(lambda group: "." in group, "should be a domain with at least one dot"),
-        ),
+        ("spec.group", REQUIRED, _group),
         ("spec.scope", REQUIRED, one_of("Cluster", "Namespaced")),
-        ("spec.versions[].name", TEXT, LABEL_1035),
-        (
-            "spec.versions[].deprecationWarning",
-            _must(bool, "must not be an empty string"),
-            _must(lambda text: len(text) <= 256, "must be <= 256 characters long"),
-            _must(str.isprintable, "must only contain printable UTF-8 characters"),
-        ),
+        ("spec.versions[].name", TEXT, _LABEL),
         ("spec.versions[]", _version),
         ("spec.versions", LIST, _versions),
-        ("spec.names.plural", REQUIRED),
-        ("spec.names.kind", REQUIRED),
+        *((f"spec.names.{name}", REQUIRED) for name in ("plural", "singular", "kind", "listKind")),
         ("spec.names", _NAMES),
-        ("spec.conversion.strategy", one_of("None", "Webhook")),
+        ("spec.conversion.strategy", REQUIRED, one_of("None", "Webhook")),
         ("spec.conversion", _conversion),
-        (
-            "spec.preserveUnknownFields",
-            _must(
-                lambda preserves: not preserves,
-                "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead",
-            ),
-        ),
+        ("spec", _unpruned),
         ("", _stored_versions, _approval),
     )
     status_rules = Rules(("status.acceptedNames", _NAMES))
@@ -289,24 +344,26 @@ class CustomResourceDefinitionStrategy(Strategy):
         """Add the storage version to the stored ones; the status may be shared with the old object."""
         super().default(obj)
         stored, name = obj["status"].get("storedVersions", []), status.storage_version(obj["spec"])
-        if name and name not in stored:
+        if name not in stored and any(each["storage"] for each in obj["spec"].get("versions", ())):
             obj["status"] = obj["status"] | {"storedVersions": [*stored, name]}
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
-        """Keep the storage version among the stored ones."""
-        self.default(new)
+        """Take any list of stored versions but an empty one."""
+        super().default(new)
+        if not new["status"].get("storedVersions"):
+            self.default(new)
 
     def work_ahead(self, new: Object, old: Object | None) -> Iterator[None]:
         """Check the schemas that changed."""
         if new is old:  # only the status changes
             return
         checked = old["spec"].get("versions", []) if old else []
-        for path, schema, has_status in _schemas(new["spec"], checked):
-            yield from check_ahead(path, schema, has_status=has_status)
+        for written in _schemas(new["spec"], checked):
+            yield from check_ahead(written)
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check all schemas."""
-        return _version_causes(obj["spec"], ())
+        """Check the name and all schemas."""
+        return _name(obj) + _version_causes(obj["spec"], ())
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Check the schemas that changed, and keep what stored objects depend on."""

@@ -1,6 +1,5 @@
 """ValidatingWebhookConfiguration, MutatingWebhookConfiguration and APIService."""
 
-from typing import ClassVar
 from urllib.parse import urlsplit
 
 from wherry.api import kinds
@@ -34,6 +33,12 @@ from wherry.kinds.rules.table import (
 from wherry.kinds.strategy import Object, Strategy
 
 _REVIEWS = ("v1", "v1beta1")
+_LOCAL = {
+    "type": "Available",
+    "status": "True",
+    "reason": "Local",
+    "message": "Local APIServices are always available",
+}
 _FORM = "; desired format: https://host[/path]"
 
 
@@ -131,6 +136,7 @@ class WebhookConfigurationStrategy(Strategy):
 
     generation = True
     unconditional_update = False
+    any_finalizer = True
     defaults = Defaults(within={"webhooks": _WEBHOOK})
     rules = Rules(
         *under(
@@ -177,7 +183,7 @@ def _name(_: str, obj: Object) -> list[Cause]:
     spec, name = obj["spec"], obj["metadata"].get("name", "")
     wanted = f"{spec.get('version', '')}.{spec.get('group', '')}"
     wrong: list[Cause] = []
-    if name != wanted:
+    if name and name != wanted and not names.path_segment(name):
         detail = f'must be `spec.version+"."+spec.group`: "{wanted}"'
         wrong.append(fields.invalid("metadata.name", name, detail))
     if not spec.get("group") and spec.get("version") != "v1":
@@ -214,8 +220,8 @@ class APIServiceStrategy(Strategy):
 
     unconditional_update = False
     status_metadata = ()
+    any_finalizer = True
     check_name = staticmethod(names.path_segment)
-    first_status: ClassVar[Object] = {}
     defaults = Defaults(made={"spec": Defaults(within={"service": Defaults(absent={"port": 443})})})
     rules = Rules(
         ("", _name),
@@ -228,6 +234,14 @@ class APIServiceStrategy(Strategy):
         ("spec.service.port", _port),
         ("spec", _server),
     )
+    status_rules = Rules(("status.conditions[].status", TEXT, one_of("True", "False", "Unknown")))
+
+    def prepare_create(self, obj: Object) -> None:
+        """Make a group that is served here available at once."""
+        obj["status"] = {}
+        if "service" not in obj.get("spec", ()):
+            since = obj["metadata"]["creationTimestamp"]
+            obj["status"]["conditions"] = [_LOCAL | {"lastTransitionTime": since}]
 
 
 def _service(obj: Obj, _: float) -> str:

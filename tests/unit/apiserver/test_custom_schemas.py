@@ -15,6 +15,7 @@ from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom.formats import FORMATS
+from wherry.kinds.custom.jsonpath import syntax_error
 from wherry.kinds.custom.printer import columns_of
 from wherry.kinds.custom.rows import served_rows
 from wherry.kinds.custom.structural import EMBEDDED, PRESERVE, Structural
@@ -41,6 +42,7 @@ def accepted(crd: Any) -> Any:
 KEYED = (
     "{type: array, x-list-type: map, x-list-map-keys: [k], items: {properties: {v: {maximum: 1}}}}"
 )
+ANY_RESOURCE = {"type": "object", EMBEDDED: True, PRESERVE: True}
 # fmt: off
 SETTLED = [
     ("{properties: {a: {}}}", "{a: {b: 1}, c: 2}", "{a: {}}"),
@@ -53,6 +55,10 @@ SETTLED = [
 VALUES = [
     ("{type: integer}", "1", "true", 'must be of type integer: "boolean"'),
     ("{type: integer, format: int32}", "2147483647", "2147483648", "with format int32"),
+    ("{type: string, format: ipv6}", "'::1'", "1", 'must be of type ipv6: "int64"'),
+    ("{maximum: 2.5}", "2.5", "3", "less than or equal to 2"),
+    ("{minimum: 0.5}", "1", "0", "greater than or equal to 0.5"),
+    ("{type: string, nullable: true, enum: [a]}", "a", "null", "Unsupported value: null"),
     ("{x-int-or-string: true}", "5%", "1.5", "must be of type integer,string"),
     ("{type: number, minimum: 0, exclusiveMinimum: true}", "1", "0", "should be greater than 0"),
     ("{multipleOf: 0.1}", "0.3", "0.35", "should be a multiple of 0.1"),
@@ -78,7 +84,13 @@ SCHEMAS = [
     ("{type: object, $ref: a}", "$ref is not supported"),
     ("{type: string, pattern: '(?=a)'}", "must be a valid regular expression"),
     ("{type: string, anyOf: [{type: string}]}", "anyOf[0].type: Forbidden: must be empty to be structural"),
-    ("{type: string, default: 1}", "must be of type string"),
+    ("{type: string, default: 1}", 'default: Invalid value: "integer":  in body must be of type string'),
+    ("{type: string, pattern: '*'}", "missing argument to repetition operator: `*`"),
+    ("{type: string, not: {$schema: a}}", "openAPIV3Schema: Invalid value: \"\": OpenAPIV3Schema 'schema' is not"),
+    ("{definitions: {a: {uniqueItems: true}}}", "definitions[a].uniqueItems: Forbidden"),
+    ("{x-list-type: map}", "items: Required value: must have a schema if"),
+    ("{x-validations: [{}]}", "rule is not specified"),
+    ("{type: string, x-validations: [{rule: 'size([1, 1.5]) > 0'}]}", "expected type 'int' but found 'double'"),
     ("{type: object, default: {a: 1}}", "must not have unknown fields"),
     ("{type: integer, default: 0, x-validations: [{rule: self > 0}]}", "failed rule: self > 0"),
     (KEYED, "entries must all be names of item properties"),
@@ -92,6 +104,14 @@ DEFINITIONS = [
     (definition(conversion={"strategy": "Webhook"}), "required when strategy is set to Webhook"),
     (definition(version(subresources={"scale": {"specReplicasPath": ".a"}})), "should be a json path under .spec"),
     (definition(version(selectableFields=[{"jsonPath": ".spec"}])), "must point to a field of type string"),
+    (definition(version(selectableFields=[{"jsonPath": "a/b"}])), "expected [ or . but got: a/b"),
+    (definition(version(additionalPrinterColumns=[{}])), "[0].JSONPath: Required value"),
+    (definition(version(subresources={"scale": {"specReplicasPath": "a"}})), "must be a simple json path"),
+    (definition(conversion={}), "spec.conversion.strategy: Required value"),
+    (definition(conversion={"strategy": "None", "webhook": {"conversionReviewVersions": ["v1"]}}), "conversionReviewVersions: Forbidden"),
+    (definition(version(name="A")), 'spec.version: Invalid value: "A"'),
+    (definition(version(storage=False)), "must have at least one stored version"),
+    (definition(version(schema={"openAPIV3Schema": ANY_RESOURCE}, subresources={"status": {}})), "only [Description Type Format"),
     *((definition(version(yaml.dump(load(schema)))), message) for schema, message in SCHEMAS),
 ]
 TEXTS = [
@@ -191,6 +211,45 @@ def test_definitions_that_are_refused(crd: Any, message: str) -> None:
     with pytest.raises(StatusError) as refused:
         accepted(crd)
     assert message in refused.value.message
+
+
+def test_a_value_of_the_wrong_type_is_held_to_the_enum_too() -> None:
+    causes = validate(load("{type: string, enum: [a]}"), "spec", 1)
+    assert [each.reason for each in causes] == ["FieldValueTypeInvalid", "FieldValueNotSupported"]
+
+
+def test_a_stored_rule_may_stay_although_a_new_one_would_be_refused() -> None:
+    def ruled(rule: str, typ: str) -> Any:
+        schema = {"type": typ, "x-kubernetes-validations": [{"rule": rule}]}
+        crd = accepted(definition())
+        crd["spec"]["versions"] = [version(yaml.dump(schema))]
+        return crd
+
+    strategy, old = BUILT_IN[CRD].strategy, ruled("size([1, 1.5]) > 0", "string")
+    assert not strategy.validate_update(ruled("size([1, 1.5]) > 0", "integer"), old)
+    assert strategy.validate_update(ruled("size([1, 1.5]) > 1", "integer"), old)
+
+
+@pytest.mark.parametrize(("sent", "kept"), [(["v0"], ["v0"]), ([], ["v1"])])
+def test_the_status_sets_the_stored_versions(sent: list[str], kept: list[str]) -> None:
+    old = accepted(definition())
+    new = old | {"status": {"storedVersions": sent}}
+    BUILT_IN[CRD].strategy.prepare_status(new, old)
+    assert new["status"]["storedVersions"] == kept
+
+
+@pytest.mark.parametrize(
+    ("path", "fault"),
+    [
+        ("spec.validations[0].expression", ""),
+        ("*", "unrecognized character in action: U+002A '*'"),
+        ("10.1.2.3", "cannot parse number 10.1.2.3"),
+        ("a[b]", "invalid array index b"),
+        ("a[", "unterminated array"),
+    ],
+)
+def test_the_syntax_of_a_field_reference(path: str, fault: str) -> None:
+    assert syntax_error(path) == fault
 
 
 def test_a_default_below_a_map_may_rely_on_the_defaults_of_its_fields() -> None:

@@ -88,6 +88,13 @@ EXAMPLES = {
     "sets.contains([1, 2, 3], [2]) && sets.equivalent([1], [1, 1]) && !sets.intersects([1], [])": True,
     "'a,b'.split(',').join('-').upperAscii().replace('B', 'c') + string('abc'.indexOf('c'))": "A-c2",
     "'%s has %d'.format(['a', 1])": "a has 1",
+    r"'%s'.format([['a\t\"', b'b', 1, 1.5, null, int]])": r'["a\t\"", b"b", 1, 1.500000, null, int]',
+    "'%s'.format([dyn({'b': [true], 'a': []})].map(m, m))": '{"a":[], "b":[true]}',
+    "'%s %s'.format([duration('1.5s'), [duration('100s'), timestamp('2020-01-02T03:04:00Z')]])":
+        '1.5s [duration("100s"), timestamp("2020-01-02T03:04:00Z")]',
+    "[dyn(ip('::1')), dyn(cidr('::/0')), dyn({})].map(a, [type(a) == net.IP, type(a) == net.CIDR])":
+        [[True, False], [False, True], [False, False]],
+    "[{'IP': 1}].all(net, net.IP == 1)": True,
     "{'a': 1}.?b.orValue(2) + optional.unwrap([optional.of(1), optional.none()])[0]": 3,
     "{'a': 1, 'b': 2}.transformMapEntry(k, v, {v: k})": {1: "a", 2: "b"},
     "{'a': 1}.transformMap(k, v, v + 1)": {"a": 2},
@@ -114,6 +121,7 @@ def test_examples(text, value):
         ("'a'.find('(' + '')", "^Illegal regex"),
         (r"{'a': '%s'.format([b'\xff'])}", "UTF-8"),
         ("{'a': object.?a}", "optional"),
+        ("'%s'.format([[object.?a]])", "optional"),
         ("{'a': object[?object.a]}", "optional"),
         ("[{'a': dyn(object.?a)}].indexOf({})", "optional"),
     ],
@@ -130,10 +138,10 @@ def test_errors(text, message):
         ("quantity('1').isLessThan(semver('1.0.0'))", "found no matching overload"),
         ("request.nothing", "undefined field 'nothing'\n"),
         ("variables.nothing", "undefined field 'nothing'"),
-        ("params.a", "undeclared reference to 'params"),
+        ("params.a", ":1:1: undeclared reference to 'params' "),
         ("__charge('loop', [-1, 1])", "undeclared reference"),
         ("Object{}", "undeclared reference"),
-        ("'a'.matches('(')", "invalid matches argument"),
+        ("'a'.matches('(')", ":1:13: invalid matches argument\n"),
         ("duration('soon')", "invalid duration argument"),
         ("[" * 99 + "]" * 99, "recursion"),
     ],
@@ -141,6 +149,36 @@ def test_errors(text, message):
 def test_what_does_not_compile(text, message):
     with pytest.raises(CompileError, match=f"(?s)^compilation failed: .*{message}"):
         run(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("[1,\n 'a']", ":2:2: expected type 'int' but found 'string'"),
+        ("{'a': [1], 'b': ['c']}", r"'list\(int\)' but found 'list\(string\)'"),
+        ("[object.a, 'a']", "'dyn' but found 'string'"),
+        ("'ab'.reverse()", ":1:13: found no matching overload for 'reverse'"),
+        ("'%s%%'.format([1, 2])", "too many arguments"),
+    ],
+)
+def test_what_is_refused_only_when_it_is_written(text, message):
+    with pytest.raises(CompileError, match=message):
+        Compiler({}, strict=True).compile(text, ANYTHING)
+    assert Compiler({"variables": [{"name": "v", "expression": text}]}, strict=True).errors
+    assert run(text, {"a": 1})
+
+
+@pytest.mark.parametrize(
+    "text", ["[[], [1]]", "[dyn(1), object.a]", "[?object.?a, 1]", "'%s%d'.format(['a', 1])"]
+)
+def test_what_only_looks_mixed(text):
+    Compiler({}, strict=True).compile(text, ANYTHING)
+
+
+def test_the_last_variable_of_a_name_counts():
+    compiler = Compiler({"variables": [{"name": "a", "expression": each} for each in "12"]})
+    assert not compiler.errors
+    assert compiler.compile("variables.a", ANYTHING).evaluate(Activation({}), Budget()) == 2
 
 
 def test_a_long_message_compiles():

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from wherry.kinds.cel import later
 from wherry.kinds.cel.checker import Checked, check
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.program import Program
@@ -64,9 +65,13 @@ class Compiler:
     """Compiles the expressions of the policy with this spec; a webhook's is empty.
 
     `object` and `params` have types only for `status.typeChecking`: a policy may match many kinds.
+    `strict`: the expressions are being written, and must pass `later.check`.
     """
 
-    def __init__(self, spec: Mapping[str, Any], obj: Type = DYN, params: Type = DYN) -> None:
+    def __init__(
+        self, spec: Mapping[str, Any], obj: Type = DYN, params: Type = DYN, *, strict: bool = False
+    ) -> None:
+        self._strict = strict
         self._types = {
             "object": obj,
             "oldObject": obj,
@@ -86,10 +91,11 @@ class Compiler:
                 self._variables.setdefault(name, DYN)
 
     def _define(self, name: str, text: str) -> None:
-        if name in self._variables:
-            raise CompileError(f"{name} is already defined")
-        self._definitions[name] = self.check(text, ANYTHING)
-        self._variables[name] = self._definitions[name].result
+        """Define a variable. Of two with one name, every expression reads the last."""
+        checked = self._definitions[name] = self.check(text, ANYTHING)
+        self._variables[name] = checked.result
+        if self._strict:
+            later.check(checked)
 
     def check(self, text: str, purpose: Purpose) -> Checked:
         """Check an expression.
@@ -108,4 +114,8 @@ class Compiler:
 
     def compile(self, text: str, purpose: Purpose) -> Program:
         """Check an expression and make it ready to run."""
-        return Program(self.check(text, purpose), self._definitions)
+        checked = self.check(text, purpose)
+        program = Program(checked, self._definitions)
+        if self._strict:
+            later.check(checked)
+        return program

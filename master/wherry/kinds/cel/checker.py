@@ -17,9 +17,10 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 
 from wherry.kinds.cel import engine, tree
 from wherry.kinds.cel.errors import CompileError, ExpressionError
-from wherry.kinds.cel.library import DECLARED, SHARED
+from wherry.kinds.cel.library import DECLARED, SHARED, TYPE_NAMES
 from wherry.kinds.cel.library.function import Overload
 from wherry.kinds.cel.types import DYN, IDENTIFIER, STRING, Type
+from wherry.kinds.custom.pattern import compiled
 from wherry.wire.cel import syntax_pb2
 from wherry.wire.cel.syntax_pb2 import Expr
 
@@ -50,7 +51,7 @@ _INITIALIZER: Final = re.compile(
 _LITERALS: Final = {
     "duration": "duration(text.replace('µ', 'u').replace('μ', 'u'))",
     "timestamp": "timestamp(text)",
-    **dict.fromkeys(("matches", "find", "findAll"), "''.matches(text)"),
+    "matches": "''.matches(text)",
 }
 """Functions whose constant argument is tried at once."""
 
@@ -61,6 +62,17 @@ class Checked:
 
     root: Expr
     types: Mapping[int, Type]
+    text: str
+    positions: Mapping[int, int]
+
+    def error(self, node: Expr, message: str) -> CompileError:
+        """Return an error that points to a node, in the form of the engine's own."""
+        *above, start = self.text[: self.positions.get(node.id, 0)].split("\n")
+        line = self.text.split("\n")[len(above)]
+        return CompileError(
+            f"compilation failed: ERROR: <input>:{len(above) + 1}:{len(start) + 1}: {message}"
+            f"\n | {line}\n | {'.' * len(start)}^"
+        )
 
     def type_of(self, node: Expr) -> Type:
         """Return the type of a node, with its schema where the node is a part of a variable."""
@@ -83,13 +95,14 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
         CompileError: its syntax or its types are wrong.
     """
     words = frozenset(IDENTIFIER.findall(text))
-    messages = _Messages(words)
+    messages, source = _Messages(words), text
+    named = {name: Type("type", (Type(typ),)) for name, typ in TYPE_NAMES.items()}
     if patches:
         messages.add_patch_types(engine.parse(text))
         text = _INITIALIZER.sub(_as_object, text)
     declared = [
         {"name": name, **messages.declare(typ)}
-        for name, typ in variables.items()
+        for name, typ in {**named, **variables}.items()
         if words.issuperset(name.split("."))
     ]
     functions = [
@@ -104,8 +117,9 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
     found = engine.check(text, messages.pool(), declared, functions)
     types = {node: messages.read(typ) for node, typ in found.type_map.items()}
     _follow_schemas(found.expr, variables, types)
-    _check_literals(found.expr)
-    return Checked(found.expr, types)
+    checked = Checked(found.expr, types, source, found.source_info.positions)
+    _check_literals(checked)
+    return checked
 
 
 def _as_object(found: re.Match[str]) -> str:
@@ -233,16 +247,20 @@ def _follow_schemas(node: Expr, scope: Mapping[str, Type], types: dict[int, Type
     return types.get(node.id, DYN)
 
 
-def _check_literals(root: Expr) -> None:
-    for node in tree.walk(root):
+def _check_literals(checked: Checked) -> None:
+    for node in tree.walk(checked.root):
         function = node.call.function
-        if function not in _LITERALS:
+        if function not in (*_LITERALS, "find", "findAll"):
             continue
-        argument = tree.children(node)[:2][-1].constant
+        argument = tree.children(node)[:2][-1]
+        if not argument.constant.HasField("string_value"):
+            continue
         try:
-            if argument.HasField("string_value"):
-                engine.calculate(_LITERALS[function], text=argument.string_value)
+            if function in _LITERALS:
+                engine.calculate(_LITERALS[function], text=argument.constant.string_value)
+            else:
+                compiled(argument.constant.string_value)
+        except ValueError as error:
+            raise CompileError(f"program instantiation failed: {error}") from error
         except ExpressionError as error:
-            raise CompileError(
-                f"compilation failed: invalid {function} argument: {error}"
-            ) from error
+            raise checked.error(argument, f"invalid {function} argument") from error

@@ -29,6 +29,9 @@ _AS_IN_GO: Final = (
     (re.compile(r" not found in struct '[^']*'"), ""),
 )
 """The messages that users know from Kubernetes are those of cel-go."""
+_UNDECLARED: Final = re.compile(
+    r":(\d+): undeclared reference to '(\w+)(\.[\w.]+)'(.*\n \| (.*)\n \| )\.*\^"
+)
 
 
 @cache
@@ -42,8 +45,17 @@ def _config(*extensions: str, **declarations: Any) -> Any:
     return _library().NewEnvConfigFromYaml(text)
 
 
+def _first_name(found: re.Match[str]) -> str:
+    """Of an unknown `a.b`, cel-go names `a` and points to it."""
+    column, first, rest, between, line = found.groups()
+    start = line.rfind(first + rest, 0, int(column) + len(rest))
+    if start < 0:
+        return found[0]
+    return f":{start + 1}: undeclared reference to '{first}'{between}{'.' * start}^"
+
+
 def _message(error: object) -> str:
-    text = _STATUS.sub("", str(error))
+    text = _UNDECLARED.sub(_first_name, _STATUS.sub("", str(error)))
     for pattern, replacement in _AS_IN_GO:
         text = pattern.sub(replacement, text)
     return text

@@ -9,7 +9,7 @@ from typing import Any, Final
 from wherry.kinds.cel import cost, engine, library, tree, unordered
 from wherry.kinds.cel.checker import Checked
 from wherry.kinds.cel.errors import BudgetError, CompileError, CostError, IterationError
-from wherry.kinds.cel.library.function import Opaque
+from wherry.kinds.cel.library.function import HANDLE, Opaque
 from wherry.kinds.cel.rewrite import Rewriter
 from wherry.kinds.cel.types import Type
 from wherry.kinds.cel.unroll import unrolled
@@ -17,13 +17,12 @@ from wherry.kinds.cel.values import encode
 
 _CROSSING: Final = 50
 """The cost of a call from Python into the engine or back, which takes some microseconds."""
-_HANDLE: Final = -(2**62)
 
 
 class Activation:
     """The values of variables, for any number of evaluations. They have passed `values.encode`.
 
-    A quantity or an IP address stays in Python. The engine gets the map `{_HANDLE: number}`, which
+    A quantity or an IP address stays in Python. The engine gets the map `{HANDLE: number}`, which
     no JSON can be. Equal values have the same number, so `==` and `in` work.
     """
 
@@ -41,12 +40,12 @@ class Activation:
         if value not in self._numbers:
             self._numbers[value] = len(self._values)
             self._values.append(value)
-        return {_HANDLE: self._numbers[value]}
+        return {HANDLE: self._numbers[value]}
 
     def unwrap(self, value: Any) -> Any:
         """Undo `wrap`."""
-        is_handle = isinstance(value, dict) and _HANDLE in value
-        return self._values[value[_HANDLE]] if is_handle else value
+        is_handle = isinstance(value, dict) and HANDLE in value
+        return self._values[value[HANDLE]] if is_handle else value
 
 
 @dataclass(slots=True)
@@ -121,7 +120,16 @@ def _call(function: str, arguments: Sequence[Any]) -> Any:
     evaluation.pay(_CROSSING + _length(arguments))
     activation = evaluation.activation
     result = library.call(function, arguments, activation.unwrap)
+    if function == "@written":  # its work grows with all levels of a value
+        evaluation.pay(len(result))
     return activation.wrap(encode(result))
+
+
+def _type_of(_: str, arguments: Sequence[Any]) -> str:
+    evaluation = _running.get()
+    evaluation.pay(_CROSSING)
+    typ: str = evaluation.activation.unwrap(arguments[0]).type
+    return next((name for name, each in library.TYPE_NAMES.items() if each == typ), typ)
 
 
 def _unordered(operator: str, arguments: Sequence[Any]) -> Any:
@@ -138,4 +146,6 @@ def _length(arguments: Sequence[Any]) -> int:
 
 @cache
 def _runtime() -> engine.Runtime:
-    return engine.Runtime({"__charge": _charge, "__call": _call, "__unordered": _unordered})
+    return engine.Runtime(
+        {"__charge": _charge, "__call": _call, "__type": _type_of, "__unordered": _unordered}
+    )

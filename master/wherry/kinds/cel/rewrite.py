@@ -4,6 +4,8 @@
     a.all(x, ...)       (__charge('loop', [size(a), nodes of the body]) ? a : null).all(x, ...)
     quantity(a)         __call('quantity', [a])
     a == b, of sets     __unordered('_==_', [number of a's type, a, b])
+    type(ip) == net.IP  __type('', [ip]) == 'net.IP'
+    '%s'.format([l])    '%s'.format([__call('@written', [l])])
     Object{x: a}        {'x': a}
     variables.v         the expression of v, evaluated at its first use
 
@@ -17,8 +19,9 @@ from typing import Final
 
 from wherry.kinds.cel import cost, engine, tree, unordered
 from wherry.kinds.cel.checker import Checked
-from wherry.kinds.cel.library import AS_IN_GO, EMPTY_SUM, FUNCTIONS, IN_CEL, SHARED
-from wherry.kinds.cel.types import EMPTY_BY_DEFAULT, Type
+from wherry.kinds.cel.library import AS_IN_GO, EMPTY_SUM, FUNCTIONS, IN_CEL, SHARED, TYPE_NAMES
+from wherry.kinds.cel.library.function import HANDLE
+from wherry.kinds.cel.types import DYN, EMPTY_BY_DEFAULT, Type
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _SIZED: Final = ("string", "bytes", "list", "map")
@@ -75,6 +78,8 @@ class Rewriter:
         for node in tree.walk(root):
             if node.ident.name in self._definitions:
                 node.ident.name = self._slot(node.ident.name)
+            elif node.ident.name in TYPE_NAMES:
+                node.constant.string_value = node.ident.name
             elif node.HasField("call"):
                 self._call(node, checked)
             elif node.id in bodies:
@@ -98,6 +103,8 @@ class Rewriter:
         if function == "_+_" and tree.is_accumulator(operands[0]):
             return  # the engine appends in place, and the loop has paid
         types = [checked.type_of(operand) for operand in operands]
+        if function == "format":
+            _write_containers(operands[1], checked)
         if function in ("_==_", "_!=_", "_+_") and operands[0].id in self._unions:
             types[0] = self._unions[operands[0].id]
         if function == "_+_" and unordered.concerns(function, types[0]):
@@ -118,14 +125,12 @@ class Rewriter:
 
     def _implementation(self, function: str, types: list[Type], names: str) -> str:
         """Return the CEL text for a call; `NATIVE` stands for the engine's own function."""
-        if function == "_[_]" and EMPTY_BY_DEFAULT in types[0].schema:
-            return "__1 in __0 ? NATIVE : {}"
+        if types and (template := _template(function, types[0])):
+            return template
         if types and unordered.concerns(function, types[0]):
             self.types.append(types[0])
             arguments = _for_python(f"[{len(self.types) - 1}, {names}]", types)
             return f"__unordered('{function}', {arguments})"
-        if types and (function, types[0].name) in AS_IN_GO:
-            return AS_IN_GO[function, types[0].name]
         overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
         if not overloads:
             return IN_CEL.get(function, "NATIVE")
@@ -136,6 +141,31 @@ class Rewriter:
             return f"type(__0) in [type([]), type({{}})] ? {text} : NATIVE"
         optional = overloads[0].gives.name == "optional_type"
         return f"optional.ofNonZeroValue({text})" if optional else text
+
+
+def _template(function: str, first: Type) -> str:
+    """Return the CEL text for a call that means something else for this type of operand."""
+    if function == "_[_]" and EMPTY_BY_DEFAULT in first.schema:
+        return "__1 in __0 ? NATIVE : {}"
+    may_be_opaque = first.name[0].isupper() or (first.name == "dyn" and not first.schema)
+    if function == "type" and may_be_opaque:
+        return f"type(__0) == type({{}}) && {HANDLE} in __0 ? __type('', [__0]) : NATIVE"
+    return AS_IN_GO.get((function, first.name), "")
+
+
+def _write_containers(arguments: Expr, checked: Checked) -> None:
+    """Turn the lists and maps among the arguments of `format` into the texts that cel-go gives."""
+    written = f"__call('@written', {_for_python('[__e]', [DYN])})"
+    each = f"type(__e) in [type([]), type({{}})] ? {written} : __e"
+    if not arguments.HasField("create_list"):
+        replace(arguments, f"A.map(__e, {each})", A=arguments)
+        return
+    for element in arguments.create_list.elements:
+        name = checked.type_of(element).name
+        if name in ("list", "map", "dyn"):
+            replace(element, f"cel.bind(__e, A, {each})", A=element)
+        elif name == "duration":
+            replace(element, "__call('@trimFraction', [string(A)])", A=element)
 
 
 def _for_python(value: str, types: list[Type]) -> str:

@@ -3,7 +3,6 @@
 Source: apiextensions-apiserver `pkg/apiserver/schema/cel/compilation.go` and `validation.go`.
 """
 
-import re
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
@@ -15,12 +14,12 @@ from wherry.kinds.cel.errors import BudgetError, CompileError, CostError, Expres
 from wherry.kinds.cel.message import as_message
 from wherry.kinds.cel.program import Activation, Program
 from wherry.kinds.cel.types import Type
+from wherry.kinds.custom import jsonpath
 from wherry.kinds.rules import fields
 
 KEYWORD: Final = "x-kubernetes-validations"
 _CONJOINED: Final = 10
 """Rules in one conjunction, which is compiled in one turn of the event loop."""
-_STEP: Final = re.compile(r"\.([^.\[\]]+)|\['((?:\\['\\]|[^'\\])*)'\]")
 
 
 def activation_of(value: Any, old: Any) -> Activation:
@@ -82,20 +81,12 @@ class Rule:
         return self.compile("messageExpression")[1]
 
     @cached_property
-    def field_path(self) -> str | None:
-        """Return `fieldPath` as it is appended to a path; None if it names no field."""
-        text, path, typ = self.source.get("fieldPath", ""), "", self.type
-        if _STEP.sub("", text):
-            return None
-        for plain, quoted in _STEP.findall(text):
-            name = plain or re.sub(r"\\(.)", r"\1", quoted)
-            if typ.name == "map":
-                path, typ = f"{path}[{name}]", typ.element
-            elif name in typ.properties:
-                path, typ = f"{path}.{name}", typ.properties[name]
-            else:
-                return None
-        return path
+    def field_path(self) -> str:
+        """Return `fieldPath` as it is appended to a path."""
+        try:
+            return jsonpath.follow(self.type.schema, self.source.get("fieldPath", ""))[0]
+        except ValueError:
+            return ""
 
     def message(self, activation: Activation, budget: Budget) -> str:
         """Return what is said of a value that breaks the rule."""
@@ -109,7 +100,7 @@ class Rule:
 
     def violation(self, path: str, value: Any, message: str) -> Cause:
         """Return the cause for a value that breaks the rule."""
-        path = _shown(path + (self.field_path or ""))
+        path = _shown(path + self.field_path)
         whole = isinstance(value, dict | list)
         match self.source.get("reason"):
             case "FieldValueForbidden":

@@ -7,12 +7,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
+import orjson
+
 from wherry.api.errors import Cause
-from wherry.kinds.cel import cost
+from wherry.kinds.cel import cost, later
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.message import has_line_break
 from wherry.kinds.cel.rule import KEYWORD, Rule
 from wherry.kinds.cel.types import Schema, Type, type_of
+from wherry.kinds.custom import jsonpath
 from wherry.kinds.rules import fields
 
 PLACES_PER_STEP: Final = 200
@@ -46,15 +49,19 @@ def check(path: str, schema: Schema) -> list[Cause]:
     return [cause for step in check_in_steps(path, schema) for cause in step]
 
 
-def check_in_steps(path: str, schema: Schema) -> Iterator[list[Cause]]:
-    """Do what `check` does, and yield after each rule: one takes milliseconds to compile."""
+def check_in_steps(path: str, schema: Schema, stored: bytes = b"") -> Iterator[list[Cause]]:
+    """Do what `check` does, and yield after each rule: one takes milliseconds to compile.
+
+    `stored` is the JSON of the schemas that an update replaces; their expressions may stay.
+    """
     costs: dict[str, int] = {}
     for count, place in enumerate(_places(_Place(path, type_of(schema, resource=True))), 1):
         if count % PLACES_PER_STEP == 0:
             yield []
         for index, source in enumerate(place.type.schema.get(KEYWORD, ())):
             at, rule = f"{place.path}.{KEYWORD}[{index}]", Rule(source, place.type)
-            yield list(_check_fields(at, rule)) or list(_check_expressions(at, rule, place, costs))
+            wrong = list(check_fields(at, source, place.type.schema))
+            yield wrong or list(_check_expressions(at, rule, place, costs, stored))
     total = sum(costs.values())
     if total > _PER_SCHEMA:
         dearest = sorted(costs, key=costs.__getitem__, reverse=True)[:4]
@@ -78,8 +85,8 @@ def _places(place: _Place) -> Iterator[_Place]:
         yield from _places(below)
 
 
-def _check_fields(at: str, rule: Rule) -> Iterator[Cause]:
-    source = rule.source
+def check_fields(at: str, source: Schema, schema: Schema) -> Iterator[Cause]:
+    """Check a rule without compiling it; its schema need not be structural."""
     text, message = source.get("rule", ""), source.get("message", "")
     if not text.strip():
         yield fields.required(f"{at}.rule", "rule is not specified")
@@ -95,17 +102,26 @@ def _check_fields(at: str, rule: Rule) -> Iterator[Cause]:
         yield fields.required(f"{at}.messageExpression", detail)
     if "reason" in source and source["reason"] not in _REASONS:
         yield fields.unsupported(f"{at}.reason", source["reason"], _REASONS)
-    if rule.field_path is None:
-        yield fields.invalid(f"{at}.fieldPath", source["fieldPath"], "must be a valid path")
+    path = source.get("fieldPath", "")
+    if path.isspace():
+        yield fields.invalid(f"{at}.fieldPath", path, "must be non-empty if specified")
+    if "\n" in path or "\r" in path:
+        yield fields.invalid(f"{at}.fieldPath", path, "must not contain line breaks")
+    try:
+        jsonpath.follow(schema, path)
+    except ValueError:
+        yield fields.invalid(f"{at}.fieldPath", path, "must be a valid path")
 
 
 def _check_expressions(
-    at: str, rule: Rule, place: _Place, costs: dict[str, int]
+    at: str, rule: Rule, place: _Place, costs: dict[str, int], stored: bytes
 ) -> Iterator[Cause]:
     for field in filter(rule.source.get, ("rule", "messageExpression")):
         path = f"{at}.{field}"
         try:
             checked, _ = rule.compile(field)
+            if orjson.dumps(checked.text) not in stored:
+                later.check(checked)
         except CompileError as error:
             detail = str(error) if field == "rule" else f"{field} {error}"
             yield fields.invalid(path, rule.source, detail)

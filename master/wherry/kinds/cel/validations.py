@@ -54,7 +54,9 @@ class _Node:
 
     def __init__(self, typ: Type) -> None:
         self._type = typ
-        self._rules = [Rule(source, typ) for source in typ.schema.get(KEYWORD, ())]
+        self._rules = [
+            Rule(each, typ) for each in typ.schema.get(KEYWORD, ()) if each.get("rule", "").strip()
+        ]
         self._sets: dict[tuple[bool, bool], RuleSet] = {}
         self._needs_old = any("oldSelf" in str(rule.source) for rule in self._rules)
         self._properties = {k: node for k, each in typ.properties.items() if (node := _Node(each))}

@@ -1,4 +1,4 @@
-r"""Kubernetes' dialect of JSONPath, as far as printer columns use it. Pure.
+r"""Kubernetes' dialect of JSONPath, as far as definitions and policies use it. Pure.
 
     .spec.size   .labels.example\.com/tier   ['name']      fields
     [0]   [-1]   [1:3]   [*]   .*   ..name                 elements, and all below
@@ -26,6 +26,19 @@ _STEP: Final = r"""(?x)
   | \[(?P<slice>(?:-?\d+)?:(?:-?\d+)?)\]
   | \[\?\(\s*@?(?P<filter>.*?)\)\]
 """
+_LEXEME: Final = r"""(?sx)
+    [ @$]+ | \.\. | \[\?\(.*?\)\] | "(?:\\.|[^"\\])*" | '(?:\\.|[^'\\])*'
+  | \[(?P<index>[^\]]*)\]
+  | (?P<number>[-+\d][\d.]*)
+  | [.\w](?:\\.|[^\s.,\[\]$@{}])*
+"""
+_INDEX: Final = r"\s*(\*|'[^']*'|(-?\d*)(:-?\d*){0,2})\s*"
+_UNCLOSED: Final = {
+    "[": "unterminated array",
+    **dict.fromkeys("'\"", "unterminated quoted string"),
+    **dict.fromkeys("\r\n", "unclosed action"),
+}
+_FIELD: Final = r"\.([^.\[\]]+)|\['((?:\\['\\]|[^'\\])*)'\]"
 _COMPARISONS: Final = {
     "==": operator.eq,
     "!=": operator.ne,
@@ -59,6 +72,50 @@ def parse(path: str) -> Find:
         return values
 
     return find
+
+
+def syntax_error(path: str) -> str:
+    """Return what client-go says of a path that it cannot read; it reads more than `parse`."""
+    token, at = re.compile(_LEXEME), 0
+    while at < len(path) and path[at] != "}":
+        found, first = token.match(path, at), path[at]
+        if found is None:
+            unknown = f"unrecognized character in action: U+{ord(first):04X} '{first}'"
+            return _UNCLOSED.get(first, unknown)
+        if found["number"] and not re.fullmatch(r"[-+]?(\d+(\.\d*)?|\.\d+)", found["number"]):
+            return f"cannot parse number {found['number']}"
+        for index in (found["index"] or "").split(","):
+            if not re.fullmatch(_INDEX, index):
+                return f"invalid array index {index}"
+        at = found.end()
+    return ""
+
+
+def follow(schema: Any, path: str, *, brackets: bool = True) -> tuple[str, dict[str, Any]]:
+    """Return the field at a path of names: as a cause writes it, and its schema.
+
+    Raises:
+        ValueError: it is no such path, or the schema has no such field.
+    """
+    field, written, at = re.compile(_FIELD), "", 0
+    while at < len(path):
+        if path[at] == "[" and not brackets:
+            raise ValueError("array notation is not allowed")
+        if path[at] not in ".[":
+            word = re.split(r"[.\[\]]", path[at:])[0] or "]"
+            raise ValueError(f"expected [ or . but got: {word}")
+        if path[at:] == ".":
+            raise ValueError("unexpected end of JSON path")
+        found = field.match(path, at)
+        name = found and (found[1] or re.sub(r"\\(.)", r"\1", found[2]))
+        if properties := schema.get("properties"):
+            written, schema = f"{written}.{name}", properties.get(name)
+        else:
+            written, schema = f"{written}[{name}]", schema.get("additionalProperties")
+        if found is None or not isinstance(schema, dict):
+            raise ValueError("does not refer to a valid field")
+        at = found.end()
+    return written, schema
 
 
 def _step(kind: str, text: str) -> Find:

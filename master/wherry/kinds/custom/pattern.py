@@ -4,7 +4,18 @@ Python's `re` has another syntax than Go's, and can take exponential time.
 """
 
 from functools import lru_cache
-from typing import Any
+from typing import Any, Final
+
+_AS_IN_GO: Final = {
+    "missing )": "missing closing )",
+    "missing ]": "missing closing ]",
+    "no argument for repetition operator": "missing argument to repetition operator",
+    "bad repetition operator": "invalid nested repetition operator",
+    "invalid repetition size": "invalid repeat count",
+    "invalid perl operator": "invalid or unsupported Perl syntax",
+    "invalid named capture group": "invalid named capture",
+    "trailing \\": "trailing backslash at end of expression",
+}
 
 
 @lru_cache(maxsize=1024)
@@ -22,6 +33,5 @@ def compiled(pattern: str) -> Any:
     try:
         return re2.compile(pattern, options)
     except re2.error as error:
-        raise ValueError(
-            f"error parsing regexp: {error.args[0].decode(errors='replace')}"
-        ) from error
+        what, _, where = error.args[0].decode(errors="replace").partition(": ")
+        raise ValueError(f"error parsing regexp: {_AS_IN_GO.get(what, what)}: `{where}`") from error

@@ -6,16 +6,18 @@ defaulting, server-side apply and CEL need not look into branches.
 Source of the messages: apiextensions-apiserver, `validation` and `schema`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Any, Final
 
 import orjson
 
 from wherry.api.errors import Cause
 from wherry.kinds.cel import validations
-from wherry.kinds.cel.rule_check import PLACES_PER_STEP
+from wherry.kinds.cel.rule import KEYWORD
+from wherry.kinds.cel.rule_check import PLACES_PER_STEP, check_fields
 from wherry.kinds.custom.pattern import compiled
 from wherry.kinds.custom.structural import (
     EMBEDDED,
@@ -28,7 +30,7 @@ from wherry.kinds.custom.structural import (
     Schema,
     Structural,
 )
-from wherry.kinds.custom.validation import JUNCTORS, validate
+from wherry.kinds.custom.validation import ROOT, check_embedded, validate
 from wherry.kinds.rules import fields
 from wherry.kinds.schema.problem import Report
 
@@ -38,17 +40,22 @@ _CHOICES: Final = {
     MAP_TYPE: ("atomic", "granular"),
 }
 _UNSUPPORTED: Final = (
-    "id", "$schema", "$ref", "additionalItems", "patternProperties", "definitions", "dependencies",
+    "id", "$ref", "additionalItems", "patternProperties", "definitions", "dependencies",
 )  # fmt: skip
 _NOT_IN_BRANCHES: Final = {
-    **dict.fromkeys(
-        ("type", "title", "description", LIST_KEYS, "x-kubernetes-validations"), "empty"
-    ),
+    **dict.fromkeys(("type", "title", "description", LIST_KEYS, KEYWORD), "empty"),
     **dict.fromkeys(("additionalProperties", "default", LIST_TYPE, MAP_TYPE), "undefined"),
     **dict.fromkeys(("nullable", PRESERVE, EMBEDDED, INT_OR_STRING), "false"),
 }
-_NOT_WITH_STATUS: Final = JUNCTORS | {"enum", "default", "minProperties", "maxProperties", MAP_TYPE}
-"""At the root, these would tie the status to the rest of the object."""
+_WITH_STATUS: Final = (
+    "description", "type", "format", "title", "maximum", "exclusiveMaximum", "minimum",
+    "exclusiveMinimum", "maxLength", "minLength", "pattern", "maxItems", "minItems", "uniqueItems",
+    "multipleOf", "required", "items", "properties", "externalDocs", "example", PRESERVE, KEYWORD,
+)  # fmt: skip
+"""At the root, any other keyword could tie the status to the rest of the object."""
+_EMPTY: Final = "empty"
+"""Stands for an unsupported keyword that says nothing, and so hides no part of the structure."""
+_GO_NAMES: Final = {PRESERVE: "XPreserveUnknownFields", KEYWORD: "XValidations"}
 _INT_OR_STRING: Final = [{"type": "integer"}, {"type": "string"}]
 """The one `anyOf` that may name types."""
 _checked: ContextVar[dict[tuple[str, bool], list[Cause]]] = ContextVar("checked schemas")
@@ -64,53 +71,108 @@ def remembering() -> Iterator[None]:
         _checked.reset(token)
 
 
-def check_schema(path: str, schema: Schema, *, has_status: bool) -> list[Cause]:
-    """Return what is wrong with an `openAPIV3Schema`."""
-    known = _checked.get({}).get((path, has_status))
-    if known is not None:
-        return known
-    return [cause for step in _steps(path, schema, has_status=has_status) for cause in step]
+@dataclass(frozen=True, slots=True)
+class Written:
+    """An `openAPIV3Schema` in a request. `stored` is the JSON of the schemas that it replaces."""
+
+    path: str
+    schema: Schema
+    has_status: bool
+    stored: bytes
 
 
-def check_ahead(path: str, schema: Schema, *, has_status: bool) -> Iterator[None]:
+def check_schema(written: Written) -> list[Cause]:
+    """Return what is wrong with a schema."""
+    known = _checked.get({}).get((written.path, written.has_status))
+    return [cause for step in _steps(written) for cause in step] if known is None else known
+
+
+def check_ahead(written: Written) -> Iterator[None]:
     """Find the result of `check_schema` in short steps, for it to return while `remembering`."""
-    checked = _checked.get()
-    if (path, has_status) in checked:
+    checked, key = _checked.get(), (written.path, written.has_status)
+    if key in checked:
         return
     wrong: list[Cause] = []
-    for step in _steps(path, schema, has_status=has_status):
+    for step in _steps(written):
         wrong += step
         if len(wrong) >= fields.MOST:
             break
         yield
-    checked[path, has_status] = wrong[: fields.MOST]
+    checked[key] = wrong[: fields.MOST]
 
 
-def _steps(path: str, schema: Schema, *, has_status: bool) -> Iterator[list[Cause]]:
-    """Yield what each step finds; a stage relies on the one before."""
-    found = False
-    for step in _structure(path, schema, has_status=has_status):
-        found = found or bool(step)
-        yield step
-    if found:
+def _steps(written: Written) -> Iterator[list[Cause]]:
+    """Yield what each step finds. A stage runs if the schema has passed those that it relies on."""
+    path, schema = written.path, written.schema
+    at_root = list(_with_status(path, schema)) if written.has_status else []
+    if schema.get("nullable"):
+        at_root.append(fields.forbidden(f"{path}.nullable", "nullable cannot be true at the root"))
+    yield at_root
+    words: set[str] = set()
+    is_clean = yield from _passes(_keywords(path, schema, words))
+    if "$schema" in words and is_clean and not at_root:
+        yield [fields.invalid(path, "", "OpenAPIV3Schema 'schema' is not supported")]
+    if words - {_EMPTY}:
         return
-    for step in validations.check_in_steps(path, schema):
+    is_structural = yield from _passes(_structural(path, schema))
+    if words or not is_structural:
+        return
+    has_defaults = b'"default":' in orjson.dumps(schema)  # most large schemas have none
+    if has_defaults and not (yield from _passes(_defaults(path, Structural(schema, root=True)))):
+        return
+    if is_clean:
+        yield from validations.check_in_steps(path, schema, written.stored)
+
+
+def _passes(steps: Iterator[list[Cause]]) -> Generator[list[Cause], None, bool]:
+    """Yield the steps of a stage, and return whether they found nothing."""
+    found = False
+    for step in steps:
         found = found or bool(step)
         yield step
-    if not found and b'"default":' in orjson.dumps(schema):  # most large schemas have none
-        yield from _defaults(path, Structural(schema, root=True))
+    return not found
 
 
-def _structure(path: str, schema: Schema, *, has_status: bool) -> Iterator[list[Cause]]:
-    wrong = list(_root(path, schema, has_status=has_status))
+def _keywords(path: str, schema: Schema, refused: set[str]) -> Iterator[list[Cause]]:
+    """Check each keyword; add those that are not supported to `refused`."""
+    wrong = list(_head_defaults(path, schema))
+    for count, (at, each) in enumerate(everywhere(path, schema), 1):
+        for word, cause in _unsupported(at, each):
+            is_empty = each[word] in ("", [], {}) and word != "additionalItems"
+            refused.add(_EMPTY if is_empty else word)
+            wrong.append(cause)
+        if "$schema" in each:
+            refused.add("$schema")
+        wrong += [*_words(at, each), *_list(at, each)]
+        if count % PLACES_PER_STEP == 0:
+            yield wrong
+            wrong = []
+    yield wrong
+
+
+def _structural(path: str, schema: Schema) -> Iterator[list[Cause]]:
+    wrong = list(_root(path, schema))
     for count, (at, each) in enumerate(places(path, schema), 1):
-        wrong += [*_words(at, each), *_type(at, each), *_list(at, each), *_branches(at, each)]
+        wrong += [*_pattern(at, each), *_type(at, each), *_branches(at, each)]
         if each is schema or each.get(EMBEDDED):
             wrong += _head(at, each)
         if count % PLACES_PER_STEP == 0:
             yield wrong
             wrong = []
     yield wrong
+
+
+def everywhere(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
+    """Yield a schema and all that lie below it: also branches, and those of refused keywords."""
+    yield path, schema
+    below = _children(schema) | dict(_alternatives(schema))
+    for word in ("definitions", "dependencies"):
+        below |= {f"{word}[{name}]": each for name, each in schema.get(word, {}).items()}
+    if isinstance(schema.get("items"), list):
+        below |= {f"items[{index}]": each for index, each in enumerate(schema["items"])}
+    for step, child in below.items():
+        if isinstance(child, dict):
+            yield from everywhere(f"{path}.{step}", child)
 
 
 def places(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
@@ -137,36 +199,43 @@ def _alternatives(schema: Schema) -> Iterator[tuple[str, Schema]]:
 
 
 def _must_be(path: str, schema: Schema, word: str, wanted: str, why: str) -> Iterator[Cause]:
-    found, detail = schema.get(word), f"must be {wanted} {why}".strip()
+    found, detail = schema.get(word), f"must be {wanted} {why}"
     if not found:
         yield fields.required(f"{path}.{word}", detail)
     elif found != wanted:
         yield fields.invalid(f"{path}.{word}", found, detail)
 
 
-def _root(path: str, schema: Schema, *, has_status: bool) -> Iterator[Cause]:
+def _with_status(path: str, schema: Schema) -> Iterator[Cause]:
+    why = "at the root of the schema if the status subresource is enabled"
+    others = schema.keys() - _WITH_STATUS
+    if schema.get("type", "object") != "object" and others.isdisjoint(("id", "$schema", "$ref")):
+        detail = f'only "object" is allowed as the type {why}'
+        yield fields.invalid(f"{path}.type", schema["type"], detail)
+    elif others:
+        allowed = " ".join(_GO_NAMES.get(word, word[0].upper() + word[1:]) for word in _WITH_STATUS)
+        found = {word: schema[word] for word in sorted(others)}
+        yield fields.invalid(path, found, f"only [{allowed}] fields are allowed {why}")
+
+
+def _root(path: str, schema: Schema) -> Iterator[Cause]:
     if schema.get("type"):
         yield from _must_be(path, schema, "type", "object", "at the root")
-    if schema.get("nullable"):
-        yield fields.forbidden(f"{path}.nullable", "nullable cannot be true at the root")
     if "additionalProperties" in schema:
         yield fields.forbidden(f"{path}.additionalProperties", "must not be used at the root")
-    for word in sorted(_NOT_WITH_STATUS.intersection(schema)) if has_status else ():
-        detail = "is not allowed at the root of the schema if the status subresource is enabled"
-        yield fields.forbidden(f"{path}.{word}", detail)
     for step, branch in _alternatives(schema):
         yield from _specified(path, schema, f"{path}.{step}", branch)
-    yield from _top_level(path, schema.get("properties", {}))
-
-
-def _top_level(path: str, properties: dict[str, Schema]) -> Iterator[Cause]:
-    meta = properties.get("metadata", {})
+    meta = schema.get("properties", {}).get("metadata", {})
     words = {word for word, value in meta.items() if value} - {"type", "properties", "default"}
     if words or meta.get("properties", {}).keys() - {"name", "generateName"}:
         detail = "must not specify anything other than name and generateName, but metadata is implicitly specified"
         yield fields.forbidden(f"{path}.properties[metadata]", detail)
+
+
+def _head_defaults(path: str, schema: Schema) -> Iterator[Cause]:
+    properties = schema.get("properties", {})
     for name in HEAD:
-        for at, each in places(f"{path}.properties[{name}]", properties.get(name, {})):
+        for at, each in everywhere(f"{path}.properties[{name}]", properties.get(name, {})):
             if "default" in each:
                 yield fields.forbidden(f"{at}.default", f"must not be set in top-level {name}")
 
@@ -175,6 +244,8 @@ def _specified(path: str, schema: Schema, at: str, branch: Schema) -> Iterator[C
     """Refuse a branch about a field that would be pruned."""
     known = _children(schema)
     for step, child in _children(branch).items():
+        if step == "additionalProperties":
+            continue  # no branch may have it
         if step in known:
             yield from _specified(f"{path}.{step}", known[step], f"{at}.{step}", child)
         else:
@@ -183,20 +254,37 @@ def _specified(path: str, schema: Schema, at: str, branch: Schema) -> Iterator[C
         yield from _specified(path, schema, f"{at}.{step}", inner)
 
 
+def _unsupported(path: str, schema: Schema) -> Iterator[tuple[str, Cause]]:
+    for word in filter(schema.__contains__, _UNSUPPORTED):
+        yield word, fields.forbidden(f"{path}.{word}", f"{word} is not supported")
+    if isinstance(schema.get("items"), list):
+        detail = "items must be a schema object and not an array"
+        yield "items", fields.forbidden(f"{path}.items", detail)
+    if (preserves := schema.get(PRESERVE)) is False:
+        yield PRESERVE, fields.invalid(f"{path}.{PRESERVE}", preserves, "must be true or undefined")
+
+
 def _words(path: str, schema: Schema) -> Iterator[Cause]:
-    """Check what holds in branches too."""
-    for word, value in schema.items():
-        if word in _UNSUPPORTED:
-            yield fields.forbidden(f"{path}.{word}", f"{word} is not supported")
-        elif value and word in _CHOICES and value not in _CHOICES[word]:
-            yield fields.unsupported(f"{path}.{word}", value, _CHOICES[word])
+    for word, choices in _CHOICES.items():
+        if word in schema and schema[word] not in choices:
+            yield fields.unsupported(f"{path}.{word}", schema[word], choices)
+    if schema.get("type") == "null":
+        detail = "type cannot be set to null, use nullable as an alternative"
+        yield fields.forbidden(f"{path}.type", detail)
     if schema.get("uniqueItems"):
         detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
         yield fields.forbidden(f"{path}.uniqueItems", detail)
-    if isinstance(schema.get("items"), list):
-        yield fields.forbidden(f"{path}.items", "items must be a schema object and not an array")
-    if schema.get(PRESERVE) is False:
-        yield fields.invalid(f"{path}.{PRESERVE}", schema[PRESERVE], "must be true or undefined")
+    if schema.get("properties") and schema.get("additionalProperties", True) is not True:
+        detail = "additionalProperties and properties are mutual exclusive"
+        yield fields.forbidden(f"{path}.additionalProperties", detail)
+    for word, wanted in ((MAP_TYPE, "object"), (LIST_TYPE, "array")):
+        if word in schema:
+            yield from _must_be(path, schema, "type", wanted, f"if {word} is specified")
+    for index, rule in enumerate(schema.get(KEYWORD, ())):
+        yield from check_fields(f"{path}.{KEYWORD}[{index}]", rule, schema)
+
+
+def _pattern(path: str, schema: Schema) -> Iterator[Cause]:
     if pattern := schema.get("pattern"):
         try:
             compiled(pattern)
@@ -215,16 +303,10 @@ def _type(path: str, schema: Schema) -> Iterator[Cause]:
         yield fields.required(f"{path}.type", f"must not be empty {where}")
     if schema.get("type") == "array" and "items" not in schema:
         yield fields.required(f"{path}.items", "must be specified")
-    if schema.get("properties") and schema.get("additionalProperties", True) is not True:
-        detail = "additionalProperties and properties are mutual exclusive"
-        yield fields.forbidden(f"{path}.additionalProperties", detail)
     for word in (PRESERVE, EMBEDDED):
         if schema.get(word) and schema.get(INT_OR_STRING):
             detail = f"must be false if {INT_OR_STRING} is true"
             yield fields.invalid(f"{path}.{word}", schema[word], detail)
-    for word, wanted in ((MAP_TYPE, "object"), (LIST_TYPE, "array")):
-        if word in schema:
-            yield from _must_be(path, schema, "type", wanted, f"if {word} is specified")
 
 
 def _embedded(path: str, schema: Schema) -> Iterator[Cause]:
@@ -239,14 +321,20 @@ def _embedded(path: str, schema: Schema) -> Iterator[Cause]:
 
 def _head(path: str, schema: Schema) -> Iterator[Cause]:
     for name, wanted in zip(HEAD, ("string", "string", "object"), strict=True):
-        if (each := schema.get("properties", {}).get(name)) is not None:
-            yield from _must_be(f"{path}.properties[{name}]", each, "type", wanted, "")
+        each = schema.get("properties", {}).get(name)
+        if each is not None and (found := each.get("type", "")) != wanted:
+            yield fields.invalid(f"{path}.properties[{name}].type", found, f"must be {wanted}")
 
 
 def _list(path: str, schema: Schema) -> Iterator[Cause]:
     listed, items = schema.get(LIST_TYPE), schema.get("items")
     if schema.get(LIST_KEYS):
         yield from _must_be(path, schema, LIST_TYPE, "map", f"if {LIST_KEYS} is non-empty")
+    if listed == "map":
+        if not schema.get(LIST_KEYS):
+            yield fields.required(f"{path}.{LIST_KEYS}", f"must not be empty if {LIST_TYPE} is map")
+        if items is None:
+            yield fields.required(f"{path}.items", f"must have a schema if {LIST_TYPE} is map")
     if listed not in ("map", "set") or not isinstance(items, dict):
         return
     at, in_set = f"{path}.items", f"as item of a list with {LIST_TYPE}=set"
@@ -263,8 +351,6 @@ def _list(path: str, schema: Schema) -> Iterator[Cause]:
 
 def _keys(path: str, keys: list[str], items: Schema) -> Iterator[Cause]:
     listed, since = f"{path}.{LIST_KEYS}", f"this property is in {LIST_KEYS}, so it"
-    if not keys:
-        yield fields.required(listed, f"must not be empty if {LIST_TYPE} is map")
     if len(set(keys)) < len(keys):
         yield fields.invalid(listed, keys, "must not contain duplicate entries")
     for name in keys:
@@ -284,14 +370,20 @@ def _keys(path: str, keys: list[str], items: Schema) -> Iterator[Cause]:
 def _branches(path: str, schema: Schema) -> Iterator[Cause]:
     for step, branch in _alternatives(schema):
         for at, each in places(f"{path}.{step}", branch):
-            yield from _words(at, each)
+            if ".additionalProperties" in at.removeprefix(path):
+                continue  # it is refused as a whole
+            yield from _pattern(at, each)
             for word, state in _NOT_IN_BRANCHES.items():
-                if each.get(word) or (state == "undefined" and word in each):
+                if each.get(word) or (state == "undefined" and _is_given(each, word)):
                     yield fields.forbidden(f"{at}.{word}", f"must be {state} to be structural")
             if "metadata" in each.get("properties", ()):
                 detail = "must not be specified in a nested context"
                 yield fields.forbidden(f"{at}.properties[metadata]", detail)
             yield from _branches(at, each)
+
+
+def _is_given(schema: Schema, word: str) -> bool:
+    return word in schema and (word, schema[word]) != ("additionalProperties", False)
 
 
 def _defaults(path: str, node: Structural) -> Iterator[list[Cause]]:
@@ -312,6 +404,15 @@ def _default(path: str, node: Structural, default: Any) -> list[Cause]:
         return [fields.invalid(path, default, detail)]
     if report.unknown:
         return [fields.invalid(path, default, "must not have unknown fields")]
-    if wrong := list(validate(node.schema, path, value)):
-        return wrong
+    is_whole = node.is_resource and isinstance(value, dict)
+    wrong = list(check_embedded("", value)) if is_whole else []
+    if wrong := wrong or list(validate(node.schema, "", value)):
+        return [
+            Cause(
+                each.reason,
+                each.message,
+                path if each.field in ("", ROOT) else f"{path}.{each.field}",
+            )
+            for each in wrong
+        ]
     return validations.Validator(node.schema, root=node.is_resource)(value, path=path)

@@ -12,7 +12,7 @@ from typing import Any, Final
 import orjson
 
 from wherry.api.errors import Cause
-from wherry.kinds.custom.formats import FORMATS
+from wherry.kinds.custom.formats import FORMATS, is_known
 from wherry.kinds.custom.pattern import compiled
 from wherry.kinds.custom.structural import EMBEDDED, INT_OR_STRING, LIST_KEYS, LIST_TYPE, Schema
 from wherry.kinds.rules import fields, names
@@ -34,6 +34,7 @@ _TYPES: Final = {
     float: "number",
     type(None): "null",
 }
+_GO_FORMATS: Final = {"integer": "int64", "number": "float64", "boolean": "", "object": ""}
 
 
 def canonical(value: Any) -> bytes:
@@ -50,19 +51,16 @@ def validate(schema: Schema, path: str, value: Any, old: Any = ABSENT) -> Iterat
     """Yield what is wrong with the value at `path`."""
     if old is not ABSENT and same(value, old):
         return
-    if value is None and schema.get("nullable"):
-        yield from _enum(schema, path, value)
-        return
     actual = _TYPES[type(value)]
     wanted = "integer,string" if schema.get(INT_OR_STRING) else schema.get("type")
-    if wanted and actual not in wanted and (wanted, actual) != ("number", "integer"):
-        yield _not_of_type(path, wanted, actual)
-        return
+    fits = not wanted or actual in wanted or (wanted, actual) == ("number", "integer")
+    if not fits and not (value is None and schema.get("nullable")):
+        yield _wrong_type(schema, path, str(wanted), actual)
     if "enum" in schema:
         yield from _enum(schema, path, value)
     if actual in _BY_TYPE:
         yield from _BY_TYPE[actual](schema, path, value, old)
-    if not JUNCTORS.isdisjoint(schema):
+    if value is not None and not JUNCTORS.isdisjoint(schema):
         yield from _junctors(schema, path, value)
 
 
@@ -74,6 +72,14 @@ def _enum(schema: Schema, path: str, value: Any) -> Iterator[Cause]:
 
 def _is_constant(value: Any, constant: Any) -> bool:
     return bool(value == constant) and isinstance(value, bool) == isinstance(constant, bool)
+
+
+def _wrong_type(schema: Schema, path: str, wanted: str, actual: str) -> Cause:
+    """Where there is a format, kube-openapi compares it with the format of the value's Go type."""
+    name = schema.get("format", "")
+    if actual in _GO_FORMATS and name and is_known(schema.get("type", ""), name):
+        return _not_of_type(path, name, _GO_FORMATS[actual])
+    return _not_of_type(path, wanted, actual)
 
 
 def _not_of_type(path: str, wanted: str, found: str) -> Cause:
@@ -100,9 +106,11 @@ def _string(schema: Schema, path: str, value: str, _old: Any) -> Iterator[Cause]
 
 def _number(schema: Schema, path: str, value: float, _old: Any) -> Iterator[Cause]:
     bits = 32 if schema.get("format") == "int32" else 64
-    if schema.get("type") == "integer" and not -(2 ** (bits - 1)) <= value < 2 ** (bits - 1):
-        detail = f"Checked value must be of type integer with format int{bits} in {path}"
-        yield fields.invalid(path, value, detail)
+    is_integer = isinstance(value, int) and -(2 ** (bits - 1)) <= value < 2 ** (bits - 1)
+    if schema.get("type") == "integer" and not is_integer:
+        name = schema.get("format", "")
+        how = f"with format {name}" if is_known("integer", name) else "(default format)"
+        yield fields.invalid(ROOT, "", f"Checked value must be of type integer {how} in {path}")
     if (factor := schema.get("multipleOf")) is not None:
         if factor <= 0:
             detail = f"factor MultipleOf declared for {path} must be positive: {factor}"
@@ -112,10 +120,15 @@ def _number(schema: Schema, path: str, value: float, _old: Any) -> Iterator[Caus
     for word, sign, than in (("minimum", 1, "greater than"), ("maximum", -1, "less than")):
         if (bound := schema.get(word)) is not None:
             exclusive = schema.get(f"exclusive{word.title()}")
-            if sign * value < sign * bound or (exclusive and value == bound):
-                yield _should(
-                    path, value, f"be {than}{'' if exclusive else ' or equal to'} {bound}"
-                )
+            # Kubernetes cuts the fraction off the bound for an integer; here only in the message.
+            broken = [
+                each
+                for each in (bound, int(bound) if isinstance(value, int) else bound)
+                if sign * value < sign * each or (exclusive and value == each)
+            ]
+            if bound in broken:
+                how = than if exclusive else f"{than} or equal to"
+                yield _should(path, value, f"be {how} {broken[-1]}")
 
 
 def _size(path: str, size: int, least: int, most: int | None, what: str) -> Iterator[Cause]:
@@ -167,10 +180,11 @@ def _object(schema: Schema, path: str, value: dict[str, Any], old: Any) -> Itera
         if name not in value:
             yield fields.required(prefix + name)
     if schema.get(EMBEDDED) and path:
-        yield from _embedded(prefix, value)
+        yield from check_embedded(prefix, value)
 
 
-def _embedded(prefix: str, value: dict[str, Any]) -> Iterator[Cause]:
+def check_embedded(prefix: str, value: dict[str, Any]) -> Iterator[Cause]:
+    """Check `apiVersion`, `kind` and `metadata` of a resource inside another value."""
     for name in ("apiVersion", "kind"):
         text = value.get(name)
         if text is None:
@@ -200,6 +214,11 @@ def check_kind(path: str, kind: str) -> list[Cause]:
     return [fields.invalid(path, kind, detail)] if reasons else []
 
 
+def _distance(causes: list[Cause]) -> int:
+    """Count the causes of a branch that name a field."""
+    return sum(cause.field != ROOT for cause in causes)
+
+
 def _junctors(schema: Schema, path: str, value: Any) -> Iterator[Cause]:
     def attempt(branch: Schema) -> list[Cause]:
         """Try a branch; its causes do not count towards the most that an answer holds."""
@@ -210,11 +229,11 @@ def _junctors(schema: Schema, path: str, value: Any) -> Iterator[Cause]:
 
     if (tried := [attempt(each) for each in schema.get("anyOf", ())]) and all(tried):
         yield must("validate at least one schema (anyOf)")
-        yield from min(tried, key=len)
+        yield from min(tried, key=_distance)
     if (tried := [attempt(each) for each in schema.get("oneOf", ())]) and tried.count([]) != 1:
         found = "none valid" if all(tried) else f"{tried.count([])} valid alternatives"
         yield must(f"validate one and only one schema (oneOf). Found {found}")
-        yield from min(tried, key=len)
+        yield from min(tried, key=_distance)
     if any(tried := [attempt(each) for each in schema.get("allOf", ())]):
         yield from (cause for causes in tried for cause in causes)
         yield must(f"validate all the schemas (allOf){'. None validated' if all(tried) else ''}")

@@ -67,23 +67,69 @@ class CheckedExpr(_message.Message):
 
     TYPE_MAP_FIELD_NUMBER: _builtins.int
     EXPR_FIELD_NUMBER: _builtins.int
+    SOURCE_INFO_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def type_map(self) -> _containers.MessageMap[_builtins.int, Global___Type]: ...
     @_builtins.property
     def expr(self) -> Global___Expr: ...
+    @_builtins.property
+    def source_info(self) -> Global___SourceInfo: ...
     def __init__(
         self,
         *,
         type_map: _abc.Mapping[_builtins.int, Global___Type] | None = ...,
         expr: Global___Expr | None = ...,
+        source_info: Global___SourceInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["expr", b"expr"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["expr", b"expr", "source_info", b"source_info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["expr", b"expr", "type_map", b"type_map"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expr", b"expr", "source_info", b"source_info", "type_map", b"type_map"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CheckedExpr: _TypeAlias = CheckedExpr  # noqa: Y015
+
+@_typing.final
+class SourceInfo(_message.Message):
+    """Where each node is in the text, in characters, by its id."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class PositionsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    POSITIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def positions(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        positions: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["positions", b"positions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SourceInfo: _TypeAlias = SourceInfo  # noqa: Y015
 
 @_typing.final
 class Expr(_message.Message):

@@ -177,6 +177,5 @@ class Definitions:
 
 
 def _served(crd: Object) -> tuple[object, ...]:
-    """Return all that the rows of a definition follow from; a deletion's new generation is no change."""
-    generation = crd["metadata"]["generation"] - ("deletionTimestamp" in crd["metadata"])
-    return generation, crd["status"].get("acceptedNames"), is_established(crd)
+    """Return all that the rows of a definition follow from."""
+    return crd["metadata"]["generation"], crd["status"].get("acceptedNames"), is_established(crd)

@@ -8,12 +8,21 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import permutations
 from typing import Any, Final
 
-from wherry.kinds.cel.library import authorizer, lists, network, quantity, semver, text, url
+from wherry.kinds.cel.library import (
+    authorizer,
+    lists,
+    network,
+    printing,
+    quantity,
+    semver,
+    text,
+    url,
+)
 from wherry.kinds.cel.library.function import Opaque, Overload, Table
 
 _TABLE: Final[Table] = {
     signature: implementation
-    for module in (authorizer, lists, network, quantity, semver, text, url)
+    for module in (authorizer, lists, network, printing, quantity, semver, text, url)
     for signature, implementation in module.TABLE.items()
 }
 _COMPARISONS: Final = [
@@ -49,6 +58,8 @@ AS_IN_GO: Final = {
     ("duration", "string"): "duration(__0.replace('µ', 'u').replace('μ', 'u'))",
 }
 """Templates for calls in which the engine differs from cel-go, by function and type of the first operand."""
+TYPE_NAMES: Final = {"net.IP": "IP", "net.CIDR": "CIDR"}
+"""The opaque types that an expression can name. At run time such a type is its name."""
 EMPTY_SUM: Final = {"duration": "duration('0s')", "double": "0.0", "uint": "0u"}
 """By the type of the elements, which Python does not see in an empty list."""
 DECLARED: Final = {name: each for name, each in FUNCTIONS.items() if "@" not in name} | _by_name(

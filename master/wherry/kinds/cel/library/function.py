@@ -13,6 +13,8 @@ Table = dict[str, Callable[..., Any]]
 
 `[T]` is a list, `{T}` a map with string keys, `?T` an optional (None: it is empty).
 """
+HANDLE: Final = -(2**62)
+"""The key of the map that stands for an `Opaque` in the engine."""
 _SIGNATURE: Final = re.compile(r"(?:<(.+)>\.)?(.+)\((.*)\) (.+)")
 _CLASSES: Final = {
     "bool": bool,

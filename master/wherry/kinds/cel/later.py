@@ -1,0 +1,81 @@
+"""What Kubernetes refuses in an expression, and the engine takes. Pure.
+
+Release 8e0634af stored such expressions. They still run: only one that is written anew is checked.
+
+The engine knows some types less exactly than cel-go, and calls them `dyn`. So `dyn` differs from
+another type only where it is certain, as in `[object.name, 'a']`.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from wherry.kinds.cel import tree
+from wherry.kinds.cel.checker import Checked
+from wherry.kinds.cel.types import Type
+from wherry.wire.cel.syntax_pb2 import Expr
+
+
+def check(checked: Checked) -> None:
+    """Raise `CompileError` for mixed types in a literal, `reverse()` of a string, a miscounted `format`."""
+    for node, message in _faults(checked, checked.root, in_format=False):
+        raise checked.error(node, message)
+
+
+def _faults(checked: Checked, node: Expr, *, in_format: bool) -> Iterator[tuple[Expr, str]]:
+    in_format = in_format or node.call.function == "format"
+    for child in tree.children(node):
+        yield from _faults(checked, child, in_format=in_format)
+    if node.call.function == "reverse" and checked.type_of(node.call.target).name == "string":
+        yield node, "found no matching overload for 'reverse' applied to 'string.()'"
+    if node.call.function == "format":
+        yield from _miscounted(node)
+    if not in_format:
+        entries = [each for each in node.create_struct.entries if each.HasField("map_key")]
+        yield from _mixed(checked, node.create_list.elements)
+        yield from _mixed(checked, [each.map_key for each in entries])
+        yield from _mixed(checked, [each.value for each in entries])
+
+
+def _miscounted(node: Expr) -> Iterator[tuple[Expr, str]]:
+    template, arguments = tree.children(node)
+    if template.HasField("constant") and arguments.HasField("create_list"):
+        wanted = template.constant.string_value.replace("%%", "").count("%")
+        given = len(arguments.create_list.elements)
+        if given < wanted:
+            yield node, f"index {given} out of range"
+        elif given > wanted:
+            counts = f"(expected {wanted}, got {given})"
+            yield node, f"too many arguments supplied to string.format {counts}"
+
+
+def _mixed(checked: Checked, nodes: Sequence[Expr]) -> Iterator[tuple[Expr, str]]:
+    for node in nodes[1:]:
+        first, other = _held(checked, nodes[0]), _held(checked, node)
+        if _differ(first, other) or any(
+            one.HasField("constant") and _is_untyped(checked, two)
+            for one, two in ((nodes[0], node), (node, nodes[0]))
+        ):
+            message = f"expected type '{first}' but found '{other}'"
+            yield node, message.replace("null_type", "null")
+
+
+def _held(checked: Checked, node: Expr) -> Type:
+    """Return the type of an element; that of `[?a]` is the value of `a`."""
+    typ = checked.type_of(node)
+    return typ.params[0] if typ.name == "optional_type" else typ
+
+
+def _differ(one: Type, other: Type) -> bool:
+    names = (one.name, other.name)
+    # In `variables`, Kubernetes gives objects and opaque values the type `dyn`.
+    if "dyn" in names or all(name == "object" or name[0].isupper() for name in names):
+        return False
+    return one.name != other.name or any(map(_differ, one.params, other.params))
+
+
+def _is_untyped(checked: Checked, node: Expr) -> bool:
+    """Tell whether this is `dyn(...)`, or a field of an object that a policy gets."""
+    if checked.type_of(node).name != "dyn":
+        return False
+    while node.HasField("select") or node.call.function == "_[_]":
+        node = tree.children(node)[0]
+    return node.call.function == "dyn" or node.ident.name in ("object", "oldObject", "params")
