@@ -1,5 +1,6 @@
 """ValidatingWebhookConfiguration, MutatingWebhookConfiguration and APIService."""
 
+from typing import ClassVar
 from urllib.parse import urlsplit
 
 from wherry.api import kinds
@@ -222,6 +223,7 @@ class APIServiceStrategy(Strategy):
     status_metadata = ()
     any_finalizer = True
     check_name = staticmethod(names.path_segment)
+    first_status: ClassVar[Object] = {}
     defaults = Defaults(made={"spec": Defaults(within={"service": Defaults(absent={"port": 443})})})
     rules = Rules(
         ("", _name),
@@ -236,12 +238,10 @@ class APIServiceStrategy(Strategy):
     )
     status_rules = Rules(("status.conditions[].status", TEXT, one_of("True", "False", "Unknown")))
 
-    def prepare_create(self, obj: Object) -> None:
-        """Make a group that is served here available at once."""
-        obj["status"] = {}
-        if "service" not in obj.get("spec", ()):
-            since = obj["metadata"]["creationTimestamp"]
-            obj["status"]["conditions"] = [_LOCAL | {"lastTransitionTime": since}]
+    def date(self, new: Object, old: Object | None, now: str) -> None:
+        """Make a group that is served here available from its creation."""
+        if old is None and "service" not in new["spec"]:
+            new["status"] = {"conditions": [_LOCAL | {"lastTransitionTime": now}]}
 
 
 def _service(obj: Obj, _: float) -> str:

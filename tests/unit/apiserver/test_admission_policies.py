@@ -299,7 +299,7 @@ def test_reinvocation(reinvocation, expected):
     ("text", "message"),
     [
         (
-            containers("{'name': 'c', 'args': ['x']}"),
+            containers("{'name': dyn('c'), 'args': dyn(['x'])}"),
             r"may not mutate atomic .*containers\[0\].args",
         ),
         ("Object{spec: Object.spec{replica: 1}}", "field not declared in schema"),
