@@ -4,6 +4,7 @@ A subcommand's module is imported only when it is asked for: `wherry dns` does n
 the API server's imports.
 """
 
+import gc
 import importlib
 import importlib.metadata
 import os
@@ -51,6 +52,10 @@ SUBCOMMANDS: Final = {
     "logs": ("wherry.cli.logs", "Search and follow the logs of many pods, also deleted ones."),
 }
 
+_IMPORTED_OBJECTS: Final = 200_000
+"""No garbage collection until so many objects exist. During imports it takes a tenth of the time,
+and leaves holes in pages that forked processes would otherwise share."""
+
 
 class _Lazy(click.Group):
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -92,6 +97,7 @@ def main() -> None:
     # gRPC reads this when it is imported, which only happens below: its fork handlers would
     # write a warning for every command that the proxy or the agent starts.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+    gc.set_threshold(_IMPORTED_OBJECTS)
     try:
         wherry()
     except WherryError as error:
