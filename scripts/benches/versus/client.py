@@ -122,12 +122,16 @@ async def until_seen(watch: client.Answer, mark: bytes, times: int) -> list[floa
 
 async def arrivals(
     port: int, tls: ssl.SSLContext, path: str, version: str, count: int
-) -> list[float]:
-    """Watch `path` (with a query) until `count` objects were added; return when each came.
+) -> tuple[list[float], int]:
+    """Watch `path` (with a query) until `count` objects were added.
 
     Kubernetes ends a watch that falls behind in a burst. It is resumed, as an informer does it.
+
+    Returns:
+        When each object came, and how often the watch was resumed.
     """
     came: list[float] = []
+    resumed = 0
     while True:
         async with connected(port, tls, 1) as (connection,):
             request = JSON.request("GET", f"{path}&watch=1&resourceVersion={version}")
@@ -141,5 +145,5 @@ async def arrivals(
                         version = event["object"]["metadata"]["resourceVersion"]
                         came += [time.perf_counter()] * (event["type"] == "ADDED")
                     if len(came) >= count:
-                        return came
-        print(f"a watch on port {port} ended after {len(came)} of {count} objects, and is resumed")
+                        return came, resumed
+        resumed += 1

@@ -29,6 +29,8 @@ from versus.client import (
 )
 from versus.masters import BACKLOG, USER, Master
 
+from wherry.api.times import parse_time
+
 _DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 _BINDINGS = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings"
 _WRITES_PER_S = 50
@@ -167,8 +169,8 @@ class Loads:
                 version = await _version(connection, PODS)
             path = f"{PODS}?fieldSelector=spec.nodeName!%3D"
             with master.second_scheduler():
-                bound = await arrivals(master.port, master.user, path, version, self._pods)
-            took.append(bound[-1] - bound[0])
+                bound, resumed = await arrivals(master.port, master.user, path, version, self._pods)
+            took.append(await _without_lag(master, bound[-1] - bound[0], resumed))
             await self._until_quiet()
         return took
 
@@ -184,7 +186,10 @@ class Loads:
                 version, began = await _version(connection, PODS), time.perf_counter()
                 await connection.ask(JSON.request("POST", _DEPLOYMENTS, body))
             path = f"{PODS}?labelSelector=app%3Dmany"
-            made = await arrivals(master.port, master.user, path, version, self._size.replicas)
+            replicas = self._size.replicas
+            made, resumed = await arrivals(master.port, master.user, path, version, replicas)
+            if resumed:
+                print(f"{master.name} ended the watch of the Deployment's pods {resumed} times")
             took.append(made[-1] - began)
             await self._until_quiet()
         return took
@@ -223,6 +228,29 @@ class Loads:
                 totals.append(tasks.create_task(total(master, used_s, began)))
                 await asyncio.sleep(0)  # a read's total is taken before the next master's load
         return [each.result() for each in totals]
+
+
+async def _without_lag(master: Master, watched_s: float, resumed: int) -> float:
+    """Return the time of the bindings; a watch that was resumed may have told of the last one late.
+
+    Then it counts for no longer than the times in the pods allow, which are in whole seconds.
+    """
+    if not resumed:
+        return watched_s
+    async with connected(master.port, master.user, 1) as (connection,):
+        pods = orjson.loads(await connection.ask(JSON.request("GET", PODS)))["items"]
+    times = [
+        parse_time(condition["lastTransitionTime"])
+        for each in pods
+        for condition in each["status"]["conditions"]
+        if condition["type"] == "PodScheduled"
+    ]
+    recorded_s = max(times) - min(times)
+    print(
+        f"{master.name} ended the watch of the backlog {resumed} times; "
+        f"it showed {watched_s:.1f} s, the pods record {recorded_s:.0f} s"
+    )
+    return min(watched_s, recorded_s + 1)
 
 
 async def _version(connection: Connection, path: str) -> str:
