@@ -16,6 +16,7 @@ from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.filters import Filters
 from wherry.apiserver.grpc.calls import Call, Caller, Calls, caller_of
+from wherry.apiserver.grpc.gather import GATHER_S, Gatherer
 from wherry.apiserver.grpc.message import (
     BATCH_BYTES,
     batches,
@@ -50,9 +51,6 @@ _BATCH_WRITES = 32
 """Writes of one Batch stream under way at once."""
 _STREAM_BYTES = 4 * BATCH_BYTES
 """The memory of a watch whose client does not read: a batch as objects, as bytes and as frames."""
-_BURST = 4
-_GATHER_S = 0.02
-"""In a burst a watch waits this long for more events: a message costs as much as ten of them."""
 T = TypeVar("T")
 
 
@@ -250,13 +248,14 @@ class ClusterService(ClusterServicer):
             return  # nothing to end: the client finds another server
         self._streams.add(task)
         self._metrics.opened("grpc")
+        gatherer, loop = Gatherer(), asyncio.get_running_loop()
         try:
             async with aclosing(_closable(events)) as source:
                 async for some in source:
                     for batch in batches(some):
                         await context.write(batch)
-                    if len(some) >= _BURST:
-                        await asyncio.sleep(_GATHER_S)
+                    if gatherer.waits_after(len(some), loop.time()):
+                        await asyncio.sleep(GATHER_S)
         except asyncio.CancelledError:
             if not self._is_draining():
                 raise

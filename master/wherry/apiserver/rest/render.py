@@ -30,6 +30,7 @@ _MOST_WARNINGS = 80
 PIECE_BYTES = 128 * 1024
 """A client that stalls costs one rendered piece of about this size."""
 _YAML_STEP_BYTES = 4 * 1024
+_COPY_STEP = (1000, 2 << 20)  # items, bytes: about a millisecond
 _INCLUDE = "Metadata"
 """What a table's rows carry of their objects unless the client says otherwise."""
 
@@ -103,7 +104,7 @@ async def collection(
     elif form.bare and resource.custom is None:
         # Stored objects have both right after their metadata; a string would have the quotes escaped.
         head = b'},"apiVersion":"%b","kind":"%b"' % (kind.api_version.encode(), kind.kind.encode())
-        items = await _each(lambda raw: raw.replace(head, b"}", 1), items)
+        items = await _each(lambda raw: raw.replace(head, b"}", 1), items, copies=True)
     empty = orjson.dumps(envelope)
     return await _yaml_list(empty, items) if form.yaml else _json_list(empty, items)
 
@@ -113,9 +114,12 @@ def _encoded(value: Any) -> bytes:
     return bytes(memoryview(orjson.dumps(value)))
 
 
-async def _each(render: Callable[[bytes], bytes], items: Sequence[bytes]) -> list[bytes]:
+async def _each(
+    render: Callable[[bytes], bytes], items: Sequence[bytes], *, copies: bool = False
+) -> list[bytes]:
+    """Render in steps, which are larger if `render` only `copies` and decodes nothing."""
     rendered: list[bytes] = []
-    for portion in portions(items):
+    for portion in portions(items, *_COPY_STEP) if copies else portions(items):
         if rendered:
             await asyncio.sleep(0)
         rendered += map(render, portion)
