@@ -227,7 +227,7 @@ def _rolling(path: str, rolling: Object) -> list[Cause]:
 def is_nothing(value: int | str) -> bool:
     """Tell whether a number or percentage is none at all, as one is that cannot be read."""
     if isinstance(value, str) and not (value.endswith("%") and value[:-1].isdecimal()):
-        return True
+        return not re.fullmatch("[-+]?0*[1-9][0-9]*", value)
     return is_zero(value)
 
 

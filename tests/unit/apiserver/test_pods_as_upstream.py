@@ -52,6 +52,11 @@ def bundle(**source):
     return in_pod("Deployment", volumes=[{"name": "v", "projected": projected}])
 
 
+def noted(key, value, **context):
+    template = {"metadata": {"annotations": {key: value}}, "spec": {"securityContext": context}}
+    return below("spec.template", template)
+
+
 def address(kind):
     return f"{SAMPLES[kind]['apiVersion']}/{kind}"
 
@@ -84,7 +89,14 @@ FROM_FILE = {"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": "x", "path"
 PAGES = {"limits": {"hugepages-2Mi": "4Mi", "cpu": "1"}}
 TWICE = [{"key": "a", "effect": "NoExecute", "tolerationSeconds": s} for s in (1, 2)]
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
+ARMOR = "container.apparmor.security.beta.kubernetes.io/c"
+DEFAULT = {"type": "RuntimeDefault"}
 STRICTER = [
+    ("Deployment", noted(SECCOMP, "?"), "must be a valid seccomp profile"),
+    ("Deployment", noted(SECCOMP, "localhost/../a"), "must not contain '..'"),
+    ("Deployment", noted(SECCOMP, "unconfined", seccompProfile=DEFAULT), "seccomp type in annotation"),
+    ("Deployment", noted(ARMOR, "unconfined", appArmorProfile=DEFAULT), "apparmor type in annotation"),
     ("Deployment", in_pod("Deployment", containers=container(env=[FROM_FILE])), 'volumeName: Not found: "x"'),
     ("Deployment", bundle(name="a", labelSelector={}), "labelSelector must be unset"),
     ("Deployment", bundle(signerName="a"), "signerName: Invalid value"),
@@ -121,6 +133,7 @@ TWO_SOURCES = [{"name": "v", "cephfs": {"monitors": ["a"]}, "quobyte": {}, "down
         ("PriorityClass", {"preemptionPolicy": ""}, ["preemptionPolicy: Required value"]),
         ("Pod", {"spec": {"initContainers": container(name="i", restartPolicyRules=RULES)}}, ["spec.initContainers[0].restartPolicy: Required"]),
         ("Pod", {"spec": {"containers": container(), "volumes": TWO_SOURCES}}, ["spec.volumes[0].quobyte: Forbidden", "spec.volumes[0].downwarAPI: Forbidden"]),
+        ("DaemonSet", below("spec.updateStrategy.rollingUpdate.maxUnavailable", "1"), ["spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid"]),
         ("StatefulSet", in_pod("StatefulSet", hostname="A", subdomain="B"), []),
         ("ControllerRevision", {"data": [1]}, ["data: Required value: data must be a valid JSON object"]),
     ],
@@ -238,6 +251,33 @@ def test_they_stay_where_an_earlier_release_stored_them(kind):
     in_world(story)
 
 
+def test_they_are_dropped_from_a_status():
+    async def story(w):
+        await Sample(w, "Pod").create({})
+        mount = {"name": "v", "mountPath": "/v"}
+        status = reported(volumeMounts=[mount | {"volumeStatus": {"image": {"imageRef": "i"}}}])
+        status["nodeAllocatableResourceClaimStatuses"] = [{"resourceClaimName": "x"}]
+        stored = (await Sample(w, "Pod").patch({"status": status}, "status"))["status"]
+        assert stored["containerStatuses"][0]["volumeMounts"] == [mount]
+        assert "nodeAllocatableResourceClaimStatuses" not in stored
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    ("own", "allowed"),
+    [
+        ({}, False),
+        ({"restartPolicy": "OnFailure"}, True),
+        ({"restartPolicy": "Never", "restartPolicyRules": [{"action": "Restart", "exitCodes": {"operator": "In", "values": [3]}}]}, True),
+    ],
+)  # fmt: skip
+def test_a_container_runs_again_by_its_own_policy(own, allowed):
+    pod = created("v1/Pod", {"spec": {"restartPolicy": "Never", "containers": container(**own)}})
+    pod["status"] |= reported(state={"terminated": {"exitCode": 3}})
+    assert bool(status_refused("v1/Pod", pod, reported(state={"running": {}}))) != allowed
+
+
 def test_the_client_is_told_what_is_dropped():
     assert [text.partition(": dropped")[0] for text in warn_of_pod({"spec": GATED})] == [
         "spec.schedulingGroup",
@@ -251,8 +291,8 @@ def test_a_daemon_set_counts_its_templates(first):
         return obj["metadata"].get("annotations", {}).get(COUNT)
 
     async def story(w):
-        daemons, noted = Sample(w, "DaemonSet"), {"metadata": {"annotations": {COUNT: first}}}
-        await (daemons.create(noted) if first else daemons.of_earlier_release(noted))
+        daemons, given = Sample(w, "DaemonSet"), {"metadata": {"annotations": {COUNT: first}}}
+        await (daemons.create(given) if first else daemons.of_earlier_release(given))
         for part in ("", "status"):
             forged = {"metadata": {"annotations": {COUNT: "99"}}, "spec": {"minReadySeconds": 1}}
             assert counted(await daemons.patch(forged, part)) == (first or "1")

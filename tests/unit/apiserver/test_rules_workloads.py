@@ -143,9 +143,7 @@ def test_selector_and_template(address: str, change: dict[str, Any], expected: l
          ['spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "101%": must not be greater '
           "than 100%"]),
         (D, rolling(maxUnavailable="2", maxSurge=0),
-         [f'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "2": {PERCENT}',
-          'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "2": may not be 0 when '
-          "`maxSurge` is 0"]),
+         [f'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "2": {PERCENT}']),
         (D, rolling(maxSurge=-1), [f"spec.strategy.rollingUpdate.maxSurge: Invalid value: -1: {LESS}"]),
         (D, {"spec": {"strategy": {"type": "Recreate"}}}, []),
         (D, {"spec": {"strategy": {"type": "Recreate", "rollingUpdate": {"maxSurge": 1}}}},

@@ -25,7 +25,7 @@ from wherry.kinds.pod.annotations import (
     validate_profiles,
 )
 from wherry.kinds.pod.columns import COLUMNS
-from wherry.kinds.pod.gated import drop_gated
+from wherry.kinds.pod.gated import drop_gated, drop_gated_status
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.pod.scheduling import select_own_labels
 from wherry.kinds.pod.warnings import warn_of_pod
@@ -73,6 +73,7 @@ class PodStrategy(Strategy):
         qos = old.get("status", {}).get("qosClass")
         if qos and not new_status.get("qosClass"):
             new_status["qosClass"] = qos
+        drop_gated_status(new_status)
         status.default_addresses(new_status)
         status.keep_generations(new_status, old.get("status", {}))
         keep(new["metadata"], old["metadata"], "deletionTimestamp")
@@ -95,7 +96,7 @@ class PodStrategy(Strategy):
             detail = "cannot be set until all schedulingGates have been cleared"
             wrong.append(fields.forbidden("spec.nodeName", detail))
         if annotations := _annotations(obj):
-            wrong += validate_profiles(annotations, made)
+            wrong += validate_profiles("spec", annotations, made)
         return wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:

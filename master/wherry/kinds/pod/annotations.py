@@ -6,6 +6,7 @@ from typing import Any, Final
 from wherry.api.errors import Cause
 from wherry.kinds.pod.security import each_container
 from wherry.kinds.rules import fields
+from wherry.kinds.rules.formats import check_descending
 
 Object = dict[str, Any]
 MIRROR: Final = "kubernetes.io/config.mirror"
@@ -36,7 +37,16 @@ def validate_annotations(path: str, annotations: Mapping[str, str], spec: Object
             wrong.append(fields.invalid(at, value, "must be a 32bit integer"))
         elif key.startswith(APP_ARMOR):
             wrong += _app_armor(at, key.removeprefix(APP_ARMOR), value, spec)
+        elif key == SECCOMP or key.startswith(SECCOMP_OF):
+            wrong += _seccomp(f"{path}.{key}", value)  # upstream's path
     return wrong
+
+
+def _seccomp(path: str, profile: str) -> list[Cause]:
+    if profile.startswith("localhost/"):
+        return check_descending(path, profile.removeprefix("localhost/"))
+    detail = "must be a valid seccomp profile"
+    return [] if profile in _TYPES else [fields.invalid(path, profile, detail)]
 
 
 def _is_cost(text: str) -> bool:
@@ -79,18 +89,18 @@ def copy_app_armor(annotations: Mapping[str, str], spec: Object) -> None:
             container.setdefault("securityContext", {}).setdefault("appArmorProfile", profile)
 
 
-def validate_profiles(annotations: Mapping[str, str], spec: Object) -> list[Cause]:
-    """Refuse a new pod whose annotation and field name different profiles."""
-    said = [("spec", spec, "seccomp", SECCOMP)]
-    for at, container in each_container("spec", spec):
-        name = container.get("name", "")
-        said += [
-            (at, container, "seccomp", SECCOMP_OF + name),
-            (at, container, "appArmor", APP_ARMOR + name),
-        ]
+def validate_profiles(path: str, annotations: Mapping[str, str], spec: Object) -> list[Cause]:
+    """Refuse annotation and field that name different profiles. `path` is the spec's."""
+    of_pod = spec.get("securityContext", {})
+    said = [(path, of_pod, "seccomp", SECCOMP)]
+    for at, container in each_container(path, spec):
+        name, own = container.get("name", ""), container.get("securityContext", {})
+        said.append((at, own, "seccomp", SECCOMP_OF + name))
+        if spec.get("os", {}).get("name") != "windows":
+            said.append((at, of_pod | own, "appArmor", APP_ARMOR + name))
     wrong = []
-    for at, holder, what, key in said:
-        field = holder.get("securityContext", {}).get(f"{what}Profile")
+    for at, context, what, key in said:
+        field = context.get(f"{what}Profile")
         if (
             field is None
             or key not in annotations

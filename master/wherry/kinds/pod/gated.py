@@ -29,5 +29,14 @@ def drop_gated_below(path: str, obj: Object, old: Object) -> None:
     drop_gated(obj, old)
 
 
+def drop_gated_status(status: Object) -> None:
+    """Remove such fields from a pod's status."""
+    status.pop("nodeAllocatableResourceClaimStatuses", None)
+    for field in ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"):
+        for container in status.get(field, ()):
+            for mount in container.get("volumeMounts", ()):
+                mount.pop("volumeStatus", None)
+
+
 def _signalled(spec: Object) -> list[Object]:
     return [each for each in containers(spec) if "stopSignal" in each.get("lifecycle", ())]

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 from wherry.api.errors import Cause
-from wherry.kinds.pod.annotations import validate_annotations
+from wherry.kinds.pod.annotations import validate_annotations, validate_profiles
 from wherry.kinds.pod.container import (
     Surroundings,
     check_image,
@@ -46,6 +46,8 @@ def validate_template(path: str, template: Object) -> list[Cause]:
     wrong += names.check_annotations(f"{path}.annotations", annotations)
     wrong += validate_annotations(f"{path}.annotations", annotations, spec)
     wrong += validate_spec(f"{path}.spec", spec)
+    if annotations:
+        wrong += validate_profiles(f"{path}.spec", annotations, spec)
     if spec.get("ephemeralContainers"):
         detail = "ephemeral containers not allowed in pod template"
         wrong.append(fields.forbidden(f"{path}.spec.ephemeralContainers", detail))

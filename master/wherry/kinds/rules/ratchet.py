@@ -27,6 +27,8 @@ _PATTERNS: Final = (
     r"\.clusterTrustBundle\.(labelSelector|signerName)",
     r"\.resources: Forbidden: may not be set for a windows",
     r"aggregate container limits",
+    r" in annotation and field must match",
+    r"\.annotations\.(container\.)?seccomp\.",
     r"^spec\.ephemeralContainers\S+: Forbidden",
     r"^scheduling\.tolerations\S+: Duplicate",
     r"^spec\.template\.spec\.volumes\S+\.(name|claimName): Required",
