@@ -147,6 +147,12 @@ def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
     cause = f"is being deleted since {meta.deletion_timestamp}"
     if told:
         cause = f"{cause}, and not empty yet: {'; '.join(told)}"
+    if stale := re.findall(r"stale GroupVersion discovery: ([^/\s]+)/([^,;\s]+)", cause):
+        names = " ".join(f"{version}.{group}" for group, version in stale)
+        remedy = (
+            f"start the API's server, or give up its objects: kubectl delete apiservice {names}"
+        )
+        return Answer(about, BROKEN, "DiscoveryFailed", cause, remedy, details=details)
     then = "the namespace controller deletes pods first, then all else, and the namespace at last"
     return Answer(
         about, WAITING, "Terminating", cause, "", then, _left(told, meta.name, reader), details

@@ -11,6 +11,7 @@ from wherry.api.errors import ConflictError, InvalidError
 from wherry.api.kinds import Kind
 from wherry.apiserver.apply import Tracker
 from wherry.apiserver.apply.fieldset import format_path, paths, without_trees
+from wherry.apiserver.registry import intent
 from wherry.apiserver.registry.managed import of_review
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.verbs import ApiRequest
@@ -60,6 +61,8 @@ async def write(
          f'{AT}.env[name="a"]', f'{AT}.env[name="a"].name'),
         (kinds.POD, {"spec": {"containers": [C], "imagePullSecrets": [{}]}},
          '.spec.imagePullSecrets[name=""]', ".status"),
+        (kinds.POD, {"spec": {"containers": [C | {"lifecycle": {"stopSignal": "SIGHUP"}}]}},
+         f"{AT}.lifecycle.stopSignal", ".status"),
         (V1, {"spec": SCALER | {"maxReplicas": 2}}, ".spec.targetCPUUtilizationPercentage", ".spec.metrics"),
     ],
 )  # fmt: skip
@@ -81,6 +84,15 @@ def test_a_field_that_a_service_loses_with_its_type_keeps_its_owner() -> None:
         assert owned(changed, "b") == {".spec.type"}
 
     in_world(run)
+
+
+@pytest.mark.parametrize(
+    "kind", [kinds.POD, kinds.DEPLOYMENT, kinds.CONFIG_MAP, kinds.LEASE], ids=lambda k: k.kind
+)
+def test_common_writes_take_no_copy(kind: Kind) -> None:
+    obj = {"metadata": {}, "spec": {"containers": [C], "template": {"spec": {"containers": [C]}}}}
+    assert intent.of_create(BUILT_IN[kind], obj, generated=False) is None
+    assert intent.of_update(BUILT_IN[kind], obj) is None
 
 
 def cpu(percent: int) -> Object:

@@ -33,6 +33,7 @@ Json = dict[str, Any]
 BY_NAME = {kind.kind: kind for kind in (*KINDS, GATEWAY, HTTP_ROUTE)}
 WEB = o.running("web", "10.244.2.7", "b", 8080)
 PROXY = o.running("proxy", "10.244.1.2", "a", 8080)
+STALE = "list of server APIs: a.test/v1: stale GroupVersion discovery: a.test/v1"
 ADDRESS = {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.80"}]}}}
 FREE = {"status": {"phase": "Available"}}
 OLD_CLAIM = {"namespace": "shop", "name": "data", "uid": "old"}
@@ -158,6 +159,14 @@ CASES: dict[str, tuple[list[Json], str, str]] = {
         ],
         "waiting Terminating",
         "still there: pod/p",
+    ),
+    "a namespace that waits for an aggregated API": (
+        [
+            made("Namespace", "shop", meta={"deletionTimestamp": o.LONG_AGO})
+            | {"status": {"conditions": [{"type": "T", "status": "True", "message": STALE}]}}
+        ],
+        "broken DiscoveryFailed",
+        "kubectl delete apiservice v1.a.test",
     ),
     "a Service behind deny-all": (
         [*o.served("web", WEB), WEB, policy("none")],

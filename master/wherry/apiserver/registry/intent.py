@@ -2,7 +2,8 @@
 
 A writer owns its fields and their defaults, but not what the server chooses: a Job's selector, a
 Namespace's finalizer, a Service's IP families. The registry prepares an object in place, so this
-takes a copy. Most preparations touch only the status, which such a write never owns; they need none.
+takes a copy. The common writes need none: their preparation touches only the status, which they
+never own.
 """
 
 from typing import Any, Final
@@ -12,6 +13,7 @@ import orjson
 from wherry.api import kinds
 from wherry.kinds.resource import Resource
 from wherry.kinds.strategy import Strategy, keep
+from wherry.kinds.workload import Templated
 
 Object = dict[str, Any]
 _ALLOCATED: Final = ("clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy")
@@ -21,9 +23,7 @@ _APP_ARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
 
 def of_create(resource: Resource, obj: Object, *, generated: bool) -> Object | None:
     """Copy a new object that is not prepared yet; None if the prepared one will do."""
-    if type(resource.strategy).prepare_create is Strategy.prepare_create or resource.custom:
-        return None
-    if resource.kind is kinds.POD and not _is_rewritten(obj):
+    if not _is_rewritten(resource, obj, "prepare_create"):
         return None
     asked = _copy(obj)
     for field in ("deletionTimestamp", "deletionGracePeriodSeconds"):
@@ -35,8 +35,7 @@ def of_create(resource: Resource, obj: Object, *, generated: bool) -> Object | N
 
 def of_update(resource: Resource, new: Object) -> Object | None:
     """As `of_create`, for an update."""
-    plain = type(resource.strategy).prepare_update is Strategy.prepare_update
-    return None if plain or resource.custom or resource.kind is kinds.POD else _copy(new)
+    return _copy(new) if _is_rewritten(resource, new, "prepare_update") else None
 
 
 def defaulted(resource: Resource, asked: Object | None, prepared: Object) -> Object:
@@ -51,12 +50,37 @@ def defaulted(resource: Resource, asked: Object | None, prepared: Object) -> Obj
     return asked
 
 
-def _is_rewritten(pod: Object) -> bool:
-    """Tell whether the creation of a pod may add to its spec. Of a negative grace period only the value changes."""
-    spec, annotations = pod.get("spec", ()), pod["metadata"].get("annotations", ())
+def _is_rewritten(resource: Resource, obj: Object, step: str) -> bool:
+    """Tell whether a step of the strategy may add or drop a field; in doubt, it may."""
+    strategy, kind = resource.strategy, resource.kind
+    method = getattr(type(strategy), step)
+    if method is getattr(Strategy, step) or resource.custom or kind is kinds.ENDPOINT_SLICE:
+        return False  # a slice's endpoints are one field
+    spec = obj.get("spec", {})
+    if kind is kinds.LEASE:
+        return "strategy" in spec or "preferredHolder" in spec
+    if kind is kinds.POD:
+        return _has_gated(spec) or (step == "prepare_create" and _is_completed(obj, spec))
+    if isinstance(strategy, Templated) and method is getattr(Templated, step):
+        for name in strategy.pod_spec.split("."):
+            obj = obj.get(name, {})
+        return _has_gated(obj)
+    return True
+
+
+def _has_gated(spec: Object) -> bool:
+    for each in (*spec.get("containers", ()), *spec.get("initContainers", ())):
+        if "lifecycle" in each and "stopSignal" in each["lifecycle"]:
+            return True
+    return "schedulingGroup" in spec
+
+
+def _is_completed(pod: Object, spec: Object) -> bool:
+    """Tell whether a new pod may get selectors from `matchLabelKeys`, or profiles from annotations."""
     if "affinity" in spec or "topologySpreadConstraints" in spec:
         return True
-    return any(name.startswith(_APP_ARMOR) for name in annotations)
+    annotations = pod["metadata"].get("annotations")
+    return bool(annotations) and any(name.startswith(_APP_ARMOR) for name in annotations)
 
 
 def _copy(obj: Object) -> Object:
