@@ -64,7 +64,8 @@ def resource_metrics(node: NodeStats) -> bytes:
 
 def cgroups_of(node: NodeStats) -> list[str]:
     """Return the paths of the cgroups that `/metrics/cadvisor` shows in full."""
-    cgroups = [node.all_pods, *(each.cgroup for p in node.pods for each in (p, *p.containers))]
+    cgroups = [node.all_pods, *(pod.cgroup for pod in node.pods)]
+    cgroups += [container.cgroup for pod in node.pods for container in pod.containers]
     return [cgroup.path for cgroup in cgroups if cgroup is not None and cgroup.path]
 
 
