@@ -13,6 +13,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import InternalError, NotFoundError, StatusError, TimeoutStatusError
 from wherry.apiserver.access.gate import Gate, bearer, selected
 from wherry.apiserver.aggregation.adapters import ADAPTER, adapter_request
+from wherry.apiserver.aggregation.aggregator import AGGREGATED, Aggregator
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.filters import Filters
 from wherry.apiserver.grpc.message import check_asked, manager
@@ -61,6 +62,7 @@ class Calls:
         clock: Clock,
         metrics: Metrics,
         usage: bool,
+        aggregator: Aggregator | None = None,
     ) -> None:
         self._gate = gate
         self._filters = filters
@@ -68,6 +70,7 @@ class Calls:
         self._clock = clock
         self._metrics = metrics
         self._usage = usage
+        self._aggregator = aggregator
 
     async def answer(
         self,
@@ -121,7 +124,7 @@ class Calls:
             self._filters.leave(seat)
             self._filters.log(record, "ResponseComplete")
             # Labels are bounded, what clients send is not.
-            unknown = request is None or request.resource.answered_by == ADAPTER
+            unknown = request is None or request.resource.answered_by in (ADAPTER, AGGREGATED)
             address = NO_RESOURCE if unknown else address_of(record.asked)
             self._metrics.count("grpc", verb, address, record.code, self._clock.monotonic() - began)
 
@@ -148,8 +151,11 @@ class Calls:
         resource = self._catalogue.at(*address) or self._catalogue.at(*address, by="reviews")
         if resource is None and self._usage:
             resource = self._catalogue.at(*address, by="metrics")
-            if resource is None and verb == "list":
-                return adapter_request(asked.group, asked.plural, message.namespace)
+            metric = adapter_request(asked.group, asked.plural, message.namespace)
+            if resource is None and verb == "list" and metric is not None:
+                return metric
+        if resource is None and self._aggregator is not None:
+            resource = self._aggregator.resource(*address)
         subresource = getattr(message, "subresource", "")
         if resource is None or (subresource and resource.subresource(subresource) is None):
             return None

@@ -14,6 +14,7 @@ from wherry.apiserver.access.gate import Gate
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
+from wherry.apiserver.aggregation.forwarder import Forwarder
 from wherry.apiserver.filters import Filters
 from wherry.apiserver.grpc.calls import Call, Caller, Calls, caller_of
 from wherry.apiserver.grpc.gather import GATHER_S, Gatherer
@@ -69,7 +70,7 @@ class ClusterService(ClusterServicer):
         aggregator: Aggregator | None = None,
         filters: Filters | None = None,
     ) -> None:
-        self._verbs = verbs
+        self._verbs: Verbs = verbs if aggregator is None else Forwarder(verbs, aggregator)
         self._usage = usage
         self._aggregator = aggregator
         self._reviews = Reviews(gate, clock)
@@ -81,6 +82,7 @@ class ClusterService(ClusterServicer):
             clock=clock,
             metrics=metrics,
             usage=usage is not None,
+            aggregator=aggregator,
         )
         self._streams: set[asyncio.Task[Any]] = set()
         self._draining = False
