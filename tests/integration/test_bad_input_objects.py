@@ -193,7 +193,7 @@ READS = [
     Refusal("name-with-a-slash", "{ns}/configmaps/a%2Fb", None, 400, "BadRequest", "may not contain '/'", method="GET"),
     Refusal("no-such-group", "/apis/example.com/v1/widgets", None, 404, "NotFound",
             "the server could not find the requested resource", method="GET"),
-    Refusal("url-too-long", MAPS + "?labelSelector=" + "a" * 50000, None, 414, "BadRequest", "URL is too long", method="GET"),
+    Refusal("url-too-long", MAPS + "?labelSelector=" + "a" * 270_000, None, 414, "BadRequest", "URL is too long", method="GET"),
 ]  # fmt: skip
 
 

@@ -103,7 +103,7 @@ class Flags:
     tls_private_key_file: Annotated[Path, FILE, "Its key."]
     tls_min_version: Annotated[
         str, click.Choice(list(_TLS_VERSIONS)), "Of the REST listener; gRPC always uses TLS 1.3."
-    ] = "VersionTLS13"
+    ] = "VersionTLS12"
     client_ca_file: Annotated[Path, FILE, "Authority of clients."]
     cors_allowed_origins: Annotated[
         str,

@@ -386,7 +386,7 @@ class Connection(asyncio.Protocol):
             self._host.holdings.hold(self, size, self._host.now)
 
     def _queued_bytes(self) -> int:
-        return sum(len(request.body) for request in self._requests)
+        return sum(len(request.body) + len(request.target) for request in self._requests)
 
     def _wants_more(self) -> bool:
         waiting = len(self._requests)

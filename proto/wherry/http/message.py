@@ -32,9 +32,9 @@ class Limits:
     """The server's limits for clients. Sizes in bytes, times in seconds."""
 
     header_bytes: int = 64 * 1024
-    """Request line and headers together; kube-apiserver allows 1 MB."""
-    target_bytes: int = 48 * 1024
-    """`kubectl exec` sends a whole script in it."""
+    """Without the URL. kube-apiserver allows 1 MiB for both together."""
+    target_bytes: int = 256 * 1024
+    """`kubectl exec` sends a whole script in it. The URL is parsed before the client is known."""
     body_bytes: int = 3 * 1024 * 1024
     """kube-apiserver's limit on write bodies."""
     pipeline: int = 16

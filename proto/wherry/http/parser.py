@@ -115,7 +115,7 @@ class RequestParser:
 
     def _count_partial(self, size: int) -> None:
         self._partial_bytes = self._partial_bytes + size if self.in_headers else 0
-        if self._partial_bytes > self._limits.header_bytes + _SLICE:
+        if self._partial_bytes - len(self._target) > self._limits.header_bytes + _SLICE:
             self._refuse_headers()
         self._wire_bytes = self._wire_bytes + size if self.in_body else 0
         # Chunk extensions and unfinished trailers are in no callback; Go allows 16 bytes a chunk.
@@ -157,7 +157,7 @@ class RequestParser:
                 self._stop(431, "BadRequest", "the request's trailers are too large")
             return
         self._header_bytes += size
-        if self._header_bytes + len(self._target) > self._limits.header_bytes:
+        if self._header_bytes > self._limits.header_bytes:
             self._refuse_headers()
             raise _RefusedError
         key, text = name.decode("latin-1").lower(), value.decode("latin-1")

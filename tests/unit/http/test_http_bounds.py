@@ -140,7 +140,7 @@ def test_bodies_that_wait_for_their_turn_stop_a_connection_from_being_read() -> 
             connection.data_received(b"x" * 100)
             if not wire.reading:
                 break
-        assert host.holdings.bytes == 1400  # one is being answered
+        assert host.holdings.bytes == 2 * (700 + len("/"))  # one is being answered
         assert not wire.reading
         gate.set()
         await settle()

@@ -225,3 +225,9 @@ def test_many_small_chunks_are_no_framing_too_much() -> None:
     parsed = Parsed(POST + b"Transfer-Encoding: chunked\r\n\r\n" + chunks, limits=limits)
     assert parsed.code == 0
     assert [len(r.body) for r in parsed.requests] == [50_000]
+
+
+def test_a_long_url_does_not_count_as_headers() -> None:
+    target = "/?a=" + "b" * 250_000
+    head = f"GET {target} HTTP/1.1\r\nHost: a\r\n\r\n".encode()
+    assert [each.target for each in Parsed(head, limits=Limits()).requests] == [target]
