@@ -40,6 +40,7 @@ from wherry.controllers.policy.admission_policy import PolicyStatusController
 from wherry.controllers.policy.disruption import DisruptionController
 from wherry.controllers.policy.resource_quota import ResourceQuotaController
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
+from wherry.controllers.service_cidr import ServiceCIDRController
 from wherry.controllers.stateful_set.controller import StatefulSetController
 from wherry.controllers.volume import protection
 from wherry.controllers.volume.attachment import AttachDetachController, AttachedVolumes
@@ -302,6 +303,12 @@ CONTROLLERS: Final = (
         _root_ca,
         "root-ca-cert-publisher",
         account="root-ca-cert-publisher",
+    ),
+    Row(
+        "service-cidr-controller",
+        _plain(ServiceCIDRController),
+        account="service-cidrs-controller",
+        workers=1,
     ),
     Row(
         "service-lb-controller",

@@ -24,6 +24,7 @@ from wherry.api.objects import (
     null_free,
     resource_claim,
     resource_slice,
+    service_cidr,
     storage,
 )
 from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
@@ -445,6 +446,7 @@ VIEWS: dict[Kind, type[View]] = {
     kinds.NODE: Node,
     kinds.POD: Pod,
     kinds.SERVICE: Service,
+    kinds.SERVICE_CIDR: service_cidr.ServiceCIDR,
     kinds.ENDPOINTS: Endpoints,
     kinds.CERTIFICATE_SIGNING_REQUEST: SigningRequest,
     kinds.ENDPOINT_SLICE: EndpointSlice,
