@@ -9,10 +9,10 @@ from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import TooManyRequestsError
 from wherry.api.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION
 from wherry.apiserver.flowcontrol.control import FlowControl
-from wherry.apiserver.flowcontrol.defaults import LEVELS, SCHEMAS
 from wherry.apiserver.flowcontrol.schemas import Flow, Schemas
 from wherry.apiserver.flowcontrol.seats import Seats
 from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
+from wherry.kinds.flow_defaults import LEVELS, SCHEMAS
 
 ANN = User("ann", ("system:authenticated",))
 NODE = User("system:node:n", ("system:nodes",))

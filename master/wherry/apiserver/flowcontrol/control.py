@@ -17,13 +17,14 @@ from wherry.api.clock import Clock
 from wherry.api.errors import AlreadyExistsError, StatusError, TooManyRequestsError, WherryError
 from wherry.api.times import format_time
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.flowcontrol import defaults
-from wherry.apiserver.flowcontrol.defaults import Object
 from wherry.apiserver.flowcontrol.schemas import Flow, Schemas, level_of
 from wherry.apiserver.flowcontrol.seats import Seats
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.verbs import ApiRequest, Attributes, ListOptions, User
+from wherry.client.api import PatchType
+from wherry.kinds import flow_defaults as defaults
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.flow_defaults import Object
 from wherry.kinds.resource import Resource
 
 log = logging.getLogger(__name__)
@@ -148,12 +149,19 @@ class FlowControl(Collector):
             conditions = schema.get("status", {}).get("conditions", [])
             if not any(wanted.items() <= each.items() for each in conditions):
                 wanted["lastTransitionTime"] = format_time(self._clock.now())
-                others = [each for each in conditions if each["type"] != "Dangling"]
-                schema["status"] = {"conditions": [*others, wanted]}
-                request = ApiRequest(
-                    "update", _SCHEMA, "", schema["metadata"]["name"], "status", _SELF
-                )
-                await self._registry.update(request, schema)
+                await self._apply_condition(schema["metadata"]["name"], wanted)
+
+    async def _apply_condition(self, name: str, condition: Object) -> None:
+        """Set a FlowSchema's condition under the field manager that kube-apiserver uses."""
+        request = ApiRequest("patch", _SCHEMA, "", name, "status", _SELF)
+        request.field_manager, request.force = "api-priority-and-fairness-config-consumer-v1", True
+        config = {
+            "apiVersion": _SCHEMA.kind.api_version,
+            "kind": _SCHEMA.kind.kind,
+            "metadata": {"name": name},
+            "status": {"conditions": [condition]},
+        }
+        await self._registry.patch(request, config, PatchType.APPLY)
 
     async def _ensure(self, resource: Resource, specs: Mapping[str, Object]) -> list[Object]:
         """Create the objects that are missing, and return all of their kind."""

@@ -9,8 +9,8 @@ from functools import lru_cache
 import msgspec
 
 from wherry.apiserver.access.authorization.memo import Memo
-from wherry.apiserver.flowcontrol.defaults import CATCH_ALL, Object
 from wherry.apiserver.verbs import Attributes, User
+from wherry.kinds.flow_defaults import CATCH_ALL, Object
 
 _USERS = 8192
 """Users whose rules are remembered; each node is one."""
