@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import Kind
@@ -21,7 +22,7 @@ AGGREGATED_KIND: Final = Kind("*", "*", "AggregatedKind", "aggregatedkinds", nam
 
 
 class AggregatedKind(View, frozen=True):
-    """A kind in its preferred version."""
+    """A kind in its preferred version. Its resourceVersion changes with it, and with its availability."""
 
     metadata: ObjectMeta
     kind: Kind
@@ -46,7 +47,12 @@ def discovered(
             if name not in found or (new.served() and not found[name].served()):
                 found[name] = new
     away = unavailable(apis)
-    return {old.metadata.name: old for old in before if old.kind.api_version in away} | found
+    kept = {
+        old.metadata.name: replace(old, metadata=ObjectMeta(name=old.metadata.name))
+        for old in before
+        if old.kind.api_version in away
+    }
+    return kept | found
 
 
 def unavailable(apis: Sequence[AggregatedApi]) -> list[str]:

@@ -12,6 +12,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from support.objects.workloads import NOW, Json, meta, owner, view
 from wherry.api.kinds import (
+    API_SERVICE,
     CONFIG_MAP,
     EVENT,
     HORIZONTAL_POD_AUTOSCALER,
@@ -23,10 +24,12 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Meta, ObjectMeta
+from wherry.api.objects.aggregated import AGGREGATED_API, AggregatedApi, AggregatedResource
 from wherry.api.times import format_time
 from wherry.client.events import EventRecorder
 from wherry.control.driver import Driver
 from wherry.control.framework import Action, Delete, Emit, Patch
+from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, discovered
 from wherry.controllers.caches import SharedInformers
 from wherry.controllers.garbage.collector import (
     FOREGROUND,
@@ -191,6 +194,57 @@ def collecting(story: Callable[[World], Awaitable[None]]) -> None:
             await story(w)
             for task in tasks:
                 task.cancel()
+
+    in_world(main)
+
+
+def test_aggregated_kinds_have_their_preferred_version_and_outlast_an_outage() -> None:
+    def api(version: str, *verbs: str) -> AggregatedApi:
+        resources = (
+            (AggregatedResource("fs", "F", namespaced=True, verbs=verbs),) if verbs else None
+        )
+        return AggregatedApi(ObjectMeta(), "a.test", version, resources)
+
+    every = ("delete", "list", "watch")
+    first = discovered([api("v3", "get"), api("v2", *every), api("v1", *every)])["a.test/F"]
+    assert first.served() == Kind("a.test", "v2", "F", "fs")
+    away = discovered([api("v2")], [first])["a.test/F"]
+    assert away.served() == first.served()
+    assert away.metadata.resource_version != first.metadata.resource_version
+    assert discovered([], [away]) == {}
+
+
+class Listed(Late):
+    """An API server that notes which kinds are listed."""
+
+    def __init__(self, api: Any) -> None:
+        super().__init__(api)
+        self.kinds: list[Kind] = []
+
+    async def list(self, kind: Kind, *args: Any, **named: Any) -> Any:
+        self.kinds.append(kind)
+        return await self._api.list(kind, *args, **named)
+
+
+def test_discovery_is_read_only_while_there_is_an_api_service() -> None:
+    async def main(w: World) -> None:
+        api = Listed(w.api)
+        caches = SharedInformers(api, Random(1))
+        caches.want(AGGREGATED_KIND)
+        async with asyncio.TaskGroup() as group:
+            task = group.create_task(caches.run())
+            await asyncio.sleep(300)
+            assert api.kinds == [API_SERVICE]
+            spec = {
+                "group": "a.test",
+                "version": "v1",
+                "groupPriorityMinimum": 1,
+                "versionPriority": 1,
+            }
+            await w.create(API_SERVICE, "", metadata={"name": "v1.a.test"}, spec=spec)
+            await asyncio.sleep(1)
+            assert AGGREGATED_API in api.kinds
+            task.cancel()
 
     in_world(main)
 

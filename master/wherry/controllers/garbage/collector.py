@@ -237,7 +237,8 @@ class GarbageCollector:
         self._kinds = [kind for kind in kinds if kind != EVENT]
         self._graph = OwnerGraph(self._kinds)
         self._unresolved: set[str] = set()
-        """Keys of objects with an owner whose kind is not served."""
+        """Keys to wake when the kinds change: an owner's kind is not served, or the pass may be in a
+        long back-off because an aggregated API was not available."""
         self._absent: dict[tuple[Kind, str, str, str], OwnerState] = {}
         self.sources = (
             *(Source(kind, self._keys(kind)) for kind in (*self._kinds, EVERY_CUSTOM_KIND)),
@@ -318,11 +319,14 @@ class GarbageCollector:
         kind, meta = found[0], found[1].metadata
         if not all(self._graph.kind_of(env.caches, ref) for ref in meta.owner_references):
             self._unresolved.add(key)
+        solid = all(self._looks_solid(env.caches, meta, ref) for ref in meta.owner_references)
+        if (meta.deleting or not solid) and env.caches[AGGREGATED_KIND].values():
+            self._unresolved.add(key)
         if meta.deleting:
             if ORPHAN in meta.finalizers and not await _knows_all_kinds(env, kind, meta):
                 return BEHIND
             return reconcile(kind, meta, (), await self._left(env, kind, meta))
-        if all(self._looks_solid(env.caches, meta, ref) for ref in meta.owner_references):
+        if solid:
             return Result()
         if not kind.namespaced and (lost := self._namespaced_owners(env.caches, meta)):
             return Result([_misplaced(kind, meta, ref) for ref in lost])
