@@ -191,7 +191,7 @@ READS = [
     Refusal("watch-by-an-unknown-field", MAPS + "?watch=1&fieldSelector=data.x%3D1", None, 400, "BadRequest",
             '"data.x" is not a known field selector: only "metadata.name", "metadata.namespace"', method="GET"),
     Refusal("name-with-a-slash", "{ns}/configmaps/a%2Fb", None, 400, "BadRequest", "may not contain '/'", method="GET"),
-    Refusal("no-such-group", "/apis/example.com/v1/widgets", None, 404, "NotFound",
+    Refusal("no-such-version", "/apis/apps/v9/widgets", None, 404, "NotFound",
             "the server could not find the requested resource", method="GET"),
     Refusal("url-too-long", MAPS + "?labelSelector=" + "a" * 270_000, None, 414, "BadRequest", "URL is too long", method="GET"),
 ]  # fmt: skip

@@ -28,6 +28,7 @@ from wherry.apiserver.audit.event import Record
 from wherry.apiserver.bodies.decode import decode_object
 from wherry.apiserver.filters import Filters
 from wherry.apiserver.metrics import Metrics, address_of
+from wherry.apiserver.registry.managed import of_review
 from wherry.apiserver.rest import protobuf
 from wherry.apiserver.rest.accept import check_plain, negotiate, not_acceptable, only_protobuf
 from wherry.apiserver.rest.audit import describe, log_reply
@@ -35,7 +36,7 @@ from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
 from wherry.apiserver.rest.history import OwnRoutes, target_of, without_time
 from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, request_info, request_of
 from wherry.apiserver.rest.objects import Objects
-from wherry.apiserver.rest.query import list_options
+from wherry.apiserver.rest.query import list_options, manager_of
 from wherry.apiserver.rest.render import indented, is_for_people, warning_headers
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
 from wherry.apiserver.tunnel.proxy.handler import Proxies
@@ -278,7 +279,7 @@ class RestHandler:
             return await self._proxies.reply(forwarded, _NOTHING, http)
         reads = http.method in READS
         if (row := self._review_row(parts)) is not None:
-            return await self._review(row, asked.namespace, http, user)
+            return await self._review(row, asked.namespace, http, query, user)
         if tuple(parts[:3]) == _METRICS and len(parts) > 3:
             options = partial(list_options, query)
             body = await self._usage.answer(parts[3:], http.method, options, user)
@@ -301,13 +302,17 @@ class RestHandler:
         row = self._catalogue.at(parts[1], parts[2], parts[-1], by="reviews")
         return row if row is not None and row.kind.namespaced == namespaced else None
 
-    async def _review(self, row: Resource, namespace: str, http: Request, user: User) -> Reply:
+    async def _review(
+        self, row: Resource, namespace: str, http: Request, query: Query, user: User
+    ) -> Reply:
         if http.method != "POST":
             raise not_allowed()
         check_plain(http.headers.get("accept", ""), row.kind.qualified)
         content_type = http.headers.get("content-type", "")
         decoded, _ = decode_object(http.body, content_type, row.kind)
         obj, _ = normalize(row.kind, decoded, "Ignore")
+        manager = query.text("fieldManager") or manager_of(http.headers.get("user-agent", ""))
+        obj = of_review(row.kind, obj, manager, now=self._clock.now())
         answered = await self._reviews.answer(row.kind.kind, obj, user, namespace)
         reply = Response(201, orjson.dumps(answered), headers=[NO_CACHE])
         binary = only_protobuf(http.headers.get("accept", ""))
