@@ -159,6 +159,16 @@ class ReplicaSetStrategy(Workload):
         ("spec.replicas", NOT_NEGATIVE), ("spec.minReadySeconds", NOT_NEGATIVE), ("spec", _selected)
     )
 
+    def prepare_create(self, obj: Object) -> None:
+        """Leave a Deployment's template whole, with the gated fields that an earlier release stored.
+
+        Its controller would not recognise another template, and create ReplicaSets without end.
+        """
+        if any(o.get("kind") == "Deployment" for o in obj["metadata"].get("ownerReferences", ())):
+            obj["status"] = dict(self.first_status)
+        else:
+            super().prepare_create(obj)
+
 
 def _plain_selector(_: str, spec: Object) -> list[Cause]:
     if not spec.get("selector") or "template" not in spec:

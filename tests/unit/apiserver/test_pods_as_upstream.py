@@ -19,7 +19,7 @@ POD_SPECS = {
     "PodTemplate": "template.spec",
     "CronJob": "spec.jobTemplate.spec.template.spec",
     **dict.fromkeys(
-        ("Deployment", "DaemonSet", "StatefulSet", "Job", "ReplicationController"),
+        ("Deployment", "ReplicaSet", "DaemonSet", "StatefulSet", "Job", "ReplicationController"),
         "spec.template.spec",
     ),
 }
@@ -249,6 +249,14 @@ def test_they_stay_where_an_earlier_release_stored_them(kind):
         assert (new["spec"], new["metadata"]["generation"]) == (old["spec"], 1)
 
     in_world(story)
+
+
+def test_the_replica_set_of_such_a_deployment_has_its_template():
+    owned = {"metadata": {"ownerReferences": [{"kind": "Deployment"}]}}
+    made = created(
+        address("ReplicaSet"), SAMPLES["ReplicaSet"], owned | in_pod("ReplicaSet", **GATED)
+    )
+    assert "schedulingGroup" in made["spec"]["template"]["spec"]
 
 
 def test_they_are_dropped_from_a_status():
