@@ -2,7 +2,8 @@
 
 import asyncio
 import ssl
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -20,6 +21,7 @@ from support.apiserver.extension_server import (
     serving,
     until,
 )
+from support.apiserver.flunder_server import FLUNDER, FlunderServer
 from support.apiserver.registry_world import ADMIN
 from support.apiserver.world import Running, running_apiserver
 from support.pki.certificates import TestPki
@@ -27,9 +29,12 @@ from wherry.api import kinds
 from wherry.api.errors import (
     BadRequestError,
     ConfigError,
+    ConflictError,
+    ExpiredError,
     ForbiddenError,
     NotFoundError,
     StatusError,
+    UnclassifiedError,
 )
 from wherry.api.kinds import API_SERVICE, Kind
 from wherry.apiserver.aggregation.front_proxy import (
@@ -43,6 +48,8 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import User
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
+from wherry.controllers.component import ControllerManager
+from wherry.controllers.config import ControllerManagerConfig
 from wherry.http.client import Answer, Connection, exchange
 from wherry.http.message import Reply, Request, Response, Stream
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
@@ -74,11 +81,14 @@ class Cluster:
         self.api = LocalApi(running.registry, ADMIN)
         self.reply: Reply = Response(body=b'{"items":[{"value":"3"}]}')
         self.got: list[Request] = []
+        self.flunders: FlunderServer | None = None
         running.gate.tokens["t"] = User("zoë", ("a", "b"), "7", {"x.test/y": ["z"]})
 
     async def __call__(self, request: Request) -> Reply:
         if request.target == "/openapi/v3":
             return Response(body=orjson.dumps({"paths": {f"apis/{GROUP}/v1": {}}}))
+        if self.flunders is not None:
+            return await self.flunders(request)
         if request.headers["x-remote-user"] == "system:kube-aggregator":
             resources = [
                 {"name": name, "kind": "Flunder"} for name in ("flunders", "flunders/status")
@@ -122,6 +132,10 @@ class Cluster:
     ) -> tuple[int, Json]:
         answer = await self.open(target, *headers, body=body)
         return answer.status, orjson.loads(b"".join([piece async for piece in answer.body()]))
+
+    def grpc(self) -> GrpcApi:
+        tls, address = self.running.admin, self.running.grpc_address
+        return GrpcApi([address], ca=tls.ca, cert=tls.cert, key=tls.key, rng=Random(1))
 
     async def published_authority(self) -> str:
         found = await self.api.list(kinds.CONFIG_MAP, fields=f"metadata.name={CONFIG_MAP}")
@@ -230,8 +244,7 @@ async def test_availability_and_discovery_follow_the_server(c: Cluster) -> None:
 
 @story
 async def test_a_controller_reads_an_adapter_over_grpc(c: Cluster) -> None:
-    tls = c.running.admin
-    api = GrpcApi([c.running.grpc_address], ca=tls.ca, cert=tls.cert, key=tls.key, rng=Random(1))
+    api = c.grpc()
     packets, queue = Kind(CUSTOM_GROUP, "", "", "pods/*/packets"), Kind(EXTERNAL_GROUP, "", "", "q")
     with pytest.raises(NotFoundError, match=r"no custom metrics API \(.*\) registered"):
         await api.list(packets, "default")
@@ -255,6 +268,145 @@ async def test_a_controller_reads_an_adapter_over_grpc(c: Cluster) -> None:
         "/v1beta1/namespaces/default/q",
     ]
     await api.close()
+
+
+@story
+async def test_only_the_named_absence_of_an_aggregated_object_is_a_404(c: Cluster) -> None:
+    api = c.grpc()
+    await c.register("v1")
+    await c.reasons_become("ServiceNotFound")
+    with pytest.raises(UnclassifiedError, match=f"see the status of APIService v1.{GROUP}"):
+        await api.get(FLUNDER, "f", "default")
+    await serve_as_pod(c.api, c.port)
+    await c.reasons_become("Passed")
+    for status, body, error in (
+        (404, b'{"details":{"name":"f"}}', NotFoundError),
+        (404, b"404 page not found", UnclassifiedError),
+        (404, b'{"details":{}}', UnclassifiedError),
+        (409, b"{}", ConflictError),
+        (401, b"{}", UnclassifiedError),
+        (503, b"{}", UnclassifiedError),
+        (200, b"{}", UnclassifiedError),
+        (200, b"\xff", UnclassifiedError),
+        (200, b'{"metadata":{"name":"f","finalizers":3}}', UnclassifiedError),
+    ):
+        c.reply = Response(status, body)
+        with pytest.raises(error):
+            await api.get(FLUNDER, "f", "default")
+
+    c.reply = Response(
+        body=b'{"metadata":{"resourceVersion":"x"},"items":[{"metadata":{},"spec":1}]}'
+    )
+    page = await api.list(FLUNDER)
+    item = {"apiVersion": FLUNDER.api_version, "kind": "Flunder", "metadata": {}}
+    assert (page.revision, [orjson.loads(raw) for raw in page.items]) == (0, [item])
+    c.reply = Response(body=b'{"type":"ERROR","object":{"code":410,"reason":"Gone"}}\n')
+    with pytest.raises(ExpiredError):
+        _ = [batch async for batch in api.watch(FLUNDER, revision=1)]
+    await api.close()
+
+
+@asynccontextmanager
+async def collecting(c: Cluster) -> AsyncIterator[None]:
+    api, names = c.grpc(), ("garbagecollector", "namespace")
+    config = ControllerManagerConfig(identity="test", controllers=names, leader_elect=False)
+    async with asyncio.TaskGroup() as tasks:
+        manager = ControllerManager(config, api, clock=SystemClock(), rng=Random(1))
+        task = tasks.create_task(manager.run())
+        yield
+        task.cancel()
+    await api.close()
+
+
+def by(obj: Json) -> Json:
+    ref = {"apiVersion": obj["apiVersion"], "kind": obj["kind"], "blockOwnerDeletion": True}
+    return ref | {"name": obj["metadata"]["name"], "uid": obj["metadata"]["uid"]}
+
+
+async def secret(c: Cluster, name: str, *owners: Json, namespace: str = "default") -> Json:
+    body = orjson.dumps({"metadata": {"name": name, "ownerReferences": owners}})
+    made: Json = orjson.loads(await c.api.create(kinds.SECRET, body, namespace))
+    return made
+
+
+async def only_left(c: Cluster, *names: str) -> None:
+    """Wait until these are all Secrets and Flunders; one that has an owner ends with `+`."""
+
+    async def reached() -> bool:
+        assert c.flunders is not None
+        secrets = map(orjson.loads, (await c.api.list(kinds.SECRET)).items)
+        found = [obj["metadata"] for obj in (*secrets, *c.flunders.objects.values())]
+        return {m["name"] + "+" * bool(m.get("ownerReferences")) for m in found} == set(names)
+
+    await until(reached)
+
+
+@story
+async def test_aggregated_objects_are_owners_and_dependents(c: Cluster) -> None:
+    c.flunders = flunders = FlunderServer()
+    await serve_as_pod(c.api, c.port)
+    async with collecting(c):
+        await c.register("v1")
+        for policy in ("background", "foreground", "orphan"):
+            top = await secret(c, policy)
+            await secret(c, f"below-{policy}", by(flunders.add(f"{policy}-flunder", by(top))))
+        await c.api.delete(kinds.SECRET, "background", "default")
+        others = ("orphan", "orphan-flunder+", "below-orphan+")
+        await only_left(c, "foreground", "foreground-flunder+", "below-foreground+", *others)
+        await c.api.delete(kinds.SECRET, "foreground", "default", propagation="Foreground")
+        await c.api.delete(kinds.SECRET, "orphan", "default", propagation="Orphan")
+        await only_left(c, "orphan-flunder", "below-orphan+")
+        flunders.delete("orphan-flunder", propagation="Orphan")
+        await only_left(c, "below-orphan")
+
+
+@story
+async def test_an_unavailable_api_holds_up_namespaces_and_nothing_else(c: Cluster) -> None:
+    async def port_becomes(port: int, reason: str) -> None:
+        patch = orjson.dumps({"spec": {"service": {"port": port}}})
+        await c.api.patch(API_SERVICE, f"v1.{GROUP}", patch)
+        await c.reasons_become(reason)
+
+    async def complaint() -> list[tuple[str, str]]:
+        status = orjson.loads(await c.api.get(kinds.NAMESPACE, "shop"))["status"]
+        found = status.get("conditions", ())
+        return [(each["reason"], each["message"]) for each in found if each["status"] == "True"]
+
+    c.flunders = flunders = FlunderServer()
+    await c.api.create(kinds.NAMESPACE, b'{"metadata":{"name":"shop"}}')
+    await secret(c, "sold", namespace="shop")
+    await secret(c, "kept", by(flunders.add("owner")))
+    await secret(c, "first", by(flunders.add("short-lived")))
+    flunders.add("stock", namespace="shop")
+    flunders.delete("short-lived")
+    await serve_as_pod(c.api, c.port)
+    await c.register("v1")
+    async with collecting(c):
+        await only_left(c, "sold", "kept+", "owner", "stock")
+        await port_becomes(444, "ServicePortError")
+        await secret(c, "unknown", by(flunders.add("unseen")) | {"name": "other"})
+        await secret(c, "child", by(await secret(c, "parent")))
+        await secret(c, "orphan", by(await secret(c, "guardian")))
+        await c.api.delete(kinds.SECRET, "parent", "default")
+        await c.api.delete(kinds.SECRET, "guardian", "default", propagation="Orphan")
+        await c.api.delete(kinds.NAMESPACE, "shop")
+        await until(complaint)
+        api = FLUNDER.api_version
+        message = (
+            "Discovery failed for some groups, 1 failing: unable to retrieve the complete list of "
+            f"server APIs: {api}: stale GroupVersion discovery: {api}"
+        )
+        assert await complaint() == [("DiscoveryFailed", message)]
+        await only_left(c, "kept+", "owner", "stock", "unknown+", "unseen", "orphan")
+
+        await port_becomes(443, "Passed")
+        await c.api.patch(kinds.NAMESPACE, "shop", b'{"metadata":{"labels":{"wake":"up"}}}')
+        await only_left(c, "kept+", "owner", "unseen", "orphan")
+
+        async def gone() -> bool:
+            return not (await c.api.list(kinds.NAMESPACE, fields="metadata.name=shop")).items
+
+        await until(gone)
 
 
 def test_masters_add_their_authorities_and_drop_expired_ones(tmp_path: Path) -> None:
