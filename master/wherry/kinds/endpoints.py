@@ -9,7 +9,15 @@ from wherry.kinds.columns import NONE, UNSET, Obj, columns, shortened
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.formats import PROTOCOLS, check_endpoint_ip, check_ip, check_port, parse_ip
+from wherry.kinds.rules.formats import (
+    PROTOCOLS,
+    check_endpoint_ip,
+    check_ip,
+    check_port,
+    parse_ip,
+    unchanged,
+)
+from wherry.kinds.rules.ratchet import ratcheted
 from wherry.kinds.rules.table import (
     LABEL,
     NUMBER,
@@ -138,7 +146,6 @@ class EndpointSliceStrategy(Strategy):
     defaults = Defaults(within={"ports": Defaults(absent={"protocol": "TCP", "name": ""})})
     rules = Rules(
         ("addressType", REQUIRED, one_of("FQDN", "IPv4", "IPv6")),
-        ("", _of_type),
         (
             "ports",
             Few(20000),
@@ -168,11 +175,16 @@ class EndpointSliceStrategy(Strategy):
         rest = [{k: v for k, v in obj.items() if k != "metadata"} for obj in (new, old)]
         return labels[0] != labels[1] or rest[0] != rest[1]
 
+    def validate_create(self, obj: Object) -> list[Cause]:
+        """Check the endpoints."""
+        return _of_type("", obj)
+
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep the address type."""
-        if new.get("addressType") == old.get("addressType"):
-            return []
-        return [fields.invalid("addressType", new.get("addressType"), fields.IMMUTABLE)]
+        """Keep the address type, and check the endpoints if they change."""
+        wrong = unchanged("", new, old, "addressType")
+        if new.get("endpoints") == old.get("endpoints"):
+            return wrong
+        return ratcheted(_of_type("", new), lambda: _of_type("", old)) + wrong
 
 
 def _reached(subsets: Any) -> Iterator[str]:

@@ -110,7 +110,7 @@ def _type(_: str, obj: Object) -> list[Cause]:
     kind, is_exempt = obj["spec"].get("type", ""), obj["metadata"].get("name", "") == _EXEMPT_NAME
     if is_exempt == (kind == "Exempt"):
         return []
-    detail = "type must be 'Exempt' if and only if name is 'exempt'"
+    detail = "must be 'Exempt' if and only if `name` is 'exempt'"
     return [fields.invalid("spec.type", kind, detail)]
 
 

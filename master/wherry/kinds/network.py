@@ -22,7 +22,6 @@ from wherry.kinds.rules.table import (
     REQUIRED,
     SEGMENT,
     SUBDOMAIN,
-    Required,
     Rules,
     name,
     one_of,
@@ -69,8 +68,8 @@ def _http_path(at: str, each: Object) -> list[Cause]:
 _PATH_TYPE = Rules(("pathType", one_of("Exact", "ImplementationSpecific", "Prefix")))
 _REFERENCE = Rules(
     ("apiGroup", SUBDOMAIN),
-    ("kind", Required("kind is required"), SEGMENT),
-    ("name", Required("name is required"), SEGMENT),
+    ("kind", REQUIRED, SEGMENT),
+    ("name", REQUIRED, SEGMENT),
 )
 _SERVICE = Rules(("name", REQUIRED, LABEL))
 

@@ -18,14 +18,17 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import amount_of, unchanged
 from wherry.kinds.rules.table import (
+    LABEL,
     QUALIFIED,
     REQUIRED,
     STRUCT,
     SUBDOMAIN,
     TEXT,
     UNIQUE,
+    Check,
     Required,
     Rules,
+    Test,
     one_of,
     under,
 )
@@ -212,6 +215,21 @@ def _capacity(path: str, capacity: Object) -> list[Cause]:
     return wrong
 
 
+def _endpoints_namespace(path: str, name: str) -> list[Cause]:
+    detail = "if the endpointnamespace is set, it must be a valid namespace name"
+    return LABEL(path, name) if name else [fields.invalid(path, name, detail)]
+
+
+_SECRET_NAMESPACE: Final = Rules(("secretRef.namespace", REQUIRED))
+_NAMESPACES: Final[Mapping[str, Check]] = {
+    "azureFile": Rules(("secretNamespace", Test(bool, lambda path, _: [fields.required(path)]))),
+    "cinder": _SECRET_NAMESPACE,
+    "glusterfs": Rules(("endpointsNamespace", _endpoints_namespace)),
+    "storageos": _SECRET_NAMESPACE,
+}
+"""A volume has no namespace, so these sources name that of the objects they refer to."""
+
+
 def check_source(path: str, spec: Object, name: str = "") -> list[Cause]:
     """Check that the spec of the volume `name` has one source. Two paths are spelled as upstream's."""
     given = [kind for kind in _SOURCES if kind in spec]
@@ -220,6 +238,8 @@ def check_source(path: str, spec: Object, name: str = "") -> list[Cause]:
     first, *others = given
     at = f"{path}.{'persistentDisk' if first == 'gcePersistentDisk' else first}"
     wrong = list(PERSISTENT[first](at, spec[first]))
+    if first in _NAMESPACES:
+        wrong += _NAMESPACES[first](at, spec[first])
     if first == "iscsi":
         wrong += check_portal(path, name, spec["iscsi"])
     if first == "local" and "nodeAffinity" not in spec:
@@ -400,7 +420,7 @@ class StorageClassStrategy(Strategy):
     rules = Rules(
         ("provisioner", REQUIRED, _lower_name),
         ("parameters", check_parameters),
-        ("reclaimPolicy", one_of("Delete", "Retain")),
+        ("reclaimPolicy?", one_of("Delete", "Retain")),
         ("volumeBindingMode", one_of("Immediate", "WaitForFirstConsumer")),
         ("allowedTopologies[].matchLabelExpressions[].values", REQUIRED, Rules(("[]", UNIQUE))),
         ("allowedTopologies[].matchLabelExpressions[].key", TEXT, QUALIFIED, UNIQUE),

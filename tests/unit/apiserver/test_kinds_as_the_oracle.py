@@ -64,6 +64,7 @@ LATER = [
     ("ResourceSlice", policy(default="1", validRange={"min": "2", "max": "11"}), [f'{POLICY}.validRange.min: Invalid value: "1": default is less', f'{POLICY}.validRange.max: Invalid value: "11"']),
     ("ResourceSlice", policy(default="2", validRange={"min": "1", "step": "10"}), [f'{POLICY}.validRange.step: Invalid value: "10": one step 11 is', f'{POLICY}.validRange.step: Invalid value: "2": value is not a multiple']),
     ("StorageClass", {"allowedTopologies": [ZONE, ZONE]}, ["allowedTopologies[1].matchLabelExpressions: Duplicate"]),
+    ("PersistentVolume", spec(hostPath=None, cinder={"volumeID": "a", "secretRef": {"name": "a"}}), ["spec.cinder.secretRef.namespace: Required"]),
     ("Endpoints", {"subsets": [{"addresses": [{"ip": "10.0.0.1", "nodeName": ""}]}]}, ["subsets[0].addresses[0].nodeName: Invalid"]),
 ]  # fmt: skip
 """Refused now, and stored by release 8e0634af."""

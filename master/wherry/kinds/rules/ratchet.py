@@ -42,6 +42,7 @@ _PATTERNS: Final = (
     # storage
     r"^allowedTopologies\S+: Duplicate",
     r"^status\.allocatedResource(s|Statuses): ",
+    r"^spec\.\w+\.(secretRef\.namespace|secretNamespace|endpointsNamespace): ",
     # devices
     r"^spec\.extendedResourceName: ",
     r"\.(allNodes|perDeviceNodeSelection): Invalid",
