@@ -133,6 +133,11 @@ class Cluster:
         answer = await self.open(target, *headers, body=body)
         return answer.status, orjson.loads(b"".join([piece async for piece in answer.body()]))
 
+    async def status(self, target: str) -> int:
+        answer = await self.open(target)
+        _ = [piece async for piece in answer.body()]
+        return answer.status
+
     def grpc(self) -> GrpcApi:
         tls, address = self.running.admin, self.running.grpc_address
         return GrpcApi([address], ca=tls.ca, cert=tls.cert, key=tls.key, rng=Random(1))
@@ -236,7 +241,7 @@ async def test_availability_and_discovery_follow_the_server(c: Cluster) -> None:
     assert ((await c.ask(url))[0], c.got[-1].target) == (200, url)
 
     async def gone() -> bool:
-        return (await c.ask(FLUNDERS))[0] == (await c.ask(f"/apis/{GROUP}"))[0] == 404
+        return await c.status(FLUNDERS) == await c.status(f"/apis/{GROUP}") == 404
 
     await c.api.delete_collection(API_SERVICE)
     await until(gone)
