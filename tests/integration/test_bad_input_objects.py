@@ -98,7 +98,7 @@ CREATES = [
     Refusal("cluster-ip-taken", SERVICES, service(clusterIP="10.96.0.1"), 422, "Invalid",
             "failed to allocate IP 10.96.0.1: provided IP is already allocated", "spec.clusterIPs"),
     Refusal("cluster-ip-out-of-range", SERVICES, service(clusterIP="192.0.2.1"), 422, "Invalid",
-            "is not in the valid range", "spec.clusterIPs"),
+            "does not match the current range", "spec.clusterIPs"),
     Refusal("exists", MAPS, settings("there"), 409, "AlreadyExists", 'configmaps "there" already exists'),
     Refusal("another-namespace", MAPS, settings(metadata={"namespace": "kube-system"}), 400, "BadRequest",
             "the namespace of the provided object does not match the namespace sent on the request"),

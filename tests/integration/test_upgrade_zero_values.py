@@ -32,6 +32,7 @@ def running(python, directory, port):
 
 def workload(plural):
     container = {"name": "c", "image": "nginx:1", "env": [{"name": "A", "value": ""}], "args": []}
+    container["resources"] = {"requests": {"cpu": "100u"}}
     pod = {"hostNetwork": False, "nodeSelector": {}, "containers": [container]}
     selector = {"matchLabels": {"app": plural}, "matchExpressions": []}
     template = {"metadata": {"labels": {"app": plural}, "annotations": {}}, "spec": pod}
@@ -44,6 +45,7 @@ def as_go_writes(obj):
     pod, [container] = template["spec"], template["spec"]["containers"]
     del spec["selector"]["matchExpressions"], template["metadata"]["annotations"]
     del pod["hostNetwork"], pod["nodeSelector"], container["args"], container["env"][0]["value"]
+    container["resources"] = {"requests": {"cpu": "1m"}}
     if obj["kind"] == "StatefulSet":
         spec["serviceName"] = ""
     del obj["metadata"]["resourceVersion"]

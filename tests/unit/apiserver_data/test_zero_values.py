@@ -6,6 +6,7 @@ import pytest
 from support.apiserver.registry_world import in_world
 from support.objects.workloads import meta, template, view
 from wherry.api import kinds
+from wherry.api.exchange import PatchType
 from wherry.apiserver.cache.storage import encode
 from wherry.controllers.deployment.revision import REVISION, find_new
 from wherry.controllers.views import ControllerRevision, Deployment, ReplicaSet
@@ -78,6 +79,48 @@ def test_a_write_back_of_what_an_earlier_release_stored_is_no_change(kind):
     in_world(story)
 
 
+def with_cpu(amount):
+    pod = template()["spec"]
+    resources = {"requests": {"cpu": amount}, "limits": {"cpu": amount}}
+    return template() | {
+        "spec": pod | {"containers": [pod["containers"][0] | {"resources": resources}]}
+    }
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [kinds.DEPLOYMENT, kinds.REPLICA_SET, kinds.STATEFUL_SET, kinds.DAEMON_SET, kinds.JOB, kinds.POD],
+    ids=lambda k: k.kind,
+)  # fmt: skip
+def test_an_amount_that_an_earlier_release_did_not_round_is_no_change(kind):
+    async def story(w):
+        spec = {"selector": SELECTOR, "template": with_cpu("100u")}
+        if kind == kinds.JOB:
+            spec["manualSelector"], spec["template"]["spec"]["restartPolicy"] = True, "Never"
+        spec = spec["template"]["spec"] if kind == kinds.POD else spec
+        new = await w.create(kind, "default", name="a", spec=spec)
+        assert orjson.dumps(new).count(b'"1m"') == 2
+        old = orjson.loads(orjson.dumps(new).replace(b'"1m"', b'"100u"'))
+        await w.store.txn((), [Put(BUILT_IN[kind].key("default", "a"), encode(old))])
+        for label, sent in (("old", old), ("new", new)):
+            del sent["metadata"]["resourceVersion"]
+            sent["metadata"]["labels"] = {"form": label}
+            await w.api.update(kind, "a", orjson.dumps(sent), "default")
+        await w.api.patch(kind, "a", b'{"metadata":{"labels":{"a":"b"}}}', "default")
+        await w.api.patch(kind, "a", b'{"status":{}}', "default", subresource="status")
+        now = await w.get(kind, "a", "default")
+        assert (now["metadata"]["generation"], now["spec"]) == (1, old["spec"])
+        if "replicas" in old["spec"]:
+            await w.api.patch(kind, "a", b'{"spec":{"replicas":2}}', "default", subresource="scale")
+            await w.api.patch(kind, "a", b'{"spec":{"replicas":3}}', "default")
+            assert (await w.get(kind, "a", "default"))["spec"] == old["spec"] | {"replicas": 3}
+        if kind == kinds.POD:
+            image = b'[{"op":"replace","path":"/spec/containers/0/image","value":"other"}]'
+            await w.api.patch(kind, "a", image, "default", patch_type=PatchType.JSON)
+
+    in_world(story)
+
+
 def test_an_immutable_status_of_an_earlier_release_can_be_written_back():
     async def story(w):
         kind = kinds.RESOURCE_CLAIM
@@ -113,6 +156,8 @@ def test_a_template_finds_its_replica_set_in_any_form_and_first_in_its_own():
     assert found(template(), old, new) is new
     assert found(old_template(), old, new) is old
     assert found(template(), other) is None
+    small = replica_set("d", 4, with_cpu("100u"))
+    assert found(with_cpu("1m"), small, other) is small
 
 
 def test_a_template_finds_its_revision_in_another_form():
