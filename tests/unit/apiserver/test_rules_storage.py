@@ -275,7 +275,7 @@ L, Q = "spec.limited", "spec.limited.limitResponse.queuing"
         ({"spec": {"type": "Limited"}},
          [f"{L}: Required value: must not be empty when type is Limited"]),
         ({"spec": {"type": "Exempt"}},
-         ["spec.type: Invalid value: \"Exempt\": type must be 'Exempt' if and only if name is "
+         ["spec.type: Invalid value: \"Exempt\": must be 'Exempt' if and only if `name` is "
           "'exempt'"]),
         ({"metadata": {"name": "exempt"}, "spec": {"type": "Exempt"}}, []),
         ({"metadata": {"name": "exempt"}, "spec": {"type": "Exempt",

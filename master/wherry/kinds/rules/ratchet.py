@@ -36,6 +36,7 @@ _PATTERNS: Final = (
     r"^status\.\S*(observedGeneration|terminatingReplicas)",
     # CEL
     r": ERROR: <input>:\S+ (expected type '|found no matching overload for 'reverse')",
+    r": ERROR: <input>:\S+ (too many arguments supplied|index \d+ out of range)",
     # network
     r"\.appProtocol: Invalid",
     r"^subsets\S+\.nodeName: Invalid",
