@@ -34,7 +34,8 @@ def service(*ports: dict[str, Any], **spec: Any) -> dict[str, Any]:
 def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
     obj = {"metadata": {"name": "x", "namespace": "default"}, **copy.deepcopy(obj)}
     strategy_for(kind).default(obj)
-    return [f"{c.field}: {c.message}" for c in strategy_for(kind).validate(obj)]
+    causes = strategy_for(kind).validate(obj) + strategy_for(kind).validate_create(obj)
+    return [f"{c.field}: {c.message}" for c in causes]
 
 
 @pytest.mark.parametrize(
