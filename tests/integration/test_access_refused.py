@@ -107,6 +107,7 @@ def binding(name: str, role: str, user: str = "ann") -> Object:
 
 def pod(name: str, node: str) -> Object:
     container = {"name": "c", "image": "i", "envFrom": [{"configMapRef": {"name": name}}]}
+    container["resources"] = {"requests": {"cpu": "1m"}}
     volumes = [{"name": "v", "secret": {"secretName": name}}]
     return named(name, spec={"nodeName": node, "containers": [container], "volumes": volumes})
 
@@ -144,8 +145,8 @@ def endpoints(ip: str) -> Object:
 
 MIRROR = "kubernetes.io/config.mirror"
 APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/c"
-SOURCE = {"configSource": {"configMap": {"name": "a", "namespace": "a", "kubeletConfigKey": "a"}}}
-EXTENDED = {"extendedResourceClaimStatus": {"resourceClaimName": "c", "requestMappings": []}}
+MAPPING = {"containerName": "c", "resourceName": "cpu", "requestName": "r"}
+EXTENDED = {"extendedResourceClaimStatus": {"resourceClaimName": "c", "requestMappings": [MAPPING]}}
 UNKNOWN = Kind("example.com", "v1", "Unknown", "unknowns", namespaced=True)
 ANN = [
     rule("get", "pods"),
@@ -204,8 +205,6 @@ TABLE = [
     Try(N1, "patch", NODE, "n2/status", 'to modify node "n2"', {}),
     Try(N1, "create", NODE, "", 'to modify node "n1', {"metadata": {"generateName": "n1"}}),
     Try(N1, "delete", NODE, "n1", "cannot delete"),
-    Try(N1, "patch", NODE, "n1", "to update configSource", {"spec": SOURCE}),
-    Try("system:node:n3", "create", NODE, "", "non-nil configSource", named("n3", spec=SOURCE)),
     Try("system:node:n3", "create", NODE, "", "to set the following labels",
         labelled("node-role.kubernetes.io/control-plane", name="n3")),
     Try("system:node:n3", "create", NODE, "", OK, labelled("node-role.kubernetes.io/a", name="n3")),
@@ -382,7 +381,8 @@ class Client:
         answer = await exchange(
             connection, method, path, [h for h in headers.items() if h[1]], body
         )
-        said = orjson.loads(await answer.read())
+        raw = await answer.read()
+        said = {"message": ""} if raw == b"404 page not found\n" else orjson.loads(raw)
         connection.writer.transport.abort()
         return (200, "") if answer.status < 300 else (answer.status, said["message"])
 

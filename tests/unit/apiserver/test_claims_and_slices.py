@@ -134,6 +134,19 @@ def test_a_node_reads_only_its_own(name: str) -> None:
         assert node.decide("n1", asked, lambda *_: False).allowed == (name == "n1")
 
 
+def test_a_node_cannot_give_itself_a_config_source() -> None:
+    source = {"configMap": {"name": "a", "namespace": "a", "kubeletConfigKey": "a"}}
+    body = orjson.dumps({"metadata": {"name": "n1"}, "spec": {"configSource": source}})
+
+    async def story(w: World) -> None:
+        api = LocalApi(w.registry, user_named("system:node:n1"))
+        await api.create(kinds.NODE, body)
+        await api.patch(kinds.NODE, "n1", body)
+        assert "configSource" not in (await w.get(kinds.NODE, "n1"))["spec"]
+
+    in_world(story)
+
+
 def test_a_node_writes_only_its_own() -> None:
     async def story(w: World) -> None:
         api, pvc = LocalApi(w.registry, user_named("system:node:n1")), kinds.PERSISTENT_VOLUME_CLAIM

@@ -164,15 +164,15 @@ async def _mirror_pod(node: str, pod: Object, view: View) -> str:
 
 def _new_node(node: str, new: Object) -> str:
     """Check a registration; unlike upstream it may name a role, for `wherry agent --node-role`."""
-    if "configSource" in new.get("spec", {}):
-        return f'node "{node}" is not allowed to create a Node with a non-nil configSource'
     labels = [k for k in _reserved(new, {}) if not k.startswith(_ROLE) or k in _MASTER_ROLES]
     why = f'node "{node}" is not allowed to set the following labels: {", ".join(labels)}'
     return why if labels else ""
 
 
 def _changed_node(node: str, new: Object, old: Object) -> str:
-    source = new.get("spec", {}).get("configSource")
+    source = new.get("spec", {}).get(
+        "configSource"
+    )  # dropped, unless an earlier release stored one
     if source not in (None, old.get("spec", {}).get("configSource")):
         return f'node "{node}" is not allowed to update configSource to a new non-nil configSource'
     # With an owner that is gone, a Node would be deleted, and could register without its taints.
