@@ -95,6 +95,7 @@ UPDATES: list[tuple[Object, Object, list[str]]] = [
     (pod(), {"spec": {"hostname": "h"}}, [IMMUTABLE]),
     (pod(), {"spec": {"tolerations": [{"key": "a", "operator": "Exists"}]}}, []),
     (pod(), {"spec": GATED}, ["spec.schedulingGates[0].name: Forbidden: only deletion is allowed, but found new scheduling gate 'a/b'"]),
+    (pod(), {"spec": {"schedulingGates": [{"name": "a"}] * 2}}, ["spec.schedulingGates[1].name: Forbidden"]),
     (pod(**GATED), {"spec": {"schedulingGates": None}}, []),
     (pod(**GATED), {"spec": {"nodeSelector": {"a": "b"}}}, []),
     (pod(), {"spec": {"nodeSelector": {"a": "b"}}}, [IMMUTABLE]),

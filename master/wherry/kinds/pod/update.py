@@ -28,13 +28,14 @@ def validate_update(new: Object, old: Object) -> list[Cause]:
         return wrong
     wrong += _tolerations(new.get("tolerations", []), old.get("tolerations", []))
     had = {gate.get("name", "") for gate in old.get("schedulingGates", ())}
+    gates = {gate.get("name", ""): at for at, gate in enumerate(new.get("schedulingGates", ()))}
     wrong += [
         fields.forbidden(
             f"spec.schedulingGates[{index}].name",
-            f"only deletion is allowed, but found new scheduling gate '{gate.get('name', '')}'",
+            f"only deletion is allowed, but found new scheduling gate '{name}'",
         )
-        for index, gate in enumerate(new.get("schedulingGates", ()))
-        if gate.get("name", "") not in had
+        for name, index in gates.items()
+        if name not in had
     ]
     if had:
         wrong += _node_selector(new.get("nodeSelector", {}), old.get("nodeSelector", {}))
