@@ -306,3 +306,16 @@ def test_any_json_is_either_refused_or_normal(value: Any) -> None:
 def test_an_amount_of_a_resource_is_rounded_up_to_thousandths(sent: str, stored: str) -> None:
     out, _ = normalize(kinds.RESOURCE_QUOTA, {"spec": {"hard": {"cpu": sent}}})
     assert out["spec"]["hard"] == {"cpu": stored}
+
+
+def test_the_unions_and_the_empty_struct_of_a_definition_are_decoded_as_in_go() -> None:
+    def decoded(**version: Any) -> Any:
+        sent = {"spec": {"versions": [version]}}
+        return normalize(kinds.CUSTOM_RESOURCE_DEFINITION, sent)[0]["spec"]["versions"][0]
+
+    assert decoded(schema={"openAPIV3Schema": {"items": "a"}})["schema"] == {"openAPIV3Schema": {}}
+    assert decoded(subresources={"status": {"a": 1}})["subresources"] == {"status": {}}
+    with pytest.raises(BadRequestError, match=r"boolean or JSON schema expected$"):
+        decoded(schema={"openAPIV3Schema": {"additionalProperties": "a"}})
+    with pytest.raises(BadRequestError, match=r"of type v1\.CustomResourceSubresourceStatus$"):
+        decoded(subresources={"status": "a"})

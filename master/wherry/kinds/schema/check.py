@@ -17,6 +17,7 @@ from wherry.api.kinds import Kind
 from wherry.kinds.schema import scalar
 from wherry.kinds.schema.definitions import (
     ANY_JSON,
+    EXTENSIONS,
     GVK,
     INT_OR_STRING,
     JSON_SCHEMA,
@@ -41,6 +42,7 @@ from wherry.kinds.schema.zeros import ZeroTable, get_zeros
 _MAX_UNKNOWN = 100
 _SCHEMA_OR = {f"{JSON_SCHEMA}OrArray": list, f"{JSON_SCHEMA}OrBool": bool}
 """Types of CustomResourceDefinitions that hold a schema, or else this."""
+_EMPTY_STRUCT = f"{EXTENSIONS}CustomResourceSubresourceStatus"
 _CORE = "io.k8s.api.core.v1."
 _RESOURCE_LIST = f"{_CORE}ResourceList"
 """Go's name for each map of quantities in the core group; OpenAPI has no definition for it."""
@@ -78,9 +80,9 @@ class Compiler:
         if name in (TIME, MICRO_TIME):
             return _formatted(scalar.time if name == TIME else scalar.micro_time, owner, "string")
         if name in _SCHEMA_OR:
-            return _unless(_SCHEMA_OR[name], self.named(JSON_SCHEMA, owner))
-        if "properties" in definition:
-            properties, zeros = definition["properties"], self._zeros.of(name)
+            return _schema_or(_SCHEMA_OR[name], self.named(JSON_SCHEMA, owner))
+        if "properties" in definition or name == _EMPTY_STRUCT:
+            properties, zeros = definition.get("properties", {}), self._zeros.of(name)
             written = [
                 (key, _zero(properties[key], self._definitions))
                 for key in zeros.written
@@ -186,8 +188,17 @@ def _struct(  # noqa: C901  (every value of every write passes here: no calls to
     return check_struct
 
 
-def _unless(other: type, check: Check) -> Check:
-    return lambda value, path, report: value if type(value) is other else check(value, path, report)
+def _schema_or(other: type, schema: Check) -> Check:
+    """Check a schema or a value of the other type. Where that is a list, Go ignores all else."""
+
+    def check(value: Any, path: Path, report: Report) -> Any:
+        if type(value) is dict:
+            return schema(value, path, report)
+        if other is bool and type(value) is not bool:
+            report.problems.append(Problem("boolean or JSON schema expected"))
+        return value if type(value) is other else None
+
+    return check
 
 
 def _scalar(kind: str | None, form: str, owner: str) -> Entry:
