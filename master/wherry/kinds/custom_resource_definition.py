@@ -374,10 +374,13 @@ class CustomResourceDefinitionStrategy(Strategy):
                 for path in ("spec.scope", "spec.names.kind")
                 if value_at(new, path) != value_at(old, path)
             ]
-            if status.has_bad_bundle(new) and not status.has_bad_bundle(old):
+            conversion = new["spec"]["conversion"]
+            is_broken = status.has_bad_bundle(new) and not status.has_bad_bundle(old)
+            if is_broken and conversion.get("strategy") == "Webhook":
                 at = "spec.conversion.webhookClientConfig.caBundle"
                 detail = "unable to load root certificates: unable to parse bytes as PEM block"
-                wrong.append(fields.invalid_whole(at, detail))
+                bundle = conversion["webhook"]["clientConfig"]["caBundle"]
+                wrong.append(fields.invalid(at, bundle, detail))
         checked = old["spec"].get("versions", [])
         if same(new["spec"].get("versions", []), checked):
             return wrong

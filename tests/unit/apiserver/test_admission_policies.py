@@ -249,6 +249,22 @@ def test_a_policy_that_was_stored_unchecked_fails_closed(make, pair, spec, expec
     in_world(story)
 
 
+def test_a_stored_expression_of_mixed_types_runs_and_may_stay():
+    async def story(w):
+        kind, mixed = VALIDATING[0], {"validations": [{"expression": "size([1, 'a']) == 2"}]}
+        await validating(w, "false")
+        with pytest.raises(InvalidError, match="expected type 'int'"):
+            await widgets.patch(w, "p", kind, spec=mixed)
+        stored = await w.get(kind, "p")
+        stored["spec"] |= mixed
+        await w.store.txn([], [Put(BUILT_IN[kind].key("", "p"), storage.encode(stored))])
+        await w.objects(kind)
+        await widgets.patch(w, "p", kind, metadata={"labels": {"a": "b"}})
+        assert await verdict(w) == "admitted"
+
+    in_world(story)
+
+
 def containers(text):
     return (
         "Object{spec: Object.spec{template: Object.spec.template{spec: {'containers': ["

@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 
 from support.objects.strategy_cases import created, refused, status_refused
+from wherry.api.kinds import API_SERVICE
+from wherry.kinds.catalogue import BUILT_IN
 
 A = "admissionregistration.k8s.io/v1"
 HOOKS, MUTATING, POLICY, BINDING = (
@@ -267,8 +269,20 @@ def test_bindings_of_policies(manifest: dict[str, Any], expected: list[str]) -> 
 def test_statuses_of_policies() -> None:
     status = {"conditions": [{"type": "A", "status": "True", "reason": "R"}]}
     assert status_refused(POLICY, created(POLICY, policy()), status) == [
-        "status.conditions[0].lastTransitionTime: Required value: must be set"
+        "status.conditions[0].lastTransitionTime: Required value"
     ]
+    status = {"typeChecking": {"expressionWarnings": [{"fieldRef": "a[", "warning": "w"}]}}
+    [cause] = status_refused(POLICY, created(POLICY, policy()), status)
+    assert cause.endswith("invalid JSONPath: unterminated array")
+
+
+def test_the_status_of_an_api_service() -> None:
+    address = "apiregistration.k8s.io/v1/APIService"
+    local = created(address, {"spec": {}})
+    BUILT_IN[API_SERVICE].strategy.date(local, None, "2020-01-02T03:04:05Z")
+    assert local["status"]["conditions"][0]["reason"] == "Local"
+    assert not status_refused(address, local, local["status"])
+    assert status_refused(address, local, {"conditions": [{"type": "A", "status": "Yes"}]})
 
 
 def test_a_role_reference_without_a_group_means_roles() -> None:

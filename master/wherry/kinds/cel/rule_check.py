@@ -125,6 +125,8 @@ def _check_expressions(
         except CompileError as error:
             detail = str(error) if field == "rule" else f"{field} {error}"
             yield fields.invalid(path, rule.source, detail)
+            if field == "rule":
+                yield from _check_old_self(at, rule, place, used=False)
             return
         costs[path] = cost.estimate(checked, checked.root)
         if field == "rule":
