@@ -89,7 +89,7 @@ def _versions(path: str, versions: list[Object]) -> list[Cause]:
         wrong.append(fields.invalid(path, named, "must contain unique version names"))
     if sum(each["storage"] for each in versions) != 1:
         detail = "must have exactly one version marked as storage version"
-        wrong.append(fields.invalid(path, named, detail))
+        wrong.append(fields.invalid(path, named or None, detail))
     if named and named[0]:
         wrong += _LABEL("spec.version", named[0])
     return wrong

@@ -108,6 +108,7 @@ DEFINITIONS = [
     (definition(version(additionalPrinterColumns=[{}])), "[0].JSONPath: Required value"),
     (definition(version(subresources={"scale": {"specReplicasPath": "a"}})), "must be a simple json path"),
     (definition(conversion={}), "spec.conversion.strategy: Required value"),
+    (definition(versions=[]), "spec.versions: Invalid value: null: must have exactly one"),
     (definition(conversion={"strategy": "None", "webhook": {"conversionReviewVersions": ["v1"]}}), "conversionReviewVersions: Forbidden"),
     (definition(version(name="A")), 'spec.version: Invalid value: "A"'),
     (definition(version(storage=False)), "must have at least one stored version"),
