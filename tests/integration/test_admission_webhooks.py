@@ -72,7 +72,9 @@ class Cluster:
         clock = SystemClock()
         self.store = MemoryStore(clock)
         self.registry = Registry(self.store, clock=clock, rng=Random(1))
-        self.api = LocalApi(Versions(self.registry, clock=clock), ADMIN)
+        verbs: Any = Versions(self.registry, clock=clock)
+        verbs.catalogue = self.registry.catalogue  # LocalApi finds aggregated kinds by it
+        self.api = LocalApi(verbs, ADMIN)
         self.bundle, self.port = bundle, 0
         self.answers: dict[str, Answer] = {}
         self.called: list[str] = []
