@@ -95,6 +95,17 @@ def test_common_writes_take_no_copy(kind: Kind) -> None:
     assert intent.of_update(BUILT_IN[kind], obj) is None
 
 
+def test_the_writer_of_a_status_owns_a_field_that_is_dropped() -> None:
+    async def run(w: World) -> None:
+        await write(w, kinds.NODE, {"spec": {"unschedulable": True}})
+        patch = {"status": {"config": {"error": "a"}}}
+        changed = await write(w, kinds.NODE, patch, PatchType.MERGE, "b", subresource="status")
+        assert "config" not in changed["status"]
+        assert ".status.config.error" in owned(changed, "b")
+
+    in_world(run)
+
+
 def cpu(percent: int) -> Object:
     target = {"type": "Utilization", "averageUtilization": percent}
     return {"metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": target}}]}

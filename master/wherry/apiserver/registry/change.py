@@ -127,8 +127,10 @@ async def _plan_part(
     sent = await computed(partial(_checked, request, edited), long=is_large(current.value))
     sent = await _mutated(parts, attempt, sent, old, partial(conformed, request.resource))
     prepare.check_part(request, sent, old)
-    stored = old
-    if request.subresource != "status":
+    stored, asked = old, None
+    if request.subresource == "status":
+        asked = intent.of_status(request.resource, sent)
+    else:
         old = await _comparable(request, old, sent, current)
     match request.subresource:
         case "status":
@@ -144,7 +146,7 @@ async def _plan_part(
         case _:
             new = _finalized(sent, old)
             prepare.check_status(request, new, old, _added_finalizers)
-    attempt.object = managed.on_change(request, new, old, edited, now=now)
+    attempt.object = managed.on_change(request, new, old, edited, asked, now=now)
     if request.subresource == "status":  # after the tracking: the writer does not own these times
         request.resource.strategy.date(attempt.object, old, format_time(now))
     await parts.admission.validate(attempt, parts)

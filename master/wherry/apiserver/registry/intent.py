@@ -38,6 +38,19 @@ def of_update(resource: Resource, new: Object) -> Object | None:
     return _copy(new) if _is_rewritten(resource, new, "prepare_update") else None
 
 
+def of_status(resource: Resource, sent: Object) -> Object | None:
+    """Return the fields of a status that is not prepared yet; a custom kind's strategy drops none."""
+    return None if resource.custom else dict(sent.get("status", ()))
+
+
+def with_dropped(status: Object | None, prepared: Object) -> Object:
+    """Return the object whose fields the writer of a status owns: also those that were dropped."""
+    kept = prepared.get("status", {})
+    if status is None or status.keys() <= kept.keys():
+        return prepared
+    return {**prepared, "status": status | kept}
+
+
 def defaulted(resource: Resource, asked: Object | None, prepared: Object) -> Object:
     """Return the object whose fields the writer owns, from a copy and the prepared object."""
     if asked is None:

@@ -98,13 +98,16 @@ def on_change(
     *,
     now: float,
 ) -> Object:
-    """Return `new` with its managers; `asked` is from `intent.of_update`."""
+    """Return `new` with its managers; `asked` is from `intent.of_update` or `of_status`."""
     managers = edited.managers
     if managers is None:
         managers = old["metadata"].get("managedFields")
         if request.field_manager:
             tracker = _tracker(request, format_time(now))
-            shown = intent.defaulted(request.resource, asked, new)
+            if request.subresource == "status":
+                shown = intent.with_dropped(asked, new)
+            else:
+                shown = intent.defaulted(request.resource, asked, new)
             managers = tracker.updated(old, shown, edited.sent)
     metadata = {name: value for name, value in new["metadata"].items() if name != "managedFields"}
     if managers:
