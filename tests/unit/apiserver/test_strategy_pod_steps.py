@@ -89,6 +89,7 @@ UPDATES: list[tuple[Object, Object, list[str]]] = [
     (pod(activeDeadlineSeconds=5), {"spec": {"activeDeadlineSeconds": 4}}, []),
     (pod(activeDeadlineSeconds=5), {"spec": {"activeDeadlineSeconds": 6}}, ["spec.activeDeadlineSeconds: Invalid value: 6: must be less than or equal to previous value"]),
     (pod(activeDeadlineSeconds=5), {"spec": {"activeDeadlineSeconds": None}}, ["spec.activeDeadlineSeconds: Invalid value: null: must not update from a positive integer to nil value"]),
+    (pod(), {"spec": {"activeDeadlineSeconds": -1}}, ["spec.activeDeadlineSeconds: Invalid value: -1: must be between 0 and 2147483647"]),
     (pod(activeDeadlineSeconds=5), {"spec": {"activeDeadlineSeconds": -1, "nodeName": "n"}}, ["spec.activeDeadlineSeconds: Invalid value: -1: must be between 0 and 2147483647"]),
     (pod(terminationGracePeriodSeconds=-1), {"spec": {"terminationGracePeriodSeconds": 1}}, []),
     (pod(terminationGracePeriodSeconds=-1), {"spec": {"terminationGracePeriodSeconds": 2}}, [IMMUTABLE]),

@@ -86,13 +86,13 @@ def _only_narrower(new: Object, old: Object) -> bool:
 def _active_deadline(new: Object, old: Object) -> list[Cause]:
     path = "spec.activeDeadlineSeconds"
     was, is_ = old.get("activeDeadlineSeconds"), new.get("activeDeadlineSeconds")
-    if was is None or is_ == was:
+    if is_ == was:
         return []
     if is_ is None:
         return [fields.invalid(path, is_, "must not update from a positive integer to nil value")]
     if not 0 <= is_ <= _MOST_SECONDS:
         return [fields.invalid(path, is_, f"must be between 0 and {_MOST_SECONDS}, inclusive")]
-    if is_ > was:
+    if was is not None and is_ > was:
         return [fields.invalid(path, is_, "must be less than or equal to previous value")]
     return []
 
