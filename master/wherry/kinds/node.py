@@ -46,6 +46,12 @@ class NodeStrategy(Strategy):
         wrong += _resources(obj.get("status", {}))
         return wrong + _cidrs("spec.podCIDRs", obj.get("spec", {}).get("podCIDRs", []))
 
+    def validate_create(self, obj: Object) -> list[Cause]:
+        """Check the swap's capacity, under upstream's path."""
+        swap = obj.get("status", {}).get("nodeInfo", {}).get("swap", {}).get("capacity", 1)
+        detail = "must be greater than zero"
+        return [] if swap > 0 else [fields.invalid("nodeSwapStatus.capacity", swap, detail)]
+
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Let podCIDR and providerID be set once."""
         was, is_ = old.get("spec", {}), new.get("spec", {})

@@ -42,7 +42,11 @@ _RESOURCES = Rules(
     ("resources", Required("resource rules must supply at least one resource")),
 )
 _VERBS = ("rules[].verbs", Required("verbs must contain at least one value"))
-_AGGREGATED = ("aggregationRule.clusterRoleSelectors[]", validate_label_selector)
+
+
+def _selector(path: str, selector: Object) -> list[Cause]:
+    wrong = validate_label_selector(path, selector)
+    return wrong and [*wrong, fields.invalid(path, None, "invalid label selector.")]
 
 
 class RoleStrategy(Strategy):
@@ -50,7 +54,7 @@ class RoleStrategy(Strategy):
 
     create_on_update = True
     check_name = staticmethod(names.path_segment)
-    rules = Rules(_VERBS, ("rules[].nonResourceURLs?", _no_urls), ("rules[]", _urls), _AGGREGATED)
+    rules = Rules(_VERBS, ("rules[].nonResourceURLs?", _no_urls), ("rules[]", _urls))
 
 
 class ClusterRoleStrategy(RoleStrategy):
@@ -59,7 +63,7 @@ class ClusterRoleStrategy(RoleStrategy):
     rules = Rules(
         _VERBS,
         ("rules[]", _urls),
-        _AGGREGATED,
+        ("aggregationRule.clusterRoleSelectors[]", _selector),
         (
             "aggregationRule.clusterRoleSelectors",
             Required("at least one clusterRoleSelector required if aggregationRule is non-nil"),

@@ -24,6 +24,7 @@ from wherry.kinds.flow_defaults import LEVELS, SCHEMAS
 from wherry.store.kv import Put
 
 SAMPLES = {each["kind"]: each for each in reversed(samples())}
+AGGREGATED = "aggregationRule.clusterRoleSelectors[0]"
 THEN, NOW = "2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"
 
 
@@ -72,6 +73,8 @@ CREATIONS = [
     *LATER,
     ("ResourceSlice", policy(default="3", validRange={"min": "1", "max": "9", "step": "2"}), []),
     ("ResourceSlice", spec(nodeSelector={}), ["spec.nodeSelector.nodeSelectorTerms: Required", "spec.nodeSelector.nodeSelectorTerms: Invalid", "spec: Invalid"]),
+    ("ClusterRole", {"aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {"": ""}}]}}, [f"{AGGREGATED}.matchLabels: Invalid", f"{AGGREGATED}.matchLabels: Invalid", f"{AGGREGATED}: Invalid value: null"]),
+    ("Node", {"status": {"nodeInfo": {"swap": {"capacity": -1}}}}, ["nodeSwapStatus.capacity: Invalid value: -1"]),
     ("ResourceSlice", device(nodeSelector={}), [f"{D}: Invalid value: null: `nodeName`"]),
     ("ResourceClaim", request(tolerations=[{"value": "-a"}]), [f"{TOLERATION}: Invalid"]),
     ("ResourceClaim", request(tolerations=[{"operator": "Exists", "value": "a"}]), [f'{TOLERATION}: Invalid value: "a": must be empty']),
