@@ -5,6 +5,7 @@ with other builds of kube-apiserver and etcd.
 """
 
 import argparse
+import signal
 import subprocess
 import sys
 import tempfile
@@ -114,6 +115,7 @@ def main() -> int:
     options = parser.parse_args()
     if options.source and not (options.source / "master" / "wherry").is_dir():
         parser.error(f"{options.source} is no checkout of Wherry")
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # stops the servers
     findings = Findings(Known(PAGE.read_text()))
     with started(options.source and options.source.resolve()) as session:
         print(f"Kubernetes {session.oracle.get('/version')['gitVersion']} <> Wherry", flush=True)

@@ -36,7 +36,7 @@ _CHOSEN = re.compile(
     r"|(?<=ResourceVersion in object meta: )\d+)"
     r"|(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)"
 )
-_QUOTED = re.compile(r'( value: )(?:\{.*\}|\[.*\]|"\{.*\}")(?=: |$)')
+_QUOTED = re.compile(r'( value: )(?:null|\{.*\}|\[.*\]|"\{.*\}")(?=: |$)')
 _GO_TYPE = re.compile(r"(.*json: cannot unmarshal .* of type )(\S+)")
 GIVEN_TIME = "2026-01-02T03:0"
 """How the times in requests begin; they are not masked."""
@@ -124,7 +124,7 @@ def _causes(body: Any) -> dict[str, str]:
 
 
 def _plain(message: str) -> str:
-    """Leave out of a message the structs that it quotes, and the diff or the source text below it."""
+    """Leave out of a message the structs that it quotes, absent ones too, and the text below it."""
     line = message.partition("\n")[0].rstrip()
     return _QUOTED.sub(r"\1(struct)", line)
 
