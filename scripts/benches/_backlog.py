@@ -1,6 +1,7 @@
 """A backlog of pods: scheduler, API server and store (with fsync) on two cores, no agents.
 
-All pods exist when the scheduler starts. The clock runs from its first binding to its last.
+All pods exist when the scheduler starts. The clock runs from its first binding to its last. The
+peer is the rate at which 16 clients created these pods in the same API server.
 """
 
 import asyncio
@@ -8,6 +9,7 @@ import os
 import re
 import time
 import urllib.request
+from collections.abc import Iterable
 from typing import Any
 
 from _api_load import PODS, ask, pod
@@ -30,18 +32,13 @@ def node(number: int) -> dict[str, Any]:
     return {"metadata": {"name": name, "labels": labels}, "status": status}
 
 
-async def create(servers: Servers, nodes: int, pods: int) -> None:
-    """Create everything, by several clients at once."""
-    todo = iter(
-        [
-            *((NODES, node(number)) for number in range(nodes)),
-            *((PODS, pod(number)) for number in range(pods)),
-        ]
-    )
+async def create(servers: Servers, path: str, bodies: Iterable[dict[str, Any]]) -> float:
+    """Create objects, by several clients at once; return the seconds that it took."""
+    todo, began_s = iter(bodies), time.perf_counter()
 
     async def client() -> None:
         connection = servers.connection()
-        for path, body in todo:
+        for body in todo:
             await ask(connection, "POST", path, body)
             if path == NODES:  # admission taints new nodes until they are ready
                 await ask(connection, "PUT", f"{NODES}/{body['metadata']['name']}", body)
@@ -49,6 +46,7 @@ async def create(servers: Servers, nodes: int, pods: int) -> None:
     async with asyncio.TaskGroup() as group:
         for _ in range(CLIENTS):
             group.create_task(client())
+    return time.perf_counter() - began_s
 
 
 def scheduled(port: int) -> int:
@@ -61,12 +59,13 @@ def scheduled(port: int) -> int:
     return int(float(found[1])) if found else 0
 
 
-def place(nodes: int, pods: int) -> tuple[float, float]:
-    """Return how many pods a second are bound, and the scheduler's memory in MB."""
+def place(nodes: int, pods: int) -> tuple[float, float, float]:
+    """Return how many pods a second are created, how many are bound, and the scheduler's memory in MB."""
     servers = Servers(set(sorted(os.sched_getaffinity(0))[:2]))
     try:
         servers.start()
-        asyncio.run(create(servers, nodes, pods))
+        asyncio.run(create(servers, NODES, map(node, range(nodes))))
+        created = pods / asyncio.run(create(servers, PODS, map(pod, range(pods))))
         (port,) = claim(1)
         pid = servers.lead("scheduler", "--health-port", str(port))
         began_s, first = 0.0, 0
@@ -76,7 +75,7 @@ def place(nodes: int, pods: int) -> tuple[float, float]:
             if done and not first:
                 began_s, first = now_s, done
             if done >= pods:
-                return (done - first) / (now_s - began_s), rss_mb(pid)
+                return created, (done - first) / (now_s - began_s), rss_mb(pid)
         raise SystemExit(f"not within {LONGEST_S:.0f} s: {pods} pods bound")
     finally:
         servers.stop()

@@ -3,6 +3,7 @@
 import json
 import operator
 import os
+import resource
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -24,9 +25,18 @@ class Report:
     lines: list[dict[str, object]] = field(default_factory=list)
 
     def add(self, line: str, value: float, unit: str, goal: str = "") -> None:
-        """Add a measured value and print it at once."""
+        """Add a measured value and print it at once.
+
+        Only two kinds of line mean the same on every machine, and may have a goal (ADR 134): a
+        ratio within this run, whose unit is `x`, and a count of failures, whose goal is `<= 0`.
+
+        Raises:
+            ValueError: another line has a goal.
+        """
         holds: bool | None = None
         if goal:
+            if unit != "x" and not (isinstance(value, int) and goal == "<= 0"):
+                raise ValueError(f"{line}: a goal needs a ratio (unit x) or a count of failures")
             sign, bound = goal.split()
             holds = COMPARE[sign](value, float(bound))
         entry = {"line": line, "value": round(value, 4), "unit": unit, "goal": goal, "holds": holds}
@@ -53,6 +63,11 @@ def cpu_s(pid: int) -> float:
 def fine_cpu_s(pid: int) -> float:
     """Return a process's own CPU seconds, finer than /proc has them (clock_getcpuclockid(3))."""
     return time.clock_gettime(~pid << 3 | 2)
+
+
+def children_cpu_s() -> float:
+    """Return the CPU seconds of the programs that this process has run to their end."""
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
 def rss_mb(pid: int) -> float:

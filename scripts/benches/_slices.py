@@ -1,6 +1,7 @@
 """The time from sending a pod's readiness to the watch event of its EndpointSlice.
 
 One Service selects all pods. Its older Endpoints object is kept up to date too.
+The floor is the time until the API server has answered that write.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ from _api_server import Servers
 from wherry.api.kinds import ENDPOINT_SLICE, POD, SERVICE
 from wherry.client.api import Api, EventType
 
-ENDPOINTS, CHANGES = 1000, 100
+ENDPOINTS = 1000
 APART_S = 0.5
 LONGEST_S = 600.0
 
@@ -28,7 +29,7 @@ async def _set_ready(api: Api, number: int, *, ready: bool) -> None:
     await api.patch(POD, f"pod-{number}", body, "default", subresource="status")
 
 
-async def _measure(api: Api) -> list[float]:
+async def _measure(api: Api, changes: int) -> list[tuple[float, float]]:
     for number in range(ENDPOINTS):
         await api.create(POD, orjson.dumps(pod(number)), "default")
         await _set_ready(api, number, ready=True)
@@ -48,23 +49,24 @@ async def _measure(api: Api) -> list[float]:
 
     await until_ready(ENDPOINTS)
     delays = []
-    for number in range(CHANGES):
+    for number in range(changes):
         await asyncio.sleep(APART_S)
         began = time.perf_counter()
         await _set_ready(api, number, ready=False)
+        written_s = time.perf_counter() - began
         await until_ready(ENDPOINTS - number - 1)
-        delays.append((time.perf_counter() - began) * 1000)
+        delays.append((time.perf_counter() - began, written_s))
     return delays
 
 
-def delays_ms() -> list[float]:
-    """Return the delay of each change."""
+def delays_s(changes: int) -> list[tuple[float, float]]:
+    """Return the delay of each change, and the time of its write."""
     servers = Servers(set(sorted(os.sched_getaffinity(0))[:2]))
 
-    async def connected() -> list[float]:
+    async def connected() -> list[tuple[float, float]]:
         api = servers.api()
         try:
-            return await asyncio.wait_for(_measure(api), LONGEST_S)
+            return await asyncio.wait_for(_measure(api, changes), LONGEST_S)
         finally:
             await api.close()
 

@@ -1,18 +1,16 @@
-"""What RBAC, the default admission plugins and the audit log add to a request; the speed of CEL rules.
+"""What RBAC and the audit log add to a request, and what CEL rules cost beside a creation.
 
-Three API servers take turns with short batches of the same requests: an earlier revision, asked by
-an administrator; this tree with 1,000 roles and bindings, asked by a user whom one of them
-authorizes; and the same with an audit log. A figure is the median ratio of their CPU times
-within a turn, so a machine that is busy now and then moves it little.
+Three API servers with 1,000 roles and bindings take turns with short batches of the same requests.
+The first is asked by an administrator, for whom no role is looked up; the second by a user whom one
+of the roles authorizes; the third by that user, with an audit log. A figure is the median ratio of
+their CPU times within a turn, so a machine that is busy now and then moves it little.
 """
 
 import argparse
 import asyncio
 import os
 import statistics
-import subprocess
 import sys
-import tempfile
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -21,13 +19,11 @@ from typing import Any
 import _custom_rules
 import uvloop
 from _api_load import CONFIG_MAPS, PODS, ask, config_map, pod
-from _api_server import SOURCE_ROOTS, USER, Servers
+from _api_server import USER, Servers
 from _report import Report
 
 from lablib.chaos.rest import Connection
 
-BEFORE = "4624ecd"
-"""The last revision without RBAC and named plugins."""
 ROLES, CLIENTS, BATCH = 1000, 8, 48
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 Request = Callable[[int], tuple[Any, ...]]
@@ -42,7 +38,7 @@ OPERATIONS: dict[str, tuple[Request, float, float]] = {
     "get ConfigMap": (lambda n: ("GET", f"{CONFIG_MAPS}/cm-{n}"), 1.10, 1.14),
     "create Pod": (lambda n: ("POST", PODS, pod(n)), 1.08, 1.02),
 }
-"""A request, its goal beside the earlier revision, and that of the audit log beside this tree."""
+"""A request, the goal of the user beside the administrator, and that of the audit log."""
 
 
 class Side:
@@ -97,16 +93,17 @@ async def compare(report: Report, servers: list[Servers], turns: int) -> None:
                 costs[side].append(
                     await side.cost_ms(request, range(turn * BATCH, (turn + 1) * BATCH))
                 )
-        before, now, audited = costs.values()
-        report.add(f"{name}: before", statistics.median(before), "ms/op")
-        report.add(f"{name}: now, to before", _ratio(now, before), "x", f"<= {goal}")
-        line = f"{name}: with audit at Metadata, to now"
-        report.add(line, _ratio(audited, now), "x", f"<= {audit_goal}")
+        unchecked, checked, audited = costs.values()
+        report.add(f"{name}: administrator", statistics.median(unchecked), "ms/op")
+        line = f"{name}: user, to administrator"
+        report.add(line, _ratio(checked, unchecked), "x", f"<= {goal}")
+        line = f"{name}: with audit at Metadata, to without"
+        report.add(line, _ratio(audited, checked), "x", f"<= {audit_goal}")
         if name == "create ConfigMap":
             rules_ms = 1000 / _custom_rules.rate()
             report.add("20 CEL rules", rules_ms, "ms/op")
-            line = "20 CEL rules, to that creation before"
-            report.add(line, rules_ms / statistics.median(before), "x", "<= 0.63")
+            line = "20 CEL rules, to that creation"
+            report.add(line, rules_ms / statistics.median(unchecked), "x", "<= 0.63")
 
 
 def _ratio(costs: list[float], floors: list[float]) -> float:
@@ -116,20 +113,16 @@ def _ratio(costs: list[float], floors: list[float]) -> float:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--json", type=Path)
-    parser.add_argument("--before", default=BEFORE, help="the git revision to compare with")
     parser.add_argument("--turns", type=int, default=30, help="batches of each request")
     options = parser.parse_args()
     report = Report("admission")
     with ExitStack() as stack:
-        old = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        archive = subprocess.check_output(["git", "archive", options.before, *SOURCE_ROOTS])
-        subprocess.run(["tar", "-x", "-C", old], input=archive, check=True)
-        servers = [Servers(os.sched_getaffinity(0), source=source) for source in (old, None, None)]
+        servers = [Servers(os.sched_getaffinity(0)) for _ in range(3)]
         for each in servers:
             stack.callback(each.stop)
-        before, now, audited = servers
-        before.start()
-        now.start()
+        unchecked, checked, audited = servers
+        unchecked.start()
+        checked.start()
         audited.start("--audit-log-path", f"{audited.directory}/audit.log")
         uvloop.run(compare(report, servers, options.turns))
     return report.finish(options.json)

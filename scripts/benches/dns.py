@@ -15,6 +15,7 @@ from functools import partial
 from multiprocessing.synchronize import Event
 from pathlib import Path
 from random import Random
+from statistics import median
 from typing import Any
 
 import orjson
@@ -33,6 +34,7 @@ from wherry.dns.upstream import NoUpstream
 from wherry.host.file import MemoryFile
 from wherry.host.thread import HostThread
 
+ROUNDS = 10
 WINDOW = 60
 """Queries under way; more could overflow a socket's buffer."""
 KINDS = (
@@ -125,14 +127,15 @@ def main() -> int:
         for n in range(options.services)
         for index, (domain, wanted, _) in enumerate(KINDS)
     ]
-    with running(partial(serve, options.services)) as server:
-        first, again = (rate(*server, times * queries) for times in (1, 30))
-    with running(echo) as server:
-        floor = rate(*server, 30 * queries)
+    with running(partial(serve, options.services)) as server, running(echo) as bare:
+        first = rate(*server, queries)
+        rounds = [(rate(*server, 3 * queries), rate(*bare, 3 * queries)) for _ in range(ROUNDS)]
+    again, floor = map(median, zip(*rounds, strict=True))
     report = Report("dns")
     report.add("cluster names, first query after a change", first, "/s a core")
-    report.add("cluster names, later queries", again, "/s a core", ">= 20000")
-    report.add("cluster names, later queries, to the floor", again / floor, "x")
+    report.add("cluster names, later queries", again, "/s a core")
+    report.add("the floor, a UDP echo", floor, "/s a core")
+    report.add("cluster names, later queries, to the floor", again / floor, "x", ">= 0.45")
     return report.finish(options.json)
 
 

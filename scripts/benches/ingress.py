@@ -27,9 +27,7 @@ async def measure(report: Report, changes: int, others: int) -> None:
             outcomes, took_s = await change_under_load(rig, changes, OFFERED_PER_S)
     print(dict(outcomes))
     failed = outcomes.total() - outcomes["a"] - outcomes["b"]
-    rate = outcomes.total() / took_s
-    report.add("requests", rate, "/s")
-    report.add("requests, to those offered", rate / OFFERED_PER_S, "x", ">= 0.96")
+    report.add(f"requests, of {OFFERED_PER_S} offered", outcomes.total() / took_s, "/s")
     report.add(f"failed during {changes} changes", failed, "requests", "<= 0")
     report.add(f"a change until it is served, {others} other Ingresses", took_s / changes, "s")
 

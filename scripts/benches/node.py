@@ -1,6 +1,7 @@
 """A node with real containers: pod starts against bare CRI calls, CPU and memory. Needs root.
 
 A lab of its own has two equal nodes. The second has no agent, and its containerd is called directly.
+CPU and memory are ratios to those of the first node's containerd, without shims and containers.
 """
 
 import argparse
@@ -9,12 +10,11 @@ import os
 import statistics
 import sys
 import time
-from collections.abc import Iterable
 from pathlib import Path
 
 import grpc
 from _bare_cri import COMMAND, IMAGE, BareCri
-from _report import Report, cpu_s, rss_mb, wait_until
+from _report import Report, cpu_s, fine_cpu_s, rss_mb, wait_until
 
 from lablib import bringup, teardown
 from lablib.kubectl import Kubectl, has_condition
@@ -30,6 +30,7 @@ SIZES = {1: 5, 10: 2, 30: 1}
 """Pairs in each turn, by replicas: short starts vary more."""
 GOALS = {1: 1.39, 10: 1.34, 30: 1.15}
 """The ratios of docs/performance.md, and the 0.1 by which they vary between runs."""
+CPU_GOAL, IDLE_GOAL, MEMORY_GOAL = "<= 1", "<= 4", "<= 1.2"
 IDLE_S = 20.0
 EVENTS_S = 0.8
 """The agent writes the last Events within this time after Ready; their CPU counts too."""
@@ -79,17 +80,27 @@ class Deployment:
         )
 
 
-def own_pids(layout: Layout, role: Role) -> dict[str, int]:
-    """Return the pids of Wherry's own processes on the first host of a role."""
+def pids_of(layout: Layout, role: Role) -> dict[str, int]:
+    """Return the pids of the processes on the first host of a role."""
     host = layout.of(role)[0]
     found = {name: Processes(layout).state(host, name)[0] for name in host.processes(Runtime.CRI)}
-    return {name: pid for name, pid in found.items() if pid and name != "containerd"}
+    return {name: pid for name, pid in found.items() if pid}
 
 
-def idle_percent(pids: Iterable[int]) -> float:
-    before = {pid: cpu_s(pid) for pid in pids}
+def at_rest(report: Report, node: dict[str, int], containerd: int) -> None:
+    """Report CPU and memory of the node, whose pods do nothing."""
+
+    def used_s() -> tuple[float, float]:
+        return sum(map(cpu_s, node.values())), fine_cpu_s(containerd)
+
+    before = used_s()
     time.sleep(IDLE_S)
-    return 100 * sum(cpu_s(pid) - used for pid, used in before.items()) / IDLE_S
+    own_s, floor_s = (after - first for after, first in zip(used_s(), before, strict=True))
+    report.add("idle node with 30 pods", 100 * own_s / IDLE_S, "% of core")
+    report.add("idle node with 30 pods, to containerd", own_s / floor_s, "x", IDLE_GOAL)
+    memory = rss_mb(node["agent"])
+    report.add("agent with 30 pods", memory, "MB")
+    report.add("agent with 30 pods, to containerd", memory / rss_mb(containerd), "x", MEMORY_GOAL)
 
 
 def wait_for_quiet() -> None:
@@ -108,28 +119,34 @@ def wait_for_quiet() -> None:
 
 
 def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, turns: int) -> None:
-    node = own_pids(layout, Role.NODE)
-    pids = [*node.values(), *own_pids(layout, Role.MASTER).values()]
+    node, master = pids_of(layout, Role.NODE), pids_of(layout, Role.MASTER)
+    containerd = node.pop("containerd")
+    master.pop("containerd", None)
+    pids = [*node.values(), *master.values()]
     bare.start_s(1)  # the first pod pulls images and makes the bridge
     ours.start_s(1)
     for replicas in SIZES:
-        floors, ratios, cpus = [], [], []
+        floors, ratios, cpus, shares = [], [], [], []
         for _ in range(turns * SIZES[replicas]):
             ours.delete()
             wait_for_quiet()
             floors.append(bare.start_s(replicas))
             wait_for_quiet()
-            before = sum(map(cpu_s, pids))
+            before, runtime_before = sum(map(cpu_s, pids)), cpu_s(containerd)
             ratios.append(ours.start_s(replicas) / floors[-1])
             time.sleep(EVENTS_S)
-            cpus.append((sum(map(cpu_s, pids)) - before) / replicas)
+            used_s = sum(map(cpu_s, pids)) - before
+            cpus.append(used_s / replicas)
+            shares.append((used_s, cpu_s(containerd) - runtime_before))
         report.add(f"{replicas} by bare CRI calls", statistics.median(floors), "s")
         goal = f"<= {GOALS[replicas]}"
         report.add(f"{replicas} ready, to bare CRI calls", statistics.median(ratios), "x", goal)
         if replicas == max(SIZES):
-            report.add("CPU of master and node for a pod", statistics.median(cpus), "s", "<= 0.06")
-    report.add("idle node with 30 pods", idle_percent(node.values()), "% of core", "< 2")
-    report.add("agent with 30 pods", rss_mb(node["agent"]), "MB", "< 70")
+            line = "CPU of master and node for a pod"
+            report.add(line, statistics.median(cpus), "s")
+            share = statistics.median(own_s / floor_s for own_s, floor_s in shares)
+            report.add(f"{line}, to containerd", share, "x", CPU_GOAL)
+    at_rest(report, node, containerd)
 
 
 def run(report: Report, layout: Layout, turns: int) -> None:

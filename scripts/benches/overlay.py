@@ -1,4 +1,4 @@
-"""The overlay's throughput beside a VXLAN made by hand, and the time to program many leases.
+"""The overlay's throughput beside a VXLAN made by hand, and many leases beside `ip -batch`.
 
 Needs root: hosts and pods are network namespaces. One thread sends and receives, and the kernel
 carries each packet inside its system calls, so that thread's CPU time is the cost of the whole path.
@@ -15,7 +15,7 @@ from ipaddress import ip_address, ip_network
 from pathlib import Path
 from statistics import median
 
-from _report import Report
+from _report import Report, children_cpu_s
 
 from support.network.netns_lab import Lab, Place, lab, sh
 from support.network.overlay_hosts import lease, programmed
@@ -86,35 +86,61 @@ async def throughput(report: Report, made: Lab, rounds: int) -> None:
     report.add("DirectRouting to VXLAN", ratio(3, 0), "x")
 
 
-async def programming(report: Report, host: Place, count: int) -> None:
-    """Time whole passes: plan, devices, iptables, reading and writing the tables."""
+def cpu_s() -> float:
+    return time.process_time() + children_cpu_s()
+
+
+def batches_s(host: Place, count: int) -> float:
+    """Return the CPU seconds of `ip` and `bridge` for a route, a neighbour and an FDB entry a peer."""
+    routes, fdb = [], []
+    for n in range(1, count + 1):
+        subnet, mac = ip_address("10.0.0.0") + 256 * n, f"02:00:00:00:{n >> 8:02x}:{n & 255:02x}"
+        routes.append(f"neigh replace {subnet} lladdr {mac} dev vx nud permanent\n")
+        routes.append(f"route replace {subnet}/24 via {subnet} dev vx onlink\n")
+        fdb.append(f"fdb replace {mac} dev vx dst {ip_address('198.18.0.0') + n} self permanent\n")
+    device = "link add vx up type vxlan id 1 dev eth0 dstport 8472 nolearning\n"
+    before_s = children_cpu_s()
+    sh("ip", "-n", host.name, "-batch", "-", stdin=device + "".join(routes))
+    sh("bridge", "-n", host.name, "-batch", "-", stdin="".join(fdb))
+    used_s = children_cpu_s() - before_s
+    sh("ip", "-n", host.name, "link", "del", "vx")
+    return used_s
+
+
+async def programming(report: Report, host: Place, bare: Place, count: int) -> None:
+    """Measure the CPU of whole passes: plan, devices, iptables, reading and writing the tables."""
     network = parse_network(NetworkConfig(network="10.0.0.0/8"))
     leases = [lease(network, n, [str(ip_address("198.18.0.0") + n)]) for n in range(2, count + 2)]
     kernel, iptables = NetlinkKernel(host.thread), {4: IptablesCommand(host.thread)}
     own, underlays = [network.ranges[0].first], [await kernel.underlay("eth0", "")]
 
-    async def seconds(peers: int) -> float:
-        began = time.perf_counter()
+    async def pass_s(peers: int) -> float:
+        before_s = cpu_s()
         await program(
             plan(network, own, leases[:peers], underlays, HostOptions()), kernel, iptables
         )
-        took = time.perf_counter() - began
+        used_s = cpu_s() - before_s
         if (await host.sh("ip", "route")).count("onlink") != peers:
             raise SystemExit(f"the host does not have {peers} routes")
-        return took
+        return used_s
 
+    rounds = []
     try:
-        passes = [[await seconds(peers) for peers in (0, count, count)] for _ in range(5)]
+        for _ in range(9):
+            await pass_s(0)
+            rounds.append((await pass_s(count), await pass_s(count), batches_s(bare, count)))
     finally:
         await kernel.close()
-    report.add(f"{count:,} subnet leases programmed", median(p[1] for p in passes), "s", "< 0.2")
-    report.add("  a pass that finds nothing to change", median(p[2] for p in passes), "s")
+    first_s, again_s, floor_s = map(median, zip(*rounds, strict=True))
+    report.add(f"{count:,} subnet leases programmed, CPU", first_s, "s")
+    report.add("  to ip -batch and bridge -batch", first_s / floor_s, "x", "<= 2.2")
+    report.add("  a pass that finds nothing to change", again_s, "s")
 
 
 async def measure(report: Report, directory: Path, rounds: int, leases: int) -> None:
-    async with lab(directory, 9) as made:
+    async with lab(directory, 10) as made:
         await throughput(report, made, rounds)
-        await programming(report, made.hosts[-1], leases)
+        await programming(report, made.hosts[-2], made.hosts[-1], leases)
 
 
 def main() -> int:

@@ -8,7 +8,6 @@ import argparse
 import asyncio
 import gc
 import os
-import resource
 import socket
 import statistics
 import sys
@@ -20,7 +19,7 @@ from typing import NamedTuple
 
 import _policy
 import msgspec
-from _report import Report
+from _report import Report, children_cpu_s
 
 from support.network.netns_lab import Lab, Place, lab
 from wherry.api.objects import EndpointSlice, Service
@@ -34,7 +33,9 @@ from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.portal import portals
 
 FACTS = Facts("10.244.0.0/16")
-FULL_SYNC_S = {"nftables": 0.5, "iptables": 3}
+GOALS = {"nftables": (1.8, 7, 7), "iptables": (1.55, 1.8, 1.8)}
+"""Of a full sync, a replaced endpoint and a new Service: the measured ratios, and a fifth for noise."""
+CHANGES = 15
 Objects = tuple[Service, EndpointSlice]
 
 
@@ -61,10 +62,6 @@ class Cost(NamedTuple):
     floor_s: float
 
 
-def children_s() -> float:
-    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-
-
 class Node:
     """A host with a proxy's rules."""
 
@@ -76,11 +73,11 @@ class Node:
         )
 
     async def sync(self, changed: list[Objects], *, resync: bool = False) -> Cost:
-        began, own, children = time.perf_counter(), time.process_time(), children_s()
+        began, own, children = time.perf_counter(), time.process_time(), children_cpu_s()
         found = {s.metadata.key: portals(s, [one], node="node-1") for s, one in changed}
         await self._checkpoint.update({"IPv4": found}, [])
         await self._rules.apply(found, FACTS, resync=resync)
-        floor_s = children_s() - children
+        floor_s = children_cpu_s() - children
         return Cost(time.perf_counter() - began, time.process_time() - own + floor_s, floor_s)
 
 
@@ -101,20 +98,21 @@ def connect_s(address: str) -> float:
 async def measure(report: Report, mode: str, count: int, made: Lab) -> None:
     large, small = made.hosts
     node, services = Node(large, mode, made.directory), [objects(number) for number in range(count)]
+    full, replaced, added = GOALS[mode]
     wall_s, used_s, floor_s = await node.sync(services)
-    report.add(f"{mode}: full sync of {count} Services", wall_s, "s", f"< {FULL_SYNC_S[mode]}")
+    report.add(f"{mode}: full sync of {count} Services", wall_s, "s")
     report.add(f"{mode}: the same, CPU", used_s, "s")
-    report.add(f"{mode}: the same, to the floor", used_s / floor_s, "x")
+    report.add(f"{mode}: the same, to the floor", used_s / floor_s, "x", f"<= {full}")
     report.add(f"{mode}: resync without drift, CPU", (await node.sync([], resync=True)).cpu_s, "s")
-    for what, changes in (
-        ("one endpoint replaced", [objects(n, moved=True) for n in range(5)]),
-        ("one Service added", [objects(count + n) for n in range(5)]),
+    for what, changes, goal in (
+        ("one endpoint replaced", [objects(n, moved=True) for n in range(CHANGES)], replaced),
+        ("one Service added", [objects(count + n) for n in range(CHANGES)], added),
     ):
         costs = [await node.sync([change]) for change in changes]
         used_s = statistics.median(cost.cpu_s for cost in costs)
-        report.add(f"{mode}: {what}, CPU", 1000 * used_s, "ms", "< 30")
+        report.add(f"{mode}: {what}, CPU", 1000 * used_s, "ms")
         ratio = statistics.median(cost.cpu_s / cost.floor_s for cost in costs)
-        report.add(f"{mode}: {what}, to the floor", ratio, "x")
+        report.add(f"{mode}: {what}, to the floor", ratio, "x", f"<= {goal}")
 
     await Node(small, mode, made.directory).sync(services[-1:])
     for host in (large, small):  # the host itself answers for every endpoint
@@ -124,12 +122,12 @@ async def measure(report: Report, mode: str, count: int, made: Lab) -> None:
     ratios = [
         await large.call(connect_s, last) / await small.call(connect_s, last) for _ in range(15)
     ]
-    goal = "< 1.2" if mode == "nftables" else ""
-    report.add(f"{mode}: handshake, {count} Services to 1", statistics.median(ratios), "x", goal)
+    flat = "< 1.2" if mode == "nftables" else ""
+    report.add(f"{mode}: handshake, {count} Services to 1", statistics.median(ratios), "x", flat)
 
 
 async def measure_all(report: Report, *, small: bool) -> None:
-    for mode in FULL_SYNC_S:
+    for mode in GOALS:
         with tempfile.TemporaryDirectory() as directory:
             async with lab(Path(directory), 2) as made:
                 await measure(report, mode, 200 if small else 5000, made)

@@ -3,6 +3,7 @@
 Decisions are made without the API, for pods of many Deployments onto empty nodes.
 Every pod has requests and a controller, so that spreading counts. In the second round a fifth
 of the pods has a rule: anti-affinity by node, affinity by zone, or a constraint by zone.
+A decision's CPU time is compared with that on 100 nodes, and with that of pods without rules.
 """
 
 import argparse
@@ -12,12 +13,12 @@ from collections import defaultdict
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
-from statistics import quantiles
+from statistics import median, quantiles
 from typing import Any
 
 from _backlog import place
 from _report import Report
-from _slices import ENDPOINTS, delays_ms
+from _slices import ENDPOINTS, delays_s
 from matplotlib.figure import Figure
 
 from support.objects.scheduling import cluster, node, pod
@@ -26,9 +27,12 @@ from wherry.scheduler.core import Bind, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 
-SIZES = ((100, 1000, ">= 1000"), (1000, 5000, ">= 800"), (5000, 5000, ">= 500"))
-"""Nodes, pods of the backlog, and its goal."""
-DECISION_GOALS = {1000: (">= 5000", ">= 500")}
+SIZES = ((100, 1000), (1000, 5000), (5000, 5000))
+"""Nodes, and pods of the backlog."""
+GROWTH_GOALS = {1000: "<= 1.5", 5000: "<= 2.8"}
+RULES_GOALS = {100: "<= 2.1", 1000: "<= 5.6", 5000: "<= 5.4"}
+BACKLOG_GOALS = {100: ">= 1", 1000: ">= 0.7", 5000: ">= 0.55"}
+SLICES_GOAL = "<= 30"
 PODS, DEPLOYMENTS, ZONES, ROUNDS = 500, 40, 3, 3
 ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -93,33 +97,55 @@ def plot(curves: dict[str, list[float]], file: Path) -> None:
     figure = Figure(figsize=(10, 3), layout="constrained")
     for number, (title, values) in enumerate(curves.items(), 1):
         axes = figure.add_subplot(1, len(curves), number, title=title, xlabel="nodes")
-        axes.plot([nodes for nodes, _, _ in SIZES], values, marker="o")
+        axes.plot([nodes for nodes, _ in SIZES], values, marker="o")
         axes.set_ylim(0, max(values) * 1.1)
     figure.savefig(file)
+
+
+def measure(report: Report) -> dict[str, list[float]]:
+    """Report decisions and backlogs; return the curves of the plot."""
+    curves: defaultdict[str, list[float]] = defaultdict(list)
+    for nodes, pods in SIZES:
+        decided, ruled = (decide(nodes, ruled=each) for each in (False, True))
+        decision_ms = curves["decision, ms a pod"]
+        decision_ms.append(1000 / decided)
+        line = f"decisions on {nodes:,} nodes"
+        report.add(line, decided, "pods/s")
+        if goal := GROWTH_GOALS.get(nodes):
+            report.add(f"{line}, CPU to 100 nodes", decision_ms[-1] / decision_ms[0], "x", goal)
+        report.add(f"{line}, a fifth with rules", ruled, "pods/s")
+        report.add(f"{line}, CPU with rules to without", decided / ruled, "x", RULES_GOALS[nodes])
+        created, bound, memory = place(nodes, pods)
+        line = f"a backlog of {pods:,} pods onto {nodes:,} nodes"
+        report.add(line, bound, "pods/s")
+        report.add(f"{line}, to creation", bound / created, "x", BACKLOG_GOALS[nodes])
+        report.add(f"RSS of the scheduler with {nodes:,} nodes", memory, "MB")
+        curves["end to end, ms a pod"].append(1000 / bound)
+        curves["scheduler's memory, MB"].append(memory)
+    return curves
+
+
+def slices(report: Report, changes: int) -> None:
+    delays, writes = zip(*delays_s(changes), strict=True)
+    p99_s = quantiles(delays, n=100, method="inclusive")[98]
+    line = f"slices of {ENDPOINTS:,} endpoints follow a pod"
+    report.add(f"{line}, median", median(delays) * 1000, "ms")
+    report.add(f"{line}, p99", p99_s * 1000, "ms")
+    report.add("the pod's write, median", median(writes) * 1000, "ms")
+    report.add(f"{line}, p99 to the write", p99_s / median(writes), "x", SLICES_GOAL)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--json", type=Path)
     parser.add_argument("--plot", type=Path, help="draw time and memory into this PNG or SVG file")
+    parser.add_argument("--changes", type=int, default=100, help="of a pod's readiness")
     options = parser.parse_args()
+    if not 2 <= options.changes <= ENDPOINTS:
+        parser.error(f"--changes must be from 2 to {ENDPOINTS}")
     report = Report("scheduler")
-    curves: defaultdict[str, list[float]] = defaultdict(list)
-    for nodes, pods, goal in SIZES:
-        plain, mixed = DECISION_GOALS.get(nodes, ("", ""))
-        decided = decide(nodes, ruled=False)
-        report.add(f"decisions on {nodes:,} nodes", decided, "pods/s", plain)
-        line = f"the same, a fifth of the pods with rules, {nodes:,} nodes"
-        report.add(line, decide(nodes, ruled=True), "pods/s", mixed)
-        bound, memory = place(nodes, pods)
-        report.add(f"a backlog of {pods:,} pods onto {nodes:,} nodes", bound, "pods/s", goal)
-        report.add(f"RSS of the scheduler with {nodes:,} nodes", memory, "MB")
-        curves["decision, ms a pod"].append(1000 / decided)
-        curves["end to end, ms a pod"].append(1000 / bound)
-        curves["scheduler's memory, MB"].append(memory)
-    shares = quantiles(delays_ms(), n=100)
-    report.add(f"slices of {ENDPOINTS:,} endpoints follow a pod, median", shares[49], "ms")
-    report.add(f"slices of {ENDPOINTS:,} endpoints follow a pod, p99", shares[98], "ms", "<= 100")
+    curves = measure(report)
+    slices(report, options.changes)
     if options.plot:
         plot(curves, options.plot)
     return report.finish(options.json)

@@ -1,18 +1,22 @@
 """The longest stall that one long request causes in the API server, and a Lease's wait under load.
 
 A stall is the CPU time that the API server uses while one GET of another client waits. The GET is
-repeated for as long as the long request lasts, and the longest stall counts.
+repeated for as long as the long request lasts, and the longest stall counts. Its goal is a ratio
+to a floor, a piece of work that cannot be interrupted: Python's `json` decodes and encodes 1 MB.
 """
 
 import argparse
 import asyncio
 import itertools
+import json
 import os
 import sys
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import orjson
@@ -25,7 +29,7 @@ from wherry.api.errors import UnavailableError
 from wherry.api.kinds import LEASE, NAMESPACE
 from wherry.http import client
 
-GOAL = "<= 0.1"
+GOAL = "<= 4"
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 SECRETS = "/api/v1/namespaces/default/secrets"
 DEFAULT = "/api/v1/namespaces/default"
@@ -59,9 +63,21 @@ def described(count: int) -> dict[str, Any]:
     return {f"f{n}": {"type": "string", "description": "d" * 60} for n in range(count)}
 
 
+def floor_s() -> float:
+    """Return the CPU seconds in which the standard library decodes and encodes a definition of 1 MB."""
+    text, took = json.dumps(definition("large", described(10_000))), []
+    for _ in range(25):
+        began = time.process_time()
+        json.dumps(json.loads(text))
+        took.append(time.process_time() - began)
+    return median(took)
+
+
 class Bench:
     def __init__(self, servers: Servers, report: Report) -> None:
         self.servers = servers
+        self._floor_s = floor_s()
+        report.add("the floor: 1 MB of JSON decoded and encoded", self._floor_s, "s")
         self._report = report
 
     async def send(self, method: str, path: str, body: Any = b"", media: str = "") -> int:
@@ -97,7 +113,8 @@ class Bench:
                 await probe()
                 longest_s = max(longest_s, self.servers.apiserver_cpu_s() - used_s)
                 await asyncio.sleep(0.005)
-        self._report.add(line, longest_s, "s", GOAL)
+        self._report.add(line, longest_s, "s")
+        self._report.add(f"{line}, to the floor", longest_s / self._floor_s, "x", GOAL)
 
     async def stall(self, line: str, *request: Any, status: int = 200) -> None:
         async def work() -> None:
@@ -199,8 +216,9 @@ def main() -> int:
     servers = Servers(os.sched_getaffinity(0), source=options.source)
     try:
         servers.start()
+        bench = Bench(servers, report)
         for name in options.only or PARTS:
-            uvloop.run(PARTS[name](Bench(servers, report)))
+            uvloop.run(PARTS[name](bench))
     finally:
         servers.stop()
     return report.finish(options.json)

@@ -83,8 +83,8 @@ def main() -> int:
     report.add("first cluster: CPU", first_cpu_s, "s")
     report.add("further cluster: start", fork_s * 1000, "ms")
     report.add("further cluster: end", end_s * 1000, "ms")
-    report.add("first cluster / etcd and kube-apiserver", first_s / peer_s, "", "<= 0.5")
-    report.add("further cluster / etcd and kube-apiserver", fork_s / peer_s, "", "<= 0.02")
+    report.add("first cluster / etcd and kube-apiserver", first_s / peer_s, "x", "<= 0.5")
+    report.add("further cluster / etcd and kube-apiserver", fork_s / peer_s, "x", "<= 0.02")
     return report.finish(options.json)
 
 

@@ -1,6 +1,7 @@
 """`wherry up`: cold start, memory and idle CPU of one master, 10,000 pods on 1,000 hollow nodes.
 
-The goals for a master's start, memory and idle CPU are in `scripts/bench versus`.
+The goals for a master's start, memory and idle CPU are in `scripts/bench versus`. Those for many
+nodes are ratios to a cluster of a tenth the size: a cost that grows with the size gives 10.
 """
 
 import argparse
@@ -19,13 +20,22 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from _report import Report, cpu_s, rss_mb, wait_until
+from _report import Report, cpu_s, wait_until
 
-PORT = 21000
+from support.ports import claim_row
+from wherry.machine.plan import PORTS
+
 PODS_A_NODE = 10
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 LONGEST_S = 600.0
 IDLE_S = 20.0
+GOALS = {
+    "CPU until the nodes are Ready": 12,
+    "CPU until the pods are Running": 13,
+    "idle CPU with these pods": 8,
+    "memory with these pods": 4,
+    "CPU until the pods are deleted": 13,
+}
 
 
 class Cluster:
@@ -33,11 +43,12 @@ class Cluster:
 
     def __init__(self, nodes: int) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="wherry-bench-"))
+        self.port = claim_row(len(PORTS))
         self.began = time.perf_counter()
         self.process = subprocess.Popen(
             [
                 *(sys.executable, "-m", "wherry.cli", "up", "--runtime", "hollow"),
-                *("--nodes", str(nodes), "--ports-from", str(PORT)),
+                *("--nodes", str(nodes), "--ports-from", str(self.port)),
                 *("--data-dir", str(self.directory), "--health-port", "0"),
             ],
             stdout=subprocess.DEVNULL,
@@ -53,7 +64,7 @@ class Cluster:
             context.load_cert_chain(pki / "admin.crt", pki / "admin.key")
             self._context = context
         request = urllib.request.Request(  # our own server
-            f"https://127.0.0.1:{PORT}{path}",
+            f"https://127.0.0.1:{self.port}{path}",
             method=method,
             data=None if body is None else json.dumps(body).encode(),
             headers={"Content-Type": "application/json"},
@@ -66,7 +77,7 @@ class Cluster:
         try:
             context = ssl.create_default_context(cafile=str(self.directory / "pki" / "ca.crt"))
             with urllib.request.urlopen(
-                f"https://127.0.0.1:{PORT}/readyz", context=context, timeout=1
+                f"https://127.0.0.1:{self.port}/readyz", context=context, timeout=1
             ) as answer:
                 return bool(answer.status == 200)
         except (OSError, urllib.error.URLError):
@@ -102,6 +113,12 @@ class Cluster:
         shutil.rmtree(self.directory)
 
 
+def pss_mb(pid: int) -> float:
+    """Return a process's memory, in which a page that several share counts in part."""
+    text = Path(f"/proc/{pid}/smaps_rollup").read_text()
+    return int(text.partition("\nPss:")[2].split()[0]) / 1024
+
+
 def cold_start(report: Report) -> None:
     cluster = Cluster(nodes=1)
     try:
@@ -114,11 +131,11 @@ def cold_start(report: Report) -> None:
         pids = cluster.children()
         total = 0.0
         for name, pid in sorted(pids.items()):
-            memory = rss_mb(pid)
+            memory = pss_mb(pid)
             if name != "agent":
                 total += memory
-            report.add(f"RSS of {name}", memory, "MB")
-        report.add("RSS of one master's processes", total, "MB")
+            report.add(f"PSS of {name}", memory, "MB")
+        report.add("PSS of one master's processes", total, "MB")
         idle = idle_percent(pids)
         for name, percent in sorted(idle.items()):
             report.add(f"idle CPU of {name}", percent, "%")
@@ -134,17 +151,23 @@ def idle_percent(pids: dict[str, int]) -> dict[str, float]:
     return {name: (cpu_s(pid) - before[name]) / IDLE_S * 100 for name, pid in pids.items()}
 
 
-def many(report: Report, nodes: int) -> None:
-    """Register nodes, run ten pods on each, rest, and delete the pods."""
+def many(report: Report, nodes: int) -> dict[str, float]:
+    """Register nodes, run ten pods on each, rest, and delete the pods; return the costs of `GOALS`."""
     cluster, replicas = Cluster(nodes), nodes * PODS_A_NODE
+    costs: dict[str, float] = {}
 
-    def phase(what: str, done: Callable[[], bool], goal: str) -> None:
-        pids = cluster.children()
-        before = {name: cpu_s(pid) for name, pid in pids.items()}
-        took_s = wait_until(done, within_s=LONGEST_S, what=what, every_s=1.0)
-        report.add(f"{what} after", took_s, "s", goal)
-        for name, pid in sorted(cluster.children().items()):
-            report.add(f"{what}: CPU of {name}", cpu_s(pid) - before.get(name, 0.0), "s")
+    def total(what: str, parts: dict[str, float], unit: str) -> None:
+        costs[what] = sum(parts.values())
+        report.add(f"{nodes:,} nodes: {what}", costs[what], unit)
+        for name, part in sorted(parts.items()):
+            report.add(f"{nodes:,} nodes: {what}, {name}", part, unit)
+
+    def phase(what: str, done: Callable[[], bool]) -> None:
+        before = {name: cpu_s(pid) for name, pid in cluster.children().items()}
+        took_s = wait_until(done, within_s=LONGEST_S, what=what, every_s=max(0.1, nodes / 1000))
+        report.add(f"{nodes:,} nodes: {what} after", took_s, "s")
+        used = {name: cpu_s(pid) - before.get(name, 0) for name, pid in cluster.children().items()}
+        total(f"CPU until {what}", used, "s")
 
     def available() -> int:
         status = cluster.call("GET", f"{DEPLOYMENTS}/many").get("status", {})
@@ -152,25 +175,20 @@ def many(report: Report, nodes: int) -> None:
 
     try:
         wait_until(cluster.ready, within_s=60, what="/readyz")
-        phase(f"{nodes:,} nodes Ready", lambda: cluster.ready_nodes() == nodes, "<= 60")
+        phase("the nodes are Ready", lambda: cluster.ready_nodes() == nodes)
         cluster.call("POST", DEPLOYMENTS, deployment(replicas))
-        phase(f"{replicas:,} pods Running", lambda: available() == replicas, "<= 60")
-        time.sleep(IDLE_S)  # events are still being written
+        phase("the pods are Running", lambda: available() == replicas)
+        time.sleep(max(5.0, IDLE_S * nodes / 1000))  # events are still being written
         pids = {**cluster.children(), "up": cluster.process.pid}
-        idle = idle_percent(pids)
-        for name, pid in sorted(pids.items()):
-            report.add(f"with these pods: idle CPU of {name}", idle[name], "%")
-            report.add(f"with these pods: RSS of {name}", rss_mb(pid), "MB")
-        report.add("with these pods: idle CPU", sum(idle.values()), "%", "< 30")
-        report.add("with these pods: RSS", sum(map(rss_mb, pids.values())), "MB", "< 1500")
+        total("idle CPU with these pods", idle_percent(pids), "%")
+        total("memory with these pods", {name: pss_mb(pid) for name, pid in pids.items()}, "MB")
         cluster.call("DELETE", f"{DEPLOYMENTS}/many")
         phase(
-            f"{replicas:,} pods deleted",
-            lambda: not cluster.call("GET", "/api/v1/pods?limit=1")["items"],
-            "<= 90",
+            "the pods are deleted", lambda: not cluster.call("GET", "/api/v1/pods?limit=1")["items"]
         )
     finally:
         cluster.stop()
+    return costs
 
 
 def deployment(replicas: int) -> dict[str, Any]:
@@ -188,11 +206,15 @@ def main() -> int:
     parser.add_argument("--json", type=Path)
     parser.add_argument("--nodes", type=int, default=1000, help="the goals are for 1,000")
     options = parser.parse_args()
+    if options.nodes < 10:
+        parser.error("--nodes must be at least 10")
     cores = sorted(os.sched_getaffinity(0))[:2]
     os.sched_setaffinity(0, cores)  # the figures are for two cores
     report = Report("up")
     cold_start(report)
-    many(report, options.nodes)
+    small, large = (many(report, nodes) for nodes in (options.nodes // 10, options.nodes))
+    for what, goal in GOALS.items():
+        report.add(f"{what}, to a tenth the size", large[what] / small[what], "x", f"<= {goal}")
     return report.finish(options.json)
 
 

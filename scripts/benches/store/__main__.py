@@ -1,4 +1,4 @@
-"""Measures the store against Debian's etcd on this machine, in the same run, alternating.
+"""Measures the store against the etcd on PATH, in the same run, alternating.
 
     scripts/bench store [PART ...] [--quick] [--json FILE] [--plot FILE.png] [--seconds S]
 
@@ -14,6 +14,7 @@ nothing, and it exits with 0.
 
 import argparse
 import asyncio
+import subprocess
 import sys
 from pathlib import Path
 
@@ -36,6 +37,7 @@ class Options(argparse.Namespace):
     plot: Path | None
     seconds: float
     rounds: int
+    kills: int
 
 
 async def bench(report: Report, options: Options) -> None:
@@ -57,7 +59,7 @@ async def bench(report: Report, options: Options) -> None:
             if "watch" in parts:
                 await watching(report, both, seconds)
     if "failover" in parts:
-        await failover(report, 2 if options.quick else 20)
+        await failover(report, options.kills)
     if "size" in parts:
         keys, rewrites = (1000, 1) if options.quick else (100_000, 3)
         await size(report, keys, rewrites)
@@ -75,11 +77,13 @@ def main() -> int:
     parser.add_argument("--plot", type=Path, help="draw latency over throughput here")
     parser.add_argument("--seconds", type=float, default=3.0, help="of each measurement")
     parser.add_argument("--rounds", type=int, default=2, help="of each; the better counts")
+    parser.add_argument("--kills", type=int, default=20, help="of a leader, for the failover")
     options = parser.parse_args(namespace=Options())
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(PARTS)}")
     if options.quick:
-        options.seconds, options.rounds = 0.3, 1
+        options.seconds, options.rounds, options.kills = 0.3, 1, 2
+    print(subprocess.check_output(["etcd", "--version"], text=True).splitlines()[0], flush=True)
     report = Report("store")
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(bench(report, options))

@@ -1,32 +1,53 @@
-"""How long nobody can write: after kill -9 of the leader, and when it hands over."""
+"""How long nobody can write: after kill -9 of the leader, and when it hands over.
+
+The peer of both is etcd after kill -9 of its leader, with the store's heartbeat and election timeout.
+"""
 
 import asyncio
 import contextlib
 import signal
 import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 from itertools import pairwise
 from typing import Protocol
 
+import grpc
 from _report import Report
 from store.load import quantile
-from store.rig import caught_up, etcdctl, leader_of
+from store.rig import Etcd, caught_up, etcd_cluster, etcdctl, leader_of, wait_for
 
 from support.store.real.process import Processes, cluster
 from wherry.store.kv import Put
-from wherry.store.rpc.client import StoreClient
+from wherry.wire.etcd.rpc_pb2 import PutRequest
+from wherry.wire.etcd.rpc_pb2_grpc import KVStub
+
+_ATTEMPT_S = 0.05
 
 
 class Gaps:
     """Writes all the time, one after the other, and remembers when each was acknowledged."""
 
-    def __init__(self, client: StoreClient) -> None:
-        self._client = client
+    def __init__(self, put: Callable[[], Awaitable[object]]) -> None:
+        self._put = put
         self._done: list[float] = []
 
-    async def write(self) -> None:
+    @contextlib.asynccontextmanager
+    async def writing(self) -> AsyncIterator[None]:
+        """Write until the block ends."""
+        async with asyncio.TaskGroup() as tasks:
+            task = tasks.create_task(self._write())
+            yield
+            task.cancel()
+
+    async def _write(self) -> None:
         while True:
-            await self._client.txn([], [Put(b"/failover", b"1")])
+            await self._put()
             self._done.append(time.perf_counter())
+
+    async def next_write(self) -> None:
+        """Wait until another write is acknowledged."""
+        count = len(self._done)
+        await wait_for(lambda: len(self._done) > count, within_s=30, what="a write")
 
     def longest_s(self, since: float) -> float:
         """Return the longest time without an acknowledged write that ended after `since`."""
@@ -39,20 +60,46 @@ class Gaps:
 async def _gap(processes: Processes, first: str, act: "Act", *, leader: str) -> float:
     """Return how long a client that prefers `first` could not write around `act`."""
     client = processes.client(first, timeout_s=30)
-    gaps = Gaps(client)
-    writing = asyncio.ensure_future(gaps.write())
+    gaps = Gaps(lambda: client.txn([], [Put(b"/failover", b"1")]))
     try:
-        await asyncio.sleep(0.2)
-        began = time.perf_counter()
-        await act(processes, leader)
-        await leader_of(processes, but=leader)
-        await asyncio.sleep(0.3)
+        async with gaps.writing():
+            await asyncio.sleep(0.2)
+            began = time.perf_counter()
+            await act(processes, leader)
+            await leader_of(processes, but=leader)
+            await asyncio.sleep(0.3)
+            await gaps.next_write()
         return gaps.longest_s(began)
     finally:
-        writing.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await writing
         await client.close()
+
+
+async def _etcd_gap(etcd: Etcd) -> float:
+    """Return how long a client of a follower could not write around kill -9 of the leader."""
+    leader, follower, _ = await etcd.leader_first()
+
+    async def put() -> None:
+        # A follower forwards a write to the dead leader, and etcd would give it up only after seconds.
+        while True:
+            try:
+                await stub.Put(PutRequest(key=b"/failover", value=b"1"), timeout=_ATTEMPT_S)
+            except grpc.aio.AioRpcError:
+                await asyncio.sleep(0.005)
+            else:
+                return
+
+    gaps = Gaps(put)
+    async with grpc.aio.insecure_channel(follower, [("grpc.enable_http_proxy", 0)]) as channel:
+        stub = KVStub(channel)
+        async with gaps.writing():
+            await gaps.next_write()
+            await asyncio.sleep(0.2)
+            began = time.perf_counter()
+            etcd.kill(leader)
+            await asyncio.sleep(0.3)
+            await gaps.next_write()
+    etcd.start_missing()
+    return gaps.longest_s(began)
 
 
 class Act(Protocol):
@@ -117,8 +164,15 @@ async def failover(report: Report, count: int) -> None:
             ),
             "move-leader": await trials(processes, MoveLeader(), max(2, count // 4), near=False),
         }
-    report.add(f"failover after kill -9, p50 of {count}", quantile(killed, 0.5), "s", "< 1")
-    report.add(f"failover after kill -9, max of {count}", max(killed), "s", "< 2")
+    async with etcd_cluster("--heartbeat-interval=100", "--election-timeout=500") as etcd:
+        etcd_s = quantile([await _etcd_gap(etcd) for _ in range(count)], 0.5)
+    report.add(f"failover after kill -9, p50 of {count}, etcd", etcd_s, "s")
+    for what, gap_s, goal in (("p50", quantile(killed, 0.5), 1.7), ("max", max(killed), 3.3)):
+        line = f"failover after kill -9, {what} of {count}"
+        report.add(line, gap_s, "s")
+        report.add(f"{line}, of etcd's p50", gap_s / etcd_s, "x", f"<= {goal}")
     for name, gaps in planned.items():
-        report.add(f"hand-over, {name}, p50", quantile(gaps, 0.5) * 1e3, "ms")
-        report.add(f"hand-over, {name}, max", max(gaps) * 1e3, "ms", "< 100")
+        line = f"hand-over, {name}"
+        report.add(f"{line}, p50", quantile(gaps, 0.5) * 1e3, "ms")
+        report.add(f"{line}, max", max(gaps) * 1e3, "ms")
+        report.add(f"{line}, max, of etcd's failover", max(gaps) / etcd_s, "x", "<= 0.17")

@@ -1,10 +1,9 @@
-"""Two clusters of three on this machine: ours, and Debian's etcd; the same disk, fsync on."""
+"""Two clusters of three on this machine: ours, and the etcd on PATH; the same disk, fsync on."""
 
 import asyncio
 import contextlib
 import json
 import os
-import shutil
 import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -78,12 +77,14 @@ class Pair:
 @contextlib.asynccontextmanager
 async def pair() -> AsyncIterator[Pair]:
     """Run both until the block ends."""
-    async with cluster(3) as processes, _etcd_cluster() as (endpoints, etcd_pids):
+    async with cluster(3) as processes, etcd_cluster() as peer:
         leader = await leader_of(processes)
         follower = next(name for name in processes.names if name != leader)
         near = StoreClient([processes.socket(leader)], Sockets(), SystemRandom())
         far = StoreClient([processes.socket(follower)], Sockets(), SystemRandom())
+        endpoints = await peer.leader_first()
         etcd = EtcdStore(endpoints, SystemRandom())
+        etcd_pids = [peer.processes[each].pid for each in endpoints]
         pids = [one.pid for one in processes.processes.values()]
         try:
             yield Pair(processes, leader, follower, near, far, etcd, pids, etcd_pids)
@@ -92,41 +93,55 @@ async def pair() -> AsyncIterator[Pair]:
                 await store.close()
 
 
-@contextlib.asynccontextmanager
-async def _etcd_cluster() -> AsyncIterator[tuple[list[str], list[int]]]:
-    """Yields endpoints (the leader first) and pids."""
-    directory = Path(tempfile.mkdtemp(prefix="wherry-bench-etcd-"))
-    ports = claim(6)
-    names = [f"e{n}" for n in range(3)]
-    peers = {n: f"http://127.0.0.1:{ports[2 * i + 1]}" for i, n in enumerate(names)}
-    everyone = ",".join(f"{name}={url}" for name, url in peers.items())
-    processes = []
-    try:
-        for i, name in enumerate(names):
-            url = f"http://127.0.0.1:{ports[2 * i]}"
-            with (directory / f"{name}.log").open("wb") as log:
-                processes.append(
-                    subprocess.Popen(  # noqa: ASYNC220  # before anything is measured
-                        [
-                            *("etcd", "--name", name, "--data-dir", str(directory / name)),
-                            *("--listen-client-urls", url, "--advertise-client-urls", url),
-                            *("--listen-peer-urls", peers[name]),
-                            *("--initial-advertise-peer-urls", peers[name]),
-                            *("--initial-cluster", everyone, "--log-level", "error"),
-                        ],
-                        stdout=log,
-                        stderr=log,
-                    )
+class Etcd:
+    """Three members of etcd, each named by its endpoint."""
+
+    def __init__(self, directory: Path, flags: Sequence[str]) -> None:
+        addresses = [f"127.0.0.1:{port}" for port in claim(6)]
+        self._peers = dict(zip(addresses[:3], addresses[3:], strict=True))
+        self._directory = directory
+        self._flags = flags
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    def start_missing(self) -> None:
+        """Start those that do not run."""
+        everyone = ",".join(f"{name}=http://{peer}" for name, peer in self._peers.items())
+        for name in self._peers.keys() - self.processes.keys():
+            url, peer = f"http://{name}", f"http://{self._peers[name]}"
+            with (self._directory / f"{name}.log").open("ab") as log:
+                self.processes[name] = subprocess.Popen(
+                    [
+                        *("etcd", "--name", name, "--data-dir", str(self._directory / name)),
+                        *("--listen-client-urls", url, "--advertise-client-urls", url),
+                        *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
+                        *("--initial-cluster", everyone, "--log-level", "error", *self._flags),
+                    ],
+                    stdout=log,
+                    stderr=log,
                 )
-        endpoints = [f"127.0.0.1:{ports[2 * i]}" for i in range(3)]
-        leader = await _etcd_leader(endpoints)
-        ordered = sorted(range(3), key=lambda i: endpoints[i] != leader)
-        yield [endpoints[i] for i in ordered], [processes[i].pid for i in ordered]
-    finally:
-        for process in processes:
-            process.kill()
-            process.wait()
-        shutil.rmtree(directory, ignore_errors=True)
+
+    def kill(self, name: str) -> None:
+        process = self.processes.pop(name)
+        process.kill()
+        process.wait()
+
+    async def leader_first(self) -> list[str]:
+        """Return the endpoints, once all answer and one leads."""
+        leader = await _etcd_leader(list(self._peers))
+        return sorted(self._peers, key=lambda name: name != leader)
+
+
+@contextlib.asynccontextmanager
+async def etcd_cluster(*flags: str) -> AsyncIterator[Etcd]:
+    """Run etcd until the block ends."""
+    with tempfile.TemporaryDirectory(prefix="wherry-bench-etcd-") as directory:
+        etcd = Etcd(Path(directory), flags)
+        try:
+            etcd.start_missing()
+            yield etcd
+        finally:
+            for name in list(etcd.processes):
+                etcd.kill(name)
 
 
 async def _etcd_leader(endpoints: Sequence[str]) -> str:
@@ -142,7 +157,7 @@ async def _etcd_leader(endpoints: Sequence[str]) -> str:
 
 
 async def etcdctl(arguments: Sequence[str]) -> "subprocess.CompletedProcess[str]":
-    """Run Debian's etcdctl."""
+    """Run etcdctl."""
     return await asyncio.to_thread(
         subprocess.run,
         ["etcdctl", *arguments],

@@ -1,4 +1,7 @@
-"""100,000 keys of 2 KB: memory, disk after churn, restart, an empty member that catches up."""
+"""100,000 keys of 2 KB: memory, disk after churn, restart, an empty member that catches up.
+
+A restart and a member's catching up are ratios to the time in which the keys were first written.
+"""
 
 import asyncio
 import contextlib
@@ -72,7 +75,8 @@ async def size(report: Report, keys: int, rewrites: int) -> None:
         client = processes.client(timeout_s=60)
         peak = Peak(processes)
         looking = asyncio.ensure_future(peak.look())
-        report.add(f"{name}: written in", await fill(client, keys), "s")
+        written_s = await fill(client, keys)
+        report.add(f"{name}: written in", written_s, "s")
         report.add(
             f"{name}: every key rewritten {rewrites}x", await fill(client, keys, rewrites), "s"
         )
@@ -84,11 +88,11 @@ async def size(report: Report, keys: int, rewrites: int) -> None:
         report.add(f"{name}: disk at most, of live data", peak.mb / live_mb, "x")
         looking.cancel()
         await client.close()
-        await _restart(report, name, processes)
-        await _catch_up(report, name, processes)
+        await _restart(report, name, processes, written_s)
+        await _catch_up(report, name, processes, written_s)
 
 
-async def _restart(report: Report, name: str, processes: Processes) -> None:
+async def _restart(report: Report, name: str, processes: Processes, written_s: float) -> None:
     """One follower: process start to an answered linearizable read of its own."""
     leader = await leader_of(processes)
     follower = next(each for each in processes.names if each != leader)
@@ -96,7 +100,9 @@ async def _restart(report: Report, name: str, processes: Processes) -> None:
     began = time.perf_counter()
     processes.start(follower)
     await caught_up(processes, follower)
-    report.add(f"{name}: restart of a member to serving", time.perf_counter() - began, "s", "< 3")
+    took_s = time.perf_counter() - began
+    report.add(f"{name}: restart of a member to serving", took_s, "s")
+    report.add(f"{name}: restart, of writing them", took_s / written_s, "x", "<= 0.5")
     for each in processes.names:
         processes.kill(each)
     began = time.perf_counter()
@@ -105,7 +111,7 @@ async def _restart(report: Report, name: str, processes: Processes) -> None:
     report.add(f"{name}: restart of all three to serving", time.perf_counter() - began, "s")
 
 
-async def _catch_up(report: Report, name: str, processes: Processes) -> None:
+async def _catch_up(report: Report, name: str, processes: Processes, written_s: float) -> None:
     """A wiped member comes back while somebody writes."""
     leader = await leader_of(processes)
     for each in processes.names:
@@ -129,7 +135,9 @@ async def _catch_up(report: Report, name: str, processes: Processes) -> None:
     began = time.perf_counter()
     processes.start(follower)
     await caught_up(processes, follower)
-    report.add(f"{name}: an empty member catches up", time.perf_counter() - began, "s", "< 10")
+    took_s = time.perf_counter() - began
+    report.add(f"{name}: an empty member catches up", took_s, "s")
+    report.add(f"{name}: catching up, of writing them", took_s / written_s, "x", "<= 1.5")
     report.add(f"{name}: writes meanwhile p50", quantile(took, 0.5) * 1e3, "ms")
     report.add(f"{name}: writes meanwhile p99", quantile(took, 0.99) * 1e3, "ms")
     report.add(f"{name}: writes meanwhile, longest", max(took) * 1e3, "ms")

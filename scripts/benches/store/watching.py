@@ -2,10 +2,12 @@
 
 The watchers live in processes of their own and decode no more of an event than its
 revision: a client in Python that made objects of all would cost more than the servers.
+The floor of an event's cost is one `send` of its value; that of its delay, the answer to its put.
 """
 
 import asyncio
 import multiprocessing
+import socket
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -106,18 +108,37 @@ async def _watch(pipe: Pipe, endpoints: Sequence[str], start: int, *, timed: boo
         connection.close()
 
 
-async def _write(pair: Pair, seconds: float) -> int:
-    """Write at an even pace; return how many."""
-    count = int(seconds * WRITES_PER_S)
+async def _write(pair: Pair, seconds: float) -> list[float]:
+    """Write at an even pace; return how long each write took."""
+    took: list[float] = []
+
+    async def put(key: bytes, value: bytes, sent: float) -> None:
+        await pair.near.txn([], [Put(key, value)])
+        took.append(time.perf_counter() - sent)
+
     loop = asyncio.get_running_loop()
     began = loop.time()
     async with asyncio.TaskGroup() as tasks:
-        for n in range(count):
+        for n in range(int(seconds * WRITES_PER_S)):
             await asyncio.sleep(max(0.0, began + n / WRITES_PER_S - loop.time()))
             stamp = b"@%018.6f" % time.time()  # noqa: TID251  # between processes
             value = stamp + bytes(1024 - len(stamp))
-            tasks.create_task(pair.near.txn([], [Put(b"/watch/%d" % (n % 50), value)]))
-    return count
+            tasks.create_task(put(b"/watch/%d" % (n % 50), value, time.perf_counter()))
+    return took
+
+
+def _send_s() -> float:
+    """Return the CPU seconds in which 1 KB is sent to a Unix socket."""
+    value, costs = bytes(1024), []
+    sender, receiver = socket.socketpair()
+    with sender, receiver:
+        for _ in range(1000):
+            began = time.thread_time()
+            for _ in range(50):
+                sender.send(value)
+            costs.append((time.thread_time() - began) / 50)
+            receiver.recv(50 * len(value), socket.MSG_WAITALL)
+    return quantile(costs, 0.5)
 
 
 async def watching(report: Report, pair: Pair, seconds: float) -> None:
@@ -140,7 +161,8 @@ async def watching(report: Report, pair: Pair, seconds: float) -> None:
         await asyncio.to_thread(pipe.recv)
     pids = [pair.processes.processes[name].pid for name in followers]
     used, leader_used = cpu_of(pids), cpu_of([pair.processes.processes[pair.leader].pid])
-    count = await _write(pair, seconds)
+    puts = await _write(pair, seconds)
+    count = len(puts)
     for pipe in pipes:
         pipe.send(count)
     answers: list[tuple[Seen, list[float]]] = [await asyncio.to_thread(p.recv) for p in pipes]
@@ -151,10 +173,13 @@ async def watching(report: Report, pair: Pair, seconds: float) -> None:
     delivered = sum(seen.events for seen, _ in answers)
     lags = [lag for _, some in answers for lag in some]
     name = f"watch, {WATCHERS} watchers, {WRITES_PER_S} writes/s"
-    report.add(f"{name}: CPU of followers per event", used / delivered * 1e6, "us", "< 15")
+    report.add(f"{name}: CPU of followers per event", used / delivered * 1e6, "us")
+    report.add(f"{name}: the same, of one send", used / delivered / _send_s(), "x", "<= 8")
     report.add(f"{name}: CPU of the leader per write", leader_used / count * 1e6, "us")
     report.add(f"{name}: lost", count * WATCHERS - delivered, "events", "<= 0")
     report.add(f"{name}: out of order", sum(s.misplaced for s, _ in answers), "frames", "<= 0")
     report.add(f"{name}: cancelled", sum(s.cancelled for s, _ in answers), "watches", "<= 0")
     report.add(f"{name}: put to event p50", quantile(lags, 0.5) * 1e3, "ms")
-    report.add(f"{name}: put to event p99", quantile(lags, 0.99) * 1e3, "ms", "< 20")
+    report.add(f"{name}: put to event p99", quantile(lags, 0.99) * 1e3, "ms")
+    late = quantile(lags, 0.99) / quantile(puts, 0.99)
+    report.add(f"{name}: the same, of the put's p99", late, "x", "<= 2")
