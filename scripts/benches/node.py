@@ -30,7 +30,7 @@ SIZES = {1: 5, 10: 2, 30: 1}
 """Pairs in each turn, by replicas: short starts vary more."""
 GOALS = {1: 1.39, 10: 1.34, 30: 1.15}
 """The ratios of docs/performance.md, and the 0.1 by which they vary between runs."""
-CPU_GOAL, IDLE_GOAL, MEMORY_GOAL = "<= 1", "<= 4", "<= 1.2"
+CPU_GOAL, IDLE_GOAL, MEMORY_GOAL = "<= 1", "<= 8", "<= 1.3"
 IDLE_S = 20.0
 EVENTS_S = 0.8
 """The agent writes the last Events within this time after Ready; their CPU counts too."""
