@@ -93,7 +93,9 @@ class Bench:
 
     async def config_maps(self) -> None:
         """Create, get, update and delete."""
-        made = 0
+        made = 100  # these are read and updated; a short phase would create fewer
+        for number in range(made):
+            await ask(self.connections[0], "POST", CONFIG_MAPS, config_map(number))
         for clients in (1, 16, 64):
             made += await self.phase(
                 "create ConfigMap 1 KB",
