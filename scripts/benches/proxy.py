@@ -33,7 +33,7 @@ from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.portal import portals
 
 FACTS = Facts("10.244.0.0/16")
-GOALS = {"nftables": (1.8, 7, 7), "iptables": (1.55, 1.8, 1.8)}
+GOALS = {"nftables": (1.8, 7.3, 5.9), "iptables": (1.6, 1.8, 1.8)}
 """Of a full sync, a replaced endpoint and a new Service: the measured ratios, and a fifth for noise."""
 CHANGES = 15
 Objects = tuple[Service, EndpointSlice]
