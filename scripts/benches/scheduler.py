@@ -32,7 +32,7 @@ SIZES = ((100, 1000), (1000, 5000), (5000, 5000))
 GROWTH_GOALS = {1000: "<= 1.5", 5000: "<= 2.8"}
 RULES_GOALS = {100: "<= 2.1", 1000: "<= 5.6", 5000: "<= 5.4"}
 BACKLOG_GOALS = {100: ">= 1", 1000: ">= 0.7", 5000: ">= 0.55"}
-SLICES_GOAL = "<= 30"
+SLICES_GOAL = "<= 19"
 PODS, DEPLOYMENTS, ZONES, ROUNDS = 500, 40, 3, 3
 ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

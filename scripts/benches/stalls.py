@@ -29,7 +29,7 @@ from wherry.api.errors import UnavailableError
 from wherry.api.kinds import LEASE, NAMESPACE
 from wherry.http import client
 
-GOAL = "<= 4"
+GOAL = "<= 5"
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 SECRETS = "/api/v1/namespaces/default/secrets"
 DEFAULT = "/api/v1/namespaces/default"

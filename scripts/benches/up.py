@@ -30,9 +30,9 @@ DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 LONGEST_S = 600.0
 IDLE_S = 20.0
 GOALS = {
-    "CPU until the nodes are Ready": 12,
+    "CPU until the nodes are Ready": 8,
     "CPU until the pods are Running": 13,
-    "idle CPU with these pods": 8,
+    "idle CPU with these pods": 3.5,
     "memory with these pods": 4,
     "CPU until the pods are deleted": 13,
 }

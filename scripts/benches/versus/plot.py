@@ -20,9 +20,9 @@ def draw(
             if codec in ratios[row]
         }
         drawn = axes.barh(list(bars), list(bars.values()), height=0.4, label=f"{codec} client")
-        axes.bar_label(drawn, fmt="%.2f", padding=3, fontsize=8)
-    places = [rows.index(row) - 0.2 * (len(ratios[row]) > 1) for row in goals]
-    axes.scatter(list(goals.values()), places, marker="|", color="black", label="goal", zorder=3)
+        axes.bar_label(drawn, fmt="%.2f", label_type="center", color="white", fontsize=8)
+    places = [rows.index(row) - 0.3 - 0.2 * (len(ratios[row]) > 1) for row in goals]
+    axes.scatter(list(goals.values()), places, s=16, marker="v", color="black", label="goal")
     axes.axvline(1, color="grey", linewidth=0.8)
     axes.set_yticks(range(len(rows)), rows)
     axes.invert_yaxis()
