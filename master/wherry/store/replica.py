@@ -70,6 +70,7 @@ log = logging.getLogger(__name__)
 _STEP_S = 0.1  # of the housekeeping ...
 _IDLE_STEP_S = 0.5  # ... when there is nothing that it would have to be in time for
 _PROPOSE_AGAIN_S = 1.0  # an Expire or Compact that got lost is proposed again
+_SWEEP_AHEAD = 256  # a turn frees so many more revisions than it applies, so a sweep always ends
 _HISTORY_S = 3.0  # near the quota, history is kept for at least so long: watchers catch up
 
 _FORWARDED = (
@@ -386,7 +387,7 @@ class Replica:
     def _on_applied(self) -> None:
         self._show_revision()
         self.hub.advance()
-        self.state.sweep()
+        self.state.sweep(max(0, self.node.applied - self.last_applied) + _SWEEP_AHEAD)
         self._members.step()
         self.last_applied = self.node.applied
         if self.shortage.refusing or self.quota.exceeded(self.state.size_bytes):
@@ -446,7 +447,13 @@ class Replica:
         self.shortage = shortage(self.quota, space, self.shortage)
 
     def _may_snapshot(self) -> bool:
-        """Tell whether to snapshot: a member that the quorum needs avoids a failure on a full disk."""
+        """Tell whether to snapshot: a member that the quorum needs avoids a failure on a full disk.
+
+        Compacted revisions are freed first, because none can be while a snapshot is read. Under
+        many writes one snapshot would follow another, and the memory would grow without bound.
+        """
+        if not (self.state.swept or self.state.pins):
+            return False
         needed = snapshot_room_bytes(self.state.size_bytes)
         return self.free_bytes is None or self.free_bytes() > needed or self.node.spare
 

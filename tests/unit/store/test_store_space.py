@@ -10,6 +10,7 @@ import pytest
 from support.store.world import StoreWorld
 from support.virtual_loop import run, until
 from wherry.store.kv import DeleteRange, Nested, NoSpaceError, Op, Put, Range
+from wherry.store.mvcc.compaction import Compaction
 from wherry.store.mvcc.entry import (
     NOBODY,
     NOSPACE,
@@ -252,6 +253,28 @@ def test_filling_a_store_writes_a_bounded_multiple_of_it_in_snapshots() -> None:
             await asyncio.sleep(0.01)
             written |= {name: world.disks["m1"].size(name) for name in snapshots(world)}
         assert 300_000 < sum(written.values()) < 7 * 300_000
+        await world.stop()
+
+    run(main())
+
+
+def test_snapshots_that_follow_each_other_leave_time_to_free_old_revisions() -> None:
+    class World(StoreWorld):
+        def config(self, name: str) -> RaftConfig:
+            return replace(super().config(name), snapshot_count=10**6, snapshot_log_bytes=2000)
+
+    async def main() -> None:
+        world = World(ONE, Random(1), compaction=Compaction(interval_s=0.5, retain=10))
+        world.start_all()
+        client, sizes, taken = world.client("m1"), [], set()
+        world.disks["m1"].slow_s = 0.2  # the next snapshot is due before this one is written
+        for number in range(1500):
+            await client.txn([], [Put(b"/%d" % (number % 10), bytes(1000))])
+            await asyncio.sleep(0.01)
+            sizes.append(world.replicas["m1"].state.size_bytes)
+            taken.update(snapshots(world))
+        assert max(sizes) < 400_000, "of 1,500,000 that were written"
+        assert len(taken) > 5
         await world.stop()
 
     run(main())
