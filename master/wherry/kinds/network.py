@@ -154,7 +154,11 @@ class IngressClassStrategy(Strategy):
         ("spec.controller", REQUIRED, check_domain_path),
         ("spec.parameters", _REFERENCE, _scope),
     )
-    fixed = ("spec.controller",)
+
+    def validate_update(self, new: Object, old: Object) -> list[Cause]:
+        """Keep the controller; one that is taken away is shown as empty."""
+        now, was = (each.get("spec", {}).get("controller", "") for each in (new, old))
+        return [] if now == was else [fields.invalid("spec.controller", now, fields.IMMUTABLE)]
 
 
 def _policy_types(spec: Object) -> None:

@@ -228,3 +228,8 @@ def test_an_autoscaler_needs_policies_where_it_lists_them():
             await w.create(kinds.HORIZONTAL_POD_AUTOSCALER, "default", name="x", spec=sent)
 
     in_world(story)
+
+
+def test_a_controller_that_is_taken_away_is_shown_as_empty():
+    found = step_refused(address("IngressClass"), SAMPLES["IngressClass"], spec(controller=None))
+    assert 'spec.controller: Invalid value: "": field is immutable' in found
