@@ -115,7 +115,8 @@ def tab(
             yield page
         finally:
             print(*problems, sep="\n", end="", file=sys.stderr)
-    assert problems == []
+    # Chromium ends its requests when the machine gains an address, as by a lab of another test.
+    assert [each for each in problems if not each.endswith("net::ERR_NETWORK_CHANGED")] == []
 
 
 def go(page: Page, url: str) -> None:
