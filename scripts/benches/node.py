@@ -29,7 +29,7 @@ LAB = "nodebench"
 SIZES = {1: 5, 10: 2, 30: 1}
 """Pairs in each turn, by replicas: short starts vary more."""
 GOALS = {1: 1.39, 10: 1.34, 30: 1.15}
-"""The ratios of docs/performance.md, and the 0.1 by which they vary between runs."""
+"""The accepted ratios, and the 0.1 by which they vary between runs."""
 CPU_GOAL, IDLE_GOAL, MEMORY_GOAL = "<= 1", "<= 8", "<= 1.3"
 IDLE_S = 20.0
 EVENTS_S = 0.8

@@ -99,6 +99,7 @@ def test_what_an_earlier_release_stored_can_still_be_changed():
             namespace = old["metadata"]["namespace"] = "default" if row.kind.namespaced else ""
             await w.store.txn((), [Put(row.key(namespace, "sample"), encode(old))])
             await w.api.patch(row.kind, "sample", b'{"metadata":{"labels":{"a":"b"}}}', namespace)
+            assert (await w.get(row.kind, "sample", namespace))["metadata"]["labels"]["a"] == "b"
 
     in_world(story)
 

@@ -169,10 +169,17 @@ def test_what_is_refused_only_when_it_is_written(text, message):
 
 
 @pytest.mark.parametrize(
-    "text", ["[[], [1]]", "[dyn(1), object.a]", "[?object.?a, 1]", "'%s%d'.format(['a', 1])"]
+    ("text", "value"),
+    [
+        ("[[], [1]]", [[], [1]]),
+        ("[dyn(1), object.a]", [1, 2]),
+        ("[?object.?a, 1]", [2, 1]),
+        ("'%s%d'.format(['a', 1])", "a1"),
+    ],
 )
-def test_what_only_looks_mixed(text):
+def test_what_only_looks_mixed(text, value):
     Compiler({}, strict=True).compile(text, ANYTHING)
+    assert run(text, {"a": 2}) == value
 
 
 def test_the_last_variable_of_a_name_counts():

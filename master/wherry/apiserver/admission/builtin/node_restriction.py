@@ -170,9 +170,8 @@ def _new_node(node: str, new: Object) -> str:
 
 
 def _changed_node(node: str, new: Object, old: Object) -> str:
-    source = new.get("spec", {}).get(
-        "configSource"
-    )  # dropped, unless an earlier release stored one
+    # `configSource` is dropped before admission, unless an earlier release stored one.
+    source = new.get("spec", {}).get("configSource")
     if source not in (None, old.get("spec", {}).get("configSource")):
         return f'node "{node}" is not allowed to update configSource to a new non-nil configSource'
     # With an owner that is gone, a Node would be deleted, and could register without its taints.
