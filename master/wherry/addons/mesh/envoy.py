@@ -42,12 +42,16 @@ def secrets() -> list[Json]:
 
 def client_tls(servers: Iterable[str]) -> Json:
     """Return mutual TLS that accepts only servers with one of these identities."""
-    context = _tls([{"exact": each} for each in sorted(servers)])
+    context = _tls([{"exact": each} for each in sorted(servers)], alpn_protocols=[mesh.ALPN])
     return extension("tls", "transport_sockets.tls.v3.UpstreamTlsContext", **context)
 
 
 def server_tls(callers: list[Json] | None) -> Json:
-    """Return mutual TLS for these identities, or all of the mesh; each connection is checked anew."""
+    """Return mutual TLS for these identities, or all of the mesh; each connection is checked anew.
+
+    The ALPN that a caller offers chooses the filter chain, but the server must not agree on it:
+    Envoy looks for the preface of HTTP/2 only where no ALPN was agreed, and else speaks HTTP/1.
+    """
     return extension(
         "tls",
         "transport_sockets.tls.v3.DownstreamTlsContext",
@@ -58,11 +62,11 @@ def server_tls(callers: list[Json] | None) -> Json:
     )
 
 
-def _tls(peers: list[Json]) -> Json:
+def _tls(peers: list[Json], **fields: Any) -> Json:
     names = [{"san_type": "URI", "matcher": each} for each in peers]
     versions = ("tls_minimum_protocol_version", "tls_maximum_protocol_version")
     context = {
-        "alpn_protocols": [mesh.ALPN],
+        **fields,
         "tls_params": dict.fromkeys(versions, "TLSv1_3"),
         "tls_certificate_sds_secret_configs": [{"name": "default", "sds_config": ADS}],
         "combined_validation_context": {
