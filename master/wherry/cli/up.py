@@ -38,6 +38,7 @@ from wherry.machine.plan import (
     ports_from,
 )
 from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
+from wherry.machine.up.api_address import parse_api_address
 from wherry.machine.up.prepare import discard_directory, own_host
 from wherry.machine.up.supervise import supervise
 from wherry.process.command import process_command, read_flags
@@ -115,6 +116,12 @@ class Flags:
         "unix:///run/containerd/containerd.sock"
     )
     tls_san: Annotated[tuple[str, ...], SAN_HELP, Flag(metavar="NAME|IP")] = ()
+    api_address: Annotated[
+        str,
+        "One address for all API servers, the same on every master: a free one in their subnet. A "
+        "master whose API server is ready announces it by ARP, and admin.kubeconfig names it.",
+        Flag(metavar="IP"),
+    ] = ""
     cluster_cidr: Annotated[str, CLUSTER_HELP] = CLUSTER_CIDR
     service_cidr: Annotated[str, SERVICE_HELP] = SERVICE_CIDR
     ipv6_address: Annotated[
@@ -249,6 +256,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         dns_flags=_dashed(flags.dns_arg),
         disabled=flags.disable,
         sans=parse_sans(flags.tls_san),
+        api_address=parse_api_address(flags.api_address),
         addons=addons.find(enabled, images={"ingress": flags.ingress_image}),
     )
     # The supervisor bounds the time itself; what is left is for our own tasks.
@@ -295,7 +303,7 @@ def _in_kubeconfig(name: str, directory: Path) -> Iterator[None]:
 def _greet(machine: Machine) -> None:
     lines = [f"logs are in {machine.directory / 'logs'}"]
     if "master" in machine.roles:
-        server = f"https://{machine.host.address}:{machine.ports['secure']}"
+        server = f"https://{machine.api_address or machine.host.address}:{machine.ports['secure']}"
         lines.insert(0, f"the cluster is ready at {server}")
         lines.append(
             f"export KUBECONFIG={shlex.quote(str(machine.directory / 'admin.kubeconfig'))}"

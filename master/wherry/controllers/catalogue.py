@@ -312,7 +312,9 @@ CONTROLLERS: Final = (
     ),
     Row(
         "service-lb-controller",
-        lambda config, _: (LoadBalancerController(config.reserved_ports),),
+        lambda config, _: (
+            LoadBalancerController(config.reserved_ports, config.reserved_addresses),
+        ),
         "service",
         account="service-controller",
         source="service-controller",

@@ -184,6 +184,11 @@ class Flags:
         click.IntRange(1, 65535),
         "A further port that no load balancer gets on the nodes' addresses.",
     ] = ()
+    service_lb_reserved_address: Annotated[
+        tuple[str, ...],
+        "An address that no load balancer gets, although the pool has it.",
+        Flag(metavar="IP"),
+    ] = ()
     kube_root_ca_file: Annotated[
         Path | None,
         FILE,
@@ -231,6 +236,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         pod_ranges=flags.ipam.ranges(),
         terminated_pod_threshold=flags.terminated_pod_gc_threshold,
         reserved_ports=flags.service_lb_reserved_port,
+        reserved_addresses=flags.service_lb_reserved_address,
         root_ca=_read("--kube-root-ca-file", flags.kube_root_ca_file),
         token_key=_token_key(flags.service_account_private_key_file),
         signing_ca=_authority(flags.cluster_signing_cert_file, flags.cluster_signing_key_file),

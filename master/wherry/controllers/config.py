@@ -31,6 +31,7 @@ class ControllerManagerConfig:
         pod_ranges: Where nodes get their podCIDRs from; (): the overlay sets them.
         terminated_pod_threshold: Ended pods that may stay, 0 for any number.
         reserved_ports: Further ports that no load balancer gets on the nodes' addresses.
+        reserved_addresses: Addresses that no load balancer gets, although the pool has them.
         root_ca: The authority that every namespace gets, PEM; "" for none.
         token_key: Signs the tokens in Secrets, PEM; without, such Secrets stay empty.
         signing_ca: The authority that signs nodes' certificates; without, none are.
@@ -52,6 +53,7 @@ class ControllerManagerConfig:
     pod_ranges: tuple[PodRange, ...] = ()
     terminated_pod_threshold: int = 12500
     reserved_ports: tuple[int, ...] = ()
+    reserved_addresses: tuple[str, ...] = ()
     root_ca: str = ""
     token_key: str = field(default="", repr=False)
     signing_ca: KeyPair | None = None

@@ -59,6 +59,8 @@ class Cluster:
     hollow: bool = False
     sans: tuple[str, ...] = ()
     """Further names and addresses of the API servers, from `parse_san`."""
+    api_address: str = ""
+    """One address of all API servers; the certificate and `admin.kubeconfig` name it."""
 
     @property
     def service_ip(self) -> str:
@@ -90,7 +92,11 @@ def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[s
             cluster.nodes,
             service_ip=cluster.service_ip,
             hollow=cluster.hollow,
-            sans=(*cluster.sans, *_hosts(pki / "apiserver.crt")),
+            sans=(
+                *cluster.sans,
+                *filter(None, [cluster.api_address]),
+                *_hosts(pki / "apiserver.crt"),
+            ),
             addons=addons.with_process(),
         )
         _leaves(writer, ca, wanted, now_s)
@@ -211,7 +217,7 @@ def _kubeconfig(writer: _Writer, cluster: Cluster, ca: KeyPair) -> None:
     before = read_text(path) if path.exists() else ""
     server = cluster.masters[0].address if cluster.masters else "127.0.0.1"
     access = Access(
-        server=f"https://{server}:{cluster.port}",
+        server=f"https://{cluster.api_address or server}:{cluster.port}",
         ca=ca.certificate,
         certificate=(pki / "admin.crt").read_bytes(),
         key=(pki / "admin.key").read_bytes(),

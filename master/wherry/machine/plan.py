@@ -101,6 +101,8 @@ class Machine:
     """Of a node in a dual-stack cluster."""
     sans: tuple[str, ...] = ()
     """Further names and addresses of the API server, of a lone master."""
+    api_address: str = ""
+    """One address of all API servers, which the masters announce by ARP."""
     snapshots: tuple[str, ...] = ()
     """Flags of the store about the snapshots that it saves."""
     history: tuple[str, ...] = ()
@@ -248,6 +250,7 @@ def _apiserver(machine: Machine) -> Planned:
         [
             *("--advertise-address", machine.host.address),
             *("--bind-address", machine.host.address),
+            *(("--floating-address", machine.api_address) if machine.api_address else ()),
             *("--secure-port", ports["secure"]),
             *("--grpc-port", ports["grpc"]),
             *("--store", "memory://" if machine.ephemeral else stores),
@@ -287,6 +290,7 @@ def _deciders(machine: Machine) -> list[Planned]:
                 *("--service-account-private-key-file", machine.pki / "sa.key"),
                 *("--manifests", machine.manifests),
                 *(f"--service-lb-reserved-port={port}" for port in moved),
+                *(f"--service-lb-reserved-address={one}" for one in [machine.api_address] if one),
                 *(signing if machine.signs else ()),
                 *controller_flags(machine.disabled, machine.cluster_cidr, machine.manager_flags),
                 *machine.manager_flags,

@@ -9,12 +9,14 @@ import contextlib
 import errno
 import socket
 import sys
-from typing import Protocol
+from typing import Final, Protocol
 
 from wherry.host.thread import HostThread
 
 _POD_PAUSE_S = 0.1
 """A pod brings a dozen messages; each would wake the process."""
+FLOATING_LABEL: Final = "wherry-api"
+"""Of the address of `--api-address`, which is renewed all the time and concerns no route."""
 _RTMGRP_LINK = 0x1
 _RTMGRP_IPV4_IFADDR = 0x10
 _RTMGRP_IPV4_ROUTE = 0x40
@@ -62,7 +64,7 @@ class NetlinkEvents:
                 with contextlib.suppress(BlockingIOError):
                     while True:
                         messages.append(self._socket.recv(65536))
-                if not all(map(_is_about_a_pod, messages)):
+                if not all(map(_is_irrelevant, messages)):
                     return
                 await asyncio.sleep(_POD_PAUSE_S)
         except OSError as error:
@@ -77,10 +79,11 @@ class NetlinkEvents:
             self._socket = None
 
 
-def _is_about_a_pod(message: bytes) -> bool:
+def _is_irrelevant(message: bytes) -> bool:
+    """Tell whether a message is about a pod, or about the floating address."""
     kind = int.from_bytes(message[4:6], sys.byteorder)
     if kind in _RTM_ADDR:
-        return message[_SCOPE_AT] == _RT_SCOPE_LINK
+        return message[_SCOPE_AT] == _RT_SCOPE_LINK or FLOATING_LABEL.encode() in message
     return kind in _RTM_LINK and message.startswith((b"veth", b"cni0\0"), _NAME_AT)
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from email.utils import formatdate
 from operator import itemgetter
 from random import Random
+from typing import Any
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
@@ -21,6 +22,7 @@ from wherry.system.memory import Turnover
 log = logging.getLogger(__name__)
 
 _SWEEP_S = 1.0
+_IP_FREEBIND = 15  # ip(7); the module `socket` lacks it
 _CONNECTION_BYTES = 64 * 1024
 """Memory of a connection in bytes, also of one that was only accepted."""
 _KEEP_ALIVE = (
@@ -60,12 +62,14 @@ class HttpServer:
         reuse_port: bool = False,
         is_long_running: Callable[[Request], bool] = lambda _request: False,
         rng: Random | None = None,
+        floating: str = "",
     ) -> None:
         """Build one.
 
         Requests that are `is_long_running` are not counted as in flight. `rng` is asked once, for
         where the `Audit-Id`s begin: they tell requests apart and are no secrets, and the system's
         own source takes 1.5 us for each. Without it every server has the same ones.
+        `floating` is a second address to listen on, which the machine has only at times.
         """
         self.handler = handler
         self.limits = limits
@@ -78,6 +82,7 @@ class HttpServer:
         self.listening = asyncio.Event()
         self.port = port
         self._host = host
+        self._floating = floating
         self._clock = clock
         self._tls = tls
         self._reuse_port = reuse_port
@@ -94,32 +99,43 @@ class HttpServer:
         self._tick()
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
-            handshake_s = self.limits.handshake_s if self._tls else None
+            servers = [await self._listen(self._host)]
             try:
-                server = await asyncio.get_running_loop().create_server(
-                    self._accept,
-                    self._host,
-                    self.port,
-                    ssl=self._tls,
-                    ssl_handshake_timeout=handshake_s,
-                    ssl_shutdown_timeout=self.limits.goodbye_s if self._tls else None,
-                    backlog=1024,
-                    reuse_port=self._reuse_port or None,
-                )
-            except OSError as error:
-                why = os.strerror(error.errno) if error.errno else str(error)
-                raise ConfigError(f"cannot listen on {self._host}:{self.port}: {why}") from error
-            for listener in server.sockets:
-                for level, option, value in _KEEP_ALIVE:
-                    listener.setsockopt(level, option, value)
-            self.port = server.sockets[0].getsockname()[1]
-            self.listening.set()
-            try:
+                self.port = servers[0].sockets[0].getsockname()[1]
+                if self._floating:
+                    servers.append(await self._listen(self._floating, floating=True))
+                self.listening.set()
                 await self._sweep()
             finally:
                 self.listening.clear()
-                server.close()
+                for server in servers:
+                    server.close()
                 await self._drain()
+
+    async def _listen(self, host: str, *, floating: bool = False) -> asyncio.Server:
+        where: dict[str, Any] = {
+            "host": host,
+            "port": self.port,
+            "reuse_port": self._reuse_port or None,
+        }
+        try:
+            if floating:
+                where = {"sock": _bind_freely(host, self.port, reuse_port=self._reuse_port)}
+            server = await asyncio.get_running_loop().create_server(
+                self._accept,
+                **where,
+                ssl=self._tls,
+                ssl_handshake_timeout=self.limits.handshake_s if self._tls else None,
+                ssl_shutdown_timeout=self.limits.goodbye_s if self._tls else None,
+                backlog=1024,
+            )
+        except OSError as error:
+            why = os.strerror(error.errno) if error.errno else str(error)
+            raise ConfigError(f"cannot listen on {host}:{self.port}: {why}") from error
+        for listener in server.sockets:
+            for level, option, value in _KEEP_ALIVE:
+                listener.setsockopt(level, option, value)
+        return server
 
     async def _sweep(self) -> None:
         while True:
@@ -205,3 +221,17 @@ class HttpServer:
             del self._connections[connection]
         self._cut += len(longest)
         return bool(longest)
+
+
+def _bind_freely(host: str, port: int, *, reuse_port: bool) -> socket.socket:
+    """Return a socket that is bound to an IPv4 address which the machine may get only later."""
+    bound = socket.socket()
+    try:
+        bound.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, reuse_port)
+        bound.bind((host, port))
+    except OSError:
+        bound.close()
+        raise
+    return bound

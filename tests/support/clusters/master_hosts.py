@@ -33,7 +33,7 @@ class Machines:
 
     def __init__(self, directory: Path, hosts: Hosts) -> None:
         self._directory = directory
-        self._hosts = hosts
+        self.hosts = hosts
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self._loads: list[Load] = []
         self.patience_s = UP_S
@@ -42,7 +42,7 @@ class Machines:
         return self._directory / name
 
     def address(self, name: str) -> str:
-        return self._hosts.hosts[name].address
+        return self.hosts.hosts[name].address
 
     def server(self, name: str) -> str:
         return f"https://{self.address(name)}:6443"
@@ -52,7 +52,7 @@ class Machines:
         return file.read_text(errors="replace") if file.exists() else ""
 
     def argv(self, name: str, *words: str, python: Path | str = sys.executable) -> list[str]:
-        prefix = self._hosts.hosts[name].enter
+        prefix = self.hosts.hosts[name].enter
         return [*prefix, str(python), "-m", "wherry.cli", *words]
 
     def run(self, name: str, *words: str) -> "subprocess.CompletedProcess[str]":
@@ -66,6 +66,16 @@ class Machines:
         done = self.run(name, *words)
         assert done.returncode == 0, done.stderr
         return done.stdout.strip()
+
+    def shell(self, name: str, command: str) -> str:
+        """Run a command line on a machine, with `wherry` on the PATH; it must succeed."""
+        env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+        argv = [*self.hosts.hosts[name].enter, "sh", "-c", command]
+        done = subprocess.run(
+            argv, capture_output=True, text=True, timeout=self.patience_s, check=False, env=env
+        )
+        assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+        return done.stdout
 
     # -- what a user types
 
@@ -126,7 +136,7 @@ class Machines:
         """Run kubectl as the administrator of a machine's kubeconfig; "" while it is refused."""
         config = f"--kubeconfig={self.data(name) / 'admin.kubeconfig'}"
         cache = f"--cache-dir={self._directory / 'cache'}"
-        argv = [*self._hosts.hosts[name].enter, "kubectl", config, cache, *words]
+        argv = [*self.hosts.hosts[name].enter, "kubectl", config, cache, *words]
         done = subprocess.run(argv, capture_output=True, text=True, timeout=180, check=False)
         return done.stdout.strip() if done.returncode == 0 else ""
 
@@ -156,6 +166,12 @@ class Machines:
         first = self.running[name].pid
         children = Path(f"/proc/{first}/task/{first}/children")
         return [first, *map(int, children.read_text().split())]
+
+    def pid(self, name: str, process: str) -> int:
+        """Return one of a machine's processes, such as `store`."""
+        word = f"wherry.cli {process} ".encode()
+        lines = {pid: Path(f"/proc/{pid}/cmdline").read_bytes() for pid in self.processes(name)}
+        return next(pid for pid, line in lines.items() if word in line.replace(b"\0", b" "))
 
     def kill(self, name: str) -> None:
         """Kill all processes of a machine at once."""

@@ -35,6 +35,7 @@ from wherry.machine.plan import PORTS
 
 SPACE = "kube-system"
 CONFIG = "wherry-load-balancer"
+API_ADDRESS = "192.0.2.77"
 BOTH = "192.0.2.1 192.0.2.2"
 
 
@@ -98,7 +99,7 @@ def story(tell: Callable[[Cluster], Awaitable[None]]) -> Callable[[], None]:
             await c.ready(f"n{n}", "True")
         api: Any = Rights(w.api, "system:serviceaccount:kube-system:service-controller", set())
         caches, events = SharedInformers(w.api, rng), EventRecorder(api, w.clock, "test", rng=rng)
-        controller = LoadBalancerController([7000])
+        controller = LoadBalancerController([7000], [API_ADDRESS])
         driver = Driver(controller, api, caches, clock=w.clock, rng=rng, events=events)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(each.run()) for each in (caches, driver, events)]
@@ -197,6 +198,13 @@ async def test_other_load_balancers_are_left_alone(c: Cluster) -> None:
     await c.create(CONFIG_MAP, CONFIG, data={"defaultClass": "none"})
     assert (await c.shown("a"), await c.shown("b")) == ("198.51.100.10", "")
     assert [each.message for each in (await c.get("b")).status.conditions] == ["text"]
+
+
+@story
+async def test_no_service_gets_the_address_of_the_api_servers(c: Cluster) -> None:
+    await c.create(CONFIG_MAP, CONFIG, data={"addresses": f"{API_ADDRESS}-192.0.2.78"})
+    assert "it is the --api-address" in await c.add("a", loadBalancerIP=API_ADDRESS)
+    assert await c.add("b") == "192.0.2.78"
 
 
 def test_the_forms_of_a_pool() -> None:

@@ -83,6 +83,7 @@ class ServerConfig:
         origins: Of pages that may read our answers; see `cors`.
         front_proxy: Our certificate towards aggregated API servers.
         fairness: Share the sum of the limits for requests in flight among priority levels.
+        floating_address: A further address of the REST listener; "" for none.
     """
 
     tls: TlsFiles
@@ -98,6 +99,7 @@ class ServerConfig:
     origins: Sequence[re.Pattern[str]] = ()
     front_proxy: FrontProxyFlags = field(default_factory=FrontProxyFlags)
     fairness: bool = False
+    floating_address: str = ""
 
 
 class Rotating(Generic[T]):
@@ -217,6 +219,7 @@ class ApiServer:
             limits=limits,
             reuse_port=config.reuse_port,
             is_long_running=is_long_running,
+            floating=config.floating_address,
             rng=rng,
         )
         if metrics.registry is not None:

@@ -71,7 +71,8 @@ class Allocator:
         self._settings = settings
         self._nodes = sorted(nodes, key=lambda node: node.metadata.name)
         self._hosts = {*masters, *(a.address for node in nodes for a in node.status.addresses)}
-        self._pool = [address for address in settings.pool if address not in self._hosts]
+        taken = self._hosts | settings.reserved_addresses
+        self._pool = [address for address in settings.pool if address not in taken]
         self._requested = {address for each in services for address in wanted_addresses(each)}
         self._holders: dict[Port, str] = {}  # of the nodes' ports
         self._sharers = defaultdict[str, list[Service]](list)  # by address, the oldest first
@@ -105,7 +106,9 @@ class Allocator:
                     return self._take(service, address)
             obstacle = f"no address is free in the pool of ConfigMap {CONFIG_MAP_KEY}"
             return Decision("NoPoolAddress", obstacle=obstacle)
-        if wanted[0] not in self._pool:
+        if wanted[0] in self._settings.reserved_addresses:
+            why = "it is the --api-address of the masters"
+        elif wanted[0] not in self._pool:
             why = "it is a node's" if wanted[0] in self._hosts else "add it to the key addresses"
         elif not (why := self._obstacle(service, wanted[0])):
             rest = ", ".join(wanted[1:])

@@ -122,7 +122,10 @@ class LoadBalancerController:
         Index(DEPLOYMENT, _METALLB, _if_metallb),
     )
 
-    def __init__(self, reserved_ports: Collection[int] = ()) -> None:
+    def __init__(
+        self, reserved_ports: Collection[int] = (), reserved_addresses: Collection[str] = ()
+    ) -> None:
+        self._reserved_addresses = frozenset(reserved_addresses)
         self._reserved_ports = frozenset(reserved_ports)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -141,7 +144,11 @@ class LoadBalancerController:
             return Result(list(_misconfigured(config, str(error), services, env.now)))
         if not services:
             return Result()
-        settings = replace(settings, reserved_ports=settings.reserved_ports | self._reserved_ports)
+        settings = replace(
+            settings,
+            reserved_ports=settings.reserved_ports | self._reserved_ports,
+            reserved_addresses=self._reserved_addresses,
+        )
         masters = [a for e in _endpoints(env.caches, "default/kubernetes") for a in e.addresses]
         allocator = Allocator(settings, services, env.caches[NODE].values(), masters)
         actions: list[Action] = []

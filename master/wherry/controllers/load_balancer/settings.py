@@ -19,6 +19,8 @@ class Settings:
     pool: tuple[str, ...] = ()
     default_class: str = NODES
     reserved_ports: frozenset[int] = frozenset()
+    reserved_addresses: frozenset[str] = frozenset()
+    """Those of the API servers; a flag gives them, not the ConfigMap."""
 
 
 def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Settings:

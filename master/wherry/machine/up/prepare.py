@@ -31,6 +31,7 @@ from wherry.machine.plan import (
     Machine,
 )
 from wherry.machine.ranges import Ranges
+from wherry.machine.up.api_address import check_api_address, check_certificate
 from wherry.machine.up.node import settle_certificates
 
 log = logging.getLogger(__name__)
@@ -71,6 +72,7 @@ def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster
         )
     machine = _with_own_name(machine, name)
     preflight.check(machine)
+    check_api_address(machine)
     if "proxy" in machine.disabled:
         log.warning("--disable proxy: Services and NetworkPolicies need another implementation")
     cluster = None
@@ -83,6 +85,7 @@ def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster
             machine.ports["secure"],
             hollow="node" in machine.roles and machine.runtime == "hollow",
             sans=machine.sans,
+            api_address=machine.api_address,
         )
         issue(cluster, clock.now())
     elif machine.sans:
@@ -97,6 +100,7 @@ def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster
         machine.manifests.mkdir(mode=0o700, parents=True, exist_ok=True)
         addons.write_manifests(machine.manifests, machine.addons)
         addons.check_certificates(machine)
+        check_certificate(machine)
         made = ensure_front_proxy(machine.pki, now_s=clock.now())
         machine = replace(machine, front_proxy=made)
     return machine, cluster
@@ -135,6 +139,8 @@ def remember_masters(machine: Machine, masters: Sequence[Host]) -> None:
         "service-cidr": machine.service_cidr,
         "cluster-signing-duration": machine.signing_duration,
     }
+    if machine.api_address:
+        flags["api-address"] = machine.api_address
     if machine.ports != PORTS:
         flags["ports-from"] = min(machine.ports.values())
     write_masters(machine.directory, ClusterFile(tuple(masters), flags))

@@ -22,6 +22,7 @@ from wherry.machine.plan import (
     plan,
 )
 from wherry.machine.problems import Problems
+from wherry.machine.up.api_address import ApiAddress
 from wherry.machine.up.node import keep_node, why_not_certified
 from wherry.machine.up.prepare import prepare, remember_masters
 from wherry.pki.tls import TlsFiles, client_context
@@ -65,6 +66,7 @@ async def supervise(
     member = _member(machine, lists, runtime) if stores else None
     identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
     peers = Peers(machine, _tls(machine, identity), runtime.clock)
+    floating = ApiAddress(machine, runtime.clock) if machine.api_address else None
     ports = {each.name: each.health_port for each in planned}
     roles, host = sorted(machine.roles), machine.host
     holder = Holder("wherry up", os.getpid(), host.name, host.address, roles, ports)
@@ -78,6 +80,7 @@ async def supervise(
             "masters": None if clock else peers.problem,
             "address": preflight.why_no_address(machine) or why_not_certified(machine),
             "member": member.problem if member else None,
+            "api-address": floating.problem if floating else None,
             **supervisor.failures(),
         }
         standing = {name: why for name, why in found.items() if why}
@@ -96,6 +99,8 @@ async def supervise(
             group.create_task(supervisor.run())
             group.create_task(problems.run())
             group.create_task(peers.run())
+            if floating is not None:
+                group.create_task(floating.run())
             if cluster is not None:
                 group.create_task(keep_issued(cluster, runtime.clock))
             if machine.is_worker:
@@ -105,6 +110,8 @@ async def supervise(
             await supervisor.ready(
                 unless_failing=[each.name for each in planned if each.dispensable]
             )
+            if floating is not None:
+                await floating.placed()
             await problems.look()
             record(ready=True)
             on_ready(machine)

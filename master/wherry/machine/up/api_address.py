@@ -1,0 +1,124 @@
+"""`--api-address`: one address for all API servers, which a master with a ready one announces."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from ipaddress import IPv4Address, ip_network
+from typing import Final
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError
+from wherry.host.thread import HostError, HostThread
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.plan import Machine
+from wherry.pki.certificates import hosts
+from wherry.process.health import not_ready
+
+_PROBE_S: Final = 0.5
+_UNREADY_S: Final = 3.0
+"""The address stays through a shorter failure, such as an election of the store."""
+_PLACED_S: Final = 10.0
+
+
+def parse_api_address(text: str) -> str:
+    """Return the value of `--api-address`, "" for none.
+
+    Raises:
+        ConfigError: it is no IPv4 address.
+    """
+    try:
+        return text and str(IPv4Address(text))
+    except ValueError as error:
+        raise ConfigError(
+            f"--api-address {text!r} is no IPv4 address; for the name of a load balancer of your "
+            "own, use --tls-san"
+        ) from error
+
+
+def check_api_address(machine: Machine) -> None:
+    """Refuse an address that belongs to something else, or that this process may not announce.
+
+    Raises:
+        ConfigError: says which.
+    """
+    if not machine.api_address:
+        return
+    from wherry.proxy.balancer.floating import link_for  # late: pyroute2 takes 10 MB
+    from wherry.proxy.balancer.link import ArpSocket
+
+    address, flag = IPv4Address(machine.api_address), f"--api-address {machine.api_address}"
+    other = "choose an address in the masters' subnet that no host uses"
+    if "master" not in machine.roles:
+        raise ConfigError("--api-address is a flag of the masters; a node knows all API servers")
+    for master in (*machine.masters, *read_masters(machine.directory).masters):
+        if master.address == machine.api_address:
+            raise ConfigError(f"{flag} is the address of master {master.name}: {other}")
+    for cidr in f"{machine.service_cidr},{machine.cluster_cidr}".split(","):
+        if address in ip_network(cidr):
+            raise ConfigError(f"{flag} is in the cluster's range {cidr}: {other}")
+    try:
+        with ThreadPoolExecutor(1) as thread:  # pyroute2 runs an event loop of its own
+            link = thread.submit(link_for, address).result()
+    except HostError as error:
+        raise ConfigError(f"{flag}: {error}; {other}") from error
+    try:
+        ArpSocket(link).socket.close()
+    except HostError as error:
+        raise ConfigError(f"{flag} is announced by ARP, which needs root: {error}") from error
+
+
+def check_certificate(machine: Machine) -> None:
+    """Refuse a certificate from `wherry init` that clients would not accept at the address.
+
+    Raises:
+        ConfigError: names the command that makes a better one.
+    """
+    path = machine.pki / "apiserver.crt"
+    with suppress(OSError, ValueError):  # the API server says so
+        if machine.api_address and machine.api_address not in hosts(path.read_bytes()):
+            raise ConfigError(
+                f"--api-address: {path} does not name {machine.api_address}; run 'wherry init' "
+                f"again with --tls-san {machine.api_address}, and copy the files here"
+            )
+
+
+class ApiAddress:
+    """Makes this master a candidate for `machine.api_address` while its API server is ready."""
+
+    def __init__(self, machine: Machine, clock: Clock) -> None:
+        from wherry.proxy.balancer.floating import FloatingAddress
+
+        self._machine = machine
+        self._clock = clock
+        self._ready_at = float("-inf")
+        self._host = HostThread()
+        address = IPv4Address(machine.api_address)
+        self._floating = FloatingAddress(address, self._serves, self._host, clock)
+
+    @property
+    def problem(self) -> str | None:
+        """Return why this master cannot take the address, None if it can."""
+        why = self._floating.problem
+        return why and (
+            f"this master cannot take --api-address {self._machine.api_address}: {why}; mend the "
+            "interface ('ip address'), or choose another address"
+        )
+
+    async def placed(self) -> None:
+        """Wait until some master has the address, but not for long."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_PLACED_S):
+                await self._floating.placed.wait()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        with closing(self._host):
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._floating.run())
+                while True:
+                    if await not_ready(self._machine.ports["apiserver-health"]) is None:
+                        self._ready_at = self._clock.monotonic()
+                    await asyncio.sleep(_PROBE_S)
+
+    def _serves(self) -> bool:
+        return self._clock.monotonic() - self._ready_at < _UNREADY_S
