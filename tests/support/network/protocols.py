@@ -108,30 +108,30 @@ def grpc_server():
         "Both": grpc.stream_stream_rpc_method_handler(lambda words, _: map(bytes.upper, words)),
         "Refuse": grpc.unary_unary_rpc_method_handler(refuse),
     }
-    server = grpc.server(
-        ThreadPoolExecutor(8), [grpc.method_handlers_generic_handler("E", methods)]
-    )
-    server.add_insecure_port(f"0.0.0.0:{PORTS['grpc']}")
-    return server
+    return grpc.server(ThreadPoolExecutor(8), [grpc.method_handlers_generic_handler("E", methods)])
 
 
 def ask_grpc(address, host):
-    options = [("grpc.default_authority", host), ("grpc.dns_enable_srv_queries", 0)]
+    options = [("grpc.default_authority", host)]
     target = f"ipv4:{socket.gethostbyname(address[0])}:{address[1]}"
     with grpc.insecure_channel(target, options) as channel:
-        large = b"x" * 1_000_000  # more than a window of HTTP/2
-        same(channel.unary_unary("/E/One")(large, TIMEOUT_S), large.upper())
-        same(list(channel.unary_stream("/E/Down")(b"a", TIMEOUT_S)), [b"a"] * 100)
-        same(channel.stream_unary("/E/Up")(iter(WORDS), TIMEOUT_S), b"".join(WORDS))
-        sent = SimpleQueue()
-        answers = channel.stream_stream("/E/Both")(iter(sent.get, None), TIMEOUT_S)
-        for word in WORDS:
-            sent.put(word)
-            same(next(answers), word.upper())
-        sent.put(None)
-        same(list(answers), [])
-        refusal = channel.unary_unary("/E/Refuse").future(b"", TIMEOUT_S).exception()
-        same((refusal.code(), refusal.details()), (grpc.StatusCode.NOT_FOUND, "no such word"))
+        check_grpc(channel)
+
+
+def check_grpc(channel):
+    large = b"x" * 1_000_000  # more than a window of HTTP/2
+    same(channel.unary_unary("/E/One")(large, TIMEOUT_S), large.upper())
+    same(list(channel.unary_stream("/E/Down")(b"a", TIMEOUT_S)), [b"a"] * 100)
+    same(channel.stream_unary("/E/Up")(iter(WORDS), TIMEOUT_S), b"".join(WORDS))
+    sent = SimpleQueue()
+    answers = channel.stream_stream("/E/Both")(iter(sent.get, None), TIMEOUT_S)
+    for word in WORDS:
+        sent.put(word)
+        same(next(answers), word.upper())
+    sent.put(None)
+    same(list(answers), [])
+    refusal = channel.unary_unary("/E/Refuse").future(b"", TIMEOUT_S).exception()
+    same((refusal.code(), refusal.details()), (grpc.StatusCode.NOT_FOUND, "no such word"))
 
 
 def websocket(connection):
@@ -180,6 +180,7 @@ CLIENTS = {
 
 def serve_all():
     rpc = grpc_server()
+    rpc.add_insecure_port(f"0.0.0.0:{PORTS['grpc']}")
     rpc.start()
     for server in (
         serve(websocket, "", PORTS["websocket"]),
