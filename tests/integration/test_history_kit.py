@@ -100,6 +100,18 @@ def test_history_says_who_changed_what(story: Story) -> None:
         story.run("history", "deploy/web", "--since", "yesterday")
 
 
+@pytest.mark.parametrize("more", [(), ("--no-status",), ("--until", "75s")])
+def test_tail_shows_the_newest_changes_with_their_diffs(story: Story, more: tuple[str]) -> None:
+    def entries(*flags: str) -> list[str]:
+        return story.run("history", "deploy/web", *more, *flags).split("\n\n")[:-1]
+
+    every = entries()
+    assert len(every) > 2
+    assert entries("--tail", "2") == every[-2:]
+    assert entries("--tail", "0") == []
+    assert entries("--tail", "1000") == entries("--tail", "-1") == every
+
+
 def test_why_explains_a_deleted_deployment(story: Story) -> None:
     viewer = story.cluster.kubeconfig_for("viewer")
     ago = f"{story.cluster.now - story.broken + 10:.0f}s"

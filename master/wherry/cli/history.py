@@ -1,6 +1,8 @@
 """`wherry history`: prints who changed an object, and what."""
 
 import asyncio
+import sys
+from collections import deque
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +13,7 @@ import msgspec
 
 from wherry.api.discovery import AGGREGATED, PATHS, find_kind, parse_served
 from wherry.api.errors import ConfigError, NotFoundError
-from wherry.api.history import Change, Span, parse_moment
+from wherry.api.history import Change, Gap, Span, parse_moment
 from wherry.api.kinds import Kind
 from wherry.client import history
 from wherry.client.kubeconfig import load
@@ -34,6 +36,12 @@ class Flags:
         str, "Only changes from then on: 10m, 03:00 or 2026-11-20T03:00:00Z.", Flag(metavar="TIME")
     ] = ""
     until: Annotated[str, "Only changes up to then.", Flag(metavar="TIME")] = ""
+    tail: Annotated[
+        int,
+        click.IntRange(-1, sys.maxsize),
+        "Only the newest N changes; -1: all.",
+        Flag(metavar="N"),
+    ] = -1
     status: Annotated[bool, "Also show writes of the status.", Flag("--status/--no-status")] = True
     output: Annotated[
         Literal["diff", "short", "json"],
@@ -54,7 +62,7 @@ class Flags:
 def command(flags: Flags) -> None:
     """Show who changed an object, when, and what; the object may be deleted.
 
-    Such as `wherry history deployment/web --no-status` or `pod/web-1 --since 1h`.
+    Such as `wherry history deployment/web --no-status` or `pod/web-1 --tail 5`.
     """
     word, name = parse_object(click.get_current_context().params["object_"])
     _moment("--since", flags.since, 0.0, 0.0)
@@ -106,19 +114,30 @@ async def _print(changes: AsyncIterator[Change], span: Span, flags: Flags) -> bo
     since = _moment("--since", flags.since, span.now, 0.0)
     until = _moment("--until", flags.until, span.now, float("inf"))
     gaps = [gap for gap in span.gaps if gap.until > since and gap.since < until]
+    # A diff costs much more than reading a change, so --tail computes only those that it prints.
+    tail: deque[tuple[Change | None, Change]] = deque(maxlen=max(flags.tail, 0))
     before = None
     async for change in changes:
-        while gaps and gaps[0].since < change.time:
-            _say(gap_line(gaps.pop(0), None), err=flags.output == "json", fg="yellow")
         if since <= change.time <= until and (flags.status or change.subresource != "status"):
-            _print_change(before, change, flags.output)
+            if flags.tail < 0:
+                _print_change(before, change, gaps, flags.output)
+            else:
+                tail.append((before, change))
         before = change
-    for gap in gaps:
-        _say(gap_line(gap, None), err=flags.output == "json", fg="yellow")
+    for earlier, change in tail:
+        _print_change(earlier, change, gaps, flags.output)
+    _print_gaps(gaps, float("inf"), flags.output)
     return before is not None
 
 
-def _print_change(before: Change | None, change: Change, output: str) -> None:
+def _print_gaps(gaps: list[Gap], until: float, output: str) -> None:
+    """Print the gaps that begin before a time, and remove them from the list."""
+    while gaps and gaps[0].since < until:
+        _say(gap_line(gaps.pop(0), None), err=output == "json", fg="yellow")
+
+
+def _print_change(before: Change | None, change: Change, gaps: list[Gap], output: str) -> None:
+    _print_gaps(gaps, change.time, output)
     if output == "json":
         click.echo(msgspec.json.encode(change))
     elif output == "short":
