@@ -3,6 +3,7 @@
 Each object's answer is a tree whose leaves are the causes. Leaves that name the same thing are
 merged: a missing ConfigMap is one problem, which affects 300 pods, their Deployment and its Service.
 Each kind is listed once, and of the pods of one controller that fail alike only one is explained.
+Pods without a controller share an entry if they have the same containers and the same answer.
 """
 
 from collections import defaultdict
@@ -10,6 +11,8 @@ from collections.abc import Hashable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
+
+import msgspec
 
 from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError, NotFoundError
@@ -83,7 +86,9 @@ def survey(reader: CachedReader, namespace: str = "") -> Survey:
         if absent := leader.explain_absent(name, reader):
             found.note(absent)
     for pods in _alike(reader.all(k.POD, Pod, namespace), reader) if k.POD in read else ():
-        found.explain([Ref.of(k.POD, pod.metadata) for pod in pods])
+        bare = pods[0].metadata.controller is None
+        containers = msgspec.json.encode(pods[0].spec.containers) if bare else b""
+        found.explain([Ref.of(k.POD, pod.metadata) for pod in pods], containers)
     for kind in filter(read.__contains__, kinds):
         for each in reader.all(kind, Meta, namespace):
             owner = each.metadata.controller
@@ -131,9 +136,15 @@ class _Found:
         self._reader = reader
         self._causes: dict[Hashable, tuple[Answer, dict[Ref, None]]] = {}
         self._of_pod: dict[Ref, list[Hashable]] = {}
+        self._first_bare_pod: dict[Hashable, Ref] = {}
 
-    def explain(self, alike: Sequence[Ref]) -> None:
-        """Explain the first of these objects, and note its causes for all."""
+    def explain(self, alike: Sequence[Ref], containers: bytes = b"") -> None:
+        """Explain the first of these objects, and note its causes for all.
+
+        Args:
+            alike: Objects that fail in the same way.
+            containers: The encoded containers of a pod that has no controller.
+        """
         first = alike[0]
         with suppress(ForbiddenError, NotFoundError):
             answer = ask(
@@ -143,7 +154,11 @@ class _Found:
                 self._reader,
                 lint=first.kind not in _WORKLOADS,
             )
-            keys = list(self._keys(answer))
+            twin = first
+            if containers:
+                same = (first.namespace, containers, _causes(answer, first))
+                twin = self._first_bare_pod.setdefault(same, first)
+            keys = list(self._keys(answer)) if twin == first else self._of_pod[twin]
             for key in keys:
                 self._causes[key][1].update(dict.fromkeys(alike))
             if first.kind == k.POD:
@@ -184,6 +199,13 @@ class _Found:
         ]
         found.sort(key=lambda p: (p.answer.state != BROKEN, _order(p.answer.about)[1:]))
         return tuple(found)
+
+
+def _causes(answer: Answer, pod: Ref) -> Hashable:
+    """Return what an answer says, without the name of the pod that was asked about."""
+    about = None if answer.about == pod else answer.about
+    below = tuple(_causes(each, pod) for each in answer.because)
+    return about, answer.state, answer.cause, answer.culprit, below
 
 
 def _directness(answer: Answer) -> tuple[bool, bool]:

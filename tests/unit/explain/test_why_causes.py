@@ -374,6 +374,22 @@ def test_one_line_for_each_cause() -> None:
     assert lines[2].endswith("Affects replicaset/web, service/web, 3 pods.")
 
 
+def test_pods_without_a_controller_that_fail_alike_are_one_problem() -> None:
+    def bare(name: str, image: str, disk: str) -> Json:
+        containers = [{"name": "main", "image": image}]
+        return made("Pod", name, {"containers": containers, "nodeSelector": {"disk": disk}})
+
+    pods = [bare(f"p{number}", "a", "ssd") for number in range(30)]
+    others = bare("other-image", "b", "ssd"), bare("other-cause", "a", "hdd")
+    found = survey(o.reader(o.node("a"), *pods, *others), "shop")
+    assert {p.answer.about.name: len(p.affected) for p in found.problems} == {
+        "other-cause": 0,
+        "other-image": 0,
+        "p0": 29,
+    }
+    assert format_survey(found, "shop").endswith("Affects 29 other pods.\n")
+
+
 def test_a_claim_is_not_among_those_that_it_affects() -> None:
     objects = (
         claim("gone"),
