@@ -32,6 +32,7 @@ from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets, parse_cluster
 from wherry.store.rpc.peer import NetworkLink
 from wherry.store.rpc.peer_trust import PeerTrust
+from wherry.store.rpc.pin import pin_file, read_pin, write_pin
 from wherry.store.rpc.renewal import keep_renewed
 from wherry.store.rpc.server import StoreServer
 from wherry.store.rpc.shared_revision import SharedRevision, revision_file
@@ -101,9 +102,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         address = peers.get(name, flags.listen_peer)
         cluster, joined = _written(disk)
         if flags.initial_cluster_state == "existing" and identity(disk) is None:
-            asked = list(others.values())
-            welcome = await join(peer_network, asked, name, address, runtime.rng)
-            cluster, joined = welcome.cluster, Joined(welcome.id, welcome.base)
+            cluster, joined = await _admitted(flags, runtime, peer_network, others, address)
         names = tuple(sorted(peers))
         config = RaftConfig(
             name=name,
@@ -121,6 +120,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             name, config.cluster, others, peer_network, flags.listen_peer, runtime.rng, address
         )
         flags.socket.parent.mkdir(parents=True, exist_ok=True)
+        write_pin(pin_file(flags.socket), config.cluster)
         page = SharedRevision(revision_file(flags.socket))
         replica = Replica(
             config,
@@ -169,6 +169,16 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             disk.close()
 
     run(lambda runtime: _naming(flags.data_dir, main(runtime)), process)
+
+
+async def _admitted(
+    flags: Flags, runtime: Runtime, network: Sockets, others: dict[str, str], address: str
+) -> tuple[str, Joined]:
+    """Wait, not ready, until a member admits this one; return the cluster and what it was told."""
+    runtime.health.add_check("raft", lambda: "no member of the cluster has admitted it yet")
+    asked, before = list(others.values()), read_pin(pin_file(flags.socket))
+    welcome = await join(network, asked, flags.name, address, runtime.rng, prefer=before)
+    return welcome.cluster, Joined(welcome.id, welcome.base)
 
 
 async def _naming(directory: Path, serving: Awaitable[None]) -> None:

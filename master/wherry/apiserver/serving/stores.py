@@ -1,5 +1,6 @@
 """Opens the store that `--store` names."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,7 +14,8 @@ from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Store
 from wherry.store.memory import MemoryStore
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.net import Sockets, unix_path
+from wherry.store.rpc.pin import ClusterPin, pin_file
 from wherry.store.rpc.survey import Survey
 
 _MEMORY = "memory://"
@@ -39,7 +41,9 @@ class Opened:
             await self.store.txn((), [Put(b"started", b"")])
 
 
-def open_store(endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Random) -> Opened:
+def open_store(
+    endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Random, cluster: str = ""
+) -> Opened:
     """Return the store that the endpoints name; it connects when it is first used.
 
     Args:
@@ -51,6 +55,7 @@ def open_store(endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Ra
         tls: Who we are to stores on other hosts.
         clock: Of a store in memory.
         rng: Jitter of retries.
+        cluster: `--store-cluster-id`.
 
     Raises:
         ConfigError: the list makes no sense.
@@ -59,6 +64,7 @@ def open_store(endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Ra
         raise ConfigError("--store is empty: give unix:///PATH, HOST:PORT or memory://")
     if list(endpoints) == [_MEMORY]:
         return Opened(MemoryStore(clock))
+    pin = _pin(endpoints[0], cluster)
     addresses = [endpoint.removeprefix(_ETCD) for endpoint in endpoints]
     if endpoints[0].startswith(_ETCD) and not any("://" in address for address in addresses):
         for address in addresses:
@@ -76,13 +82,28 @@ def open_store(endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Ra
             _host(endpoint)
     remote = not all(endpoint.startswith("unix://") for endpoint in endpoints)
     if not remote:
-        return Opened(
-            StoreClient(list(endpoints), Sockets(), rng), None, Survey(endpoints, Sockets())
-        )
+        store = StoreClient(list(endpoints), Sockets(), rng, pin=pin)
+        return Opened(store, None, Survey(endpoints, Sockets(), pin))
     context = client_context(tls)
     network = Sockets(client_tls=context)
-    store = StoreClient(list(endpoints), network, rng)
-    return Opened(store, CertificateReload(context, tls), Survey(endpoints, network))
+    store = StoreClient(list(endpoints), network, rng, pin=pin)
+    return Opened(store, CertificateReload(context, tls), Survey(endpoints, network, pin))
+
+
+def _pin(first: str, cluster: str) -> ClusterPin:
+    """Return the pin of a client whose preferred store is `first`.
+
+    Raises:
+        ConfigError: `cluster` is no id, or this machine's own store defines the id.
+    """
+    socket = unix_path(first)
+    if not cluster:
+        return ClusterPin(file=None if socket is None else pin_file(socket))
+    if socket is not None:
+        raise ConfigError(f"--store-cluster-id: the store at {first} defines the id; leave it out")
+    if not re.fullmatch(r"[0-9a-fA-F]{1,16}", cluster):
+        raise ConfigError(f"--store-cluster-id {cluster}: expected up to 16 hexadecimal digits")
+    return ClusterPin(cluster.lower().zfill(16))
 
 
 def socket_directory(endpoints: Sequence[str]) -> Path | None:

@@ -48,19 +48,33 @@ def told(configuration: Configuration, member: MemberInfo, *, first: bool = Fals
 
 
 async def join(
-    network: Network, endpoints: Sequence[str], name: str, address: str, rng: Random
+    network: Network,
+    endpoints: Sequence[str],
+    name: str,
+    address: str,
+    rng: Random,
+    *,
+    prefer: str = "",
 ) -> Welcome:
-    """Ask members to join until one accepts; the log has their reasons for refusing."""
+    """Ask members to join until one accepts; the log has their reasons for refusing.
+
+    If members of several clusters accept, as after a recovery, the cluster `prefer` is taken.
+    """
     said = ""
     while True:
+        others: list[Welcome] = []
         for endpoint in endpoints:
             try:
                 answer = await ask_to_join(network, endpoint, name, address)
             except (OSError, ValueError) as error:
                 answer = str(error) or "no answer"
             if isinstance(answer, Welcome):
-                return answer
-            if answer != said:
+                if prefer in ("", answer.cluster):
+                    return answer
+                others.append(answer)
+            elif answer != said:
                 log.warning("not yet a member", extra={"asked": endpoint, "why": answer})
                 said = answer
+        if others:
+            return others[0]
         await asyncio.sleep(rng.uniform(*_AGAIN_S))

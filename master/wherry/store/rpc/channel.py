@@ -2,33 +2,56 @@
 
 The endpoints are in order of preference. The client avoids an endpoint that failed for a second, so
 that it returns to the local store soon after that is back.
+
+With a `ClusterPin`, each connection begins with `Status`. No request is sent, and no event is
+delivered, before the answer has shown the id of the client's cluster.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.client.endpoints import expand
 from wherry.store.rpc import messages
-from wherry.store.rpc.net import Connection, Network
+from wherry.store.rpc.net import Connection, Network, unix_path
+from wherry.store.rpc.pin import ClusterPin
 
 _DIAL_S: Final = 2.0
 _PENALTY_S: Final = 1.0  # an endpoint that did not answer is passed over for so long
 _MAX_QUEUED: Final = 64  # frames of a watch that wait for the consumer
 _LOOK_S: Final = 0.1  # by so much a request's timeout may be late
 _NOBODY: Final = (None, 0.0)  # who asked has given up
+_GREETING: Final = messages.encode(messages.Status(0))  # other requests are numbered from 1
+_ENDED: Final = "the connection to the store ended"
+Check = Callable[[str], str]
+"""Is given a store's cluster id, and returns why that store must not be used; "" if it may."""
 
 
 class LostError(UnavailableError):
     """The connection ended before the answer came."""
 
 
-class Channel:
-    """One connection with any number of requests outstanding."""
+def _cluster_in(answer: messages.Answer) -> str:
+    if not isinstance(answer, messages.Member):
+        raise ValueError("the store does not name its cluster")  # noqa: TRY004  # see `net.Handler`
+    return answer.cluster
 
-    def __init__(self) -> None:
+
+class Channel:
+    """One connection with any number of requests outstanding.
+
+    Attributes:
+        cluster: The store's cluster id, once `check` has accepted it.
+    """
+
+    def __init__(self, check: Check | None = None) -> None:
+        self._check = check  # None once it has passed
+        self._held: dict[int, bytes] = {}  # requests that wait for it
+        self._why_ended = _ENDED
+        self.cluster = ""
         self._loop = asyncio.get_running_loop()
         self._connection: Connection | None = None
         self._pending: dict[int, tuple[asyncio.Future[messages.Answer], float]] = {}
@@ -39,6 +62,8 @@ class Channel:
     def attach(self, connection: Connection) -> None:
         """Send requests on `connection`, whose handler is this channel."""
         self._connection = connection
+        if self._check is not None:
+            connection.send(_GREETING)
 
     def ask(
         self, make_request: Callable[[int], messages.Request], deadline: float
@@ -52,13 +77,17 @@ class Channel:
         number = self._number
         future: asyncio.Future[messages.Answer] = self._loop.create_future()
         if not self.alive or self._connection is None:
-            future.set_exception(LostError("the connection to the store ended"))
+            future.set_exception(LostError(self._why_ended))
             return future
         self._pending[number] = future, deadline
         if not self._looks:
             self._looks = True
             self._loop.call_later(_LOOK_S, self._give_up)
-        self._connection.send(messages.encode(make_request(number)))
+        frame = messages.encode(make_request(number))
+        if self._check is None:
+            self._connection.send(frame)
+        else:
+            self._held[number] = frame
         return future
 
     def published(self) -> int:
@@ -70,6 +99,7 @@ class Channel:
         now = self._loop.time()
         for number in [n for n, (_, deadline) in self._pending.items() if deadline <= now]:
             future, _ = self._pending.pop(number)
+            self._held.pop(number, None)
             if not future.done():
                 future.set_exception(TimeoutError())
         self._looks = bool(self._pending)
@@ -80,9 +110,24 @@ class Channel:
         """See `net.Handler`."""
         for frame in frames:
             answer = messages.decode_answer(frame)
+            if self._check is not None:
+                self._greeted(self._check, _cluster_in(answer))
+                continue
             future, _ = self._pending.pop(answer.id, _NOBODY)
             if future is not None and not future.done():
                 future.set_result(answer)
+
+    def _greeted(self, check: Check, cluster: str) -> None:
+        """Send the requests that have waited, or fail them if the store is another cluster's."""
+        held, self._held = self._held, {}
+        if why := check(cluster):
+            self._why_ended = why
+            self.close()
+            self.closed()
+        elif self._connection is not None:
+            self._check, self.cluster = None, cluster
+            for frame in held.values():
+                self._connection.send(frame)
 
     def closed(self) -> None:
         """See `net.Handler`."""
@@ -90,7 +135,7 @@ class Channel:
         pending, self._pending = self._pending, {}
         for future, _ in pending.values():
             if not future.done():
-                future.set_exception(LostError("the connection to the store ended"))
+                future.set_exception(LostError(self._why_ended))
                 future.exception()  # whoever asked may have gone
 
     def close(self) -> None:
@@ -101,9 +146,15 @@ class Channel:
 
 
 class WatchStream:
-    """A connection that carries one watch, or one snapshot, at the consumer's pace."""
+    """A connection that carries one watch, or one snapshot, at the consumer's pace.
 
-    def __init__(self) -> None:
+    Attributes:
+        cluster: The store's cluster id, once `check` has accepted it.
+    """
+
+    def __init__(self, check: Check | None = None) -> None:
+        self._check = check  # None once it has passed
+        self.cluster = ""
         self._connection: Connection | None = None
         self._answers: deque[messages.Answer] = deque()
         self._waiter: asyncio.Future[None] | None = None
@@ -115,6 +166,8 @@ class WatchStream:
     def begin(self, connection: Connection, request: messages.Watch | messages.SnapshotGet) -> None:
         """Ask for the stream."""
         self._connection = connection
+        if self._check is not None:
+            connection.send(_GREETING)  # answered first; the request changes nothing
         connection.send(messages.encode(request))
 
     def frames(self, frames: Sequence[bytes]) -> None:
@@ -136,12 +189,20 @@ class WatchStream:
         """Return the next answer.
 
         Raises:
-            LostError: the connection ended.
+            LostError: the connection ended, or the store is another cluster's.
             TimeoutError: nothing came for so long.
         """
+        if self._check is not None:
+            cluster = _cluster_in(await self._next(timeout_s))
+            if why := self._check(cluster):
+                raise LostError(why)
+            self._check, self.cluster = None, cluster
+        return await self._next(timeout_s)
+
+    async def _next(self, timeout_s: float) -> messages.Answer:
         while not self._answers:
             if self._ended:
-                raise LostError("the connection to the store ended")
+                raise LostError(_ENDED)
             await self._wait(timeout_s)
         answer = self._answers.popleft()
         if self._paused and not self._answers and self._connection is not None:
@@ -183,14 +244,20 @@ class WatchStream:
 
 
 class Endpoints:
-    """The stores, in order of preference."""
+    """The stores, in order of preference; a Unix socket in the first place is this machine's own.
 
-    def __init__(self, endpoints: Sequence[str], network: Network) -> None:
+    Without a `pin`, stores of any cluster are used.
+    """
+
+    def __init__(
+        self, endpoints: Sequence[str], network: Network, pin: ClusterPin | None = None
+    ) -> None:
         if not endpoints:
             raise ValueError("no store to connect to")
         self._given = tuple(endpoints)  # with files, which may name other stores later
         self._endpoints = tuple(expand(endpoints))
         self._network = network
+        self._pin = pin
         self._barred: dict[str, float] = {}  # until when it is passed over
         self._channels: dict[str, Channel] = {}
         self._dialling: dict[str, asyncio.Lock] = {}
@@ -218,9 +285,9 @@ class Endpoints:
             OSError, TimeoutError: it cannot be made.
         """
         async with self._dialling.setdefault(endpoint, asyncio.Lock()):
-            channel = self._channels.get(endpoint)
-            if channel is None or not channel.alive:
-                channel = Channel()
+            channel = self.ready_channel(endpoint)
+            if channel is None:
+                channel = Channel(self._check_of(endpoint))
                 async with asyncio.timeout(_DIAL_S):
                     channel.attach(await self._network.dial(endpoint, channel))
                 self._channels[endpoint] = channel
@@ -229,7 +296,21 @@ class Endpoints:
     def ready_channel(self, endpoint: str) -> Channel | None:
         """Return the connection for requests if there is one."""
         channel = self._channels.get(endpoint)
+        if channel is not None and self.has_left(channel.cluster):
+            channel.close()
         return channel if channel is not None and channel.alive else None
+
+    def has_left(self, cluster: str) -> bool:
+        """Tell whether the pin was renewed since a connection to `cluster` was accepted."""
+        return self._pin is not None and cluster not in (self._pin.cluster, "")
+
+    def _check_of(self, endpoint: str) -> Check | None:
+        return None if self._pin is None else partial(self._why_refused, self._pin, endpoint)
+
+    def _why_refused(self, pin: ClusterPin, endpoint: str, cluster: str) -> str:
+        own = endpoint == self._given[0] and unix_path(endpoint) is not None
+        admitted = pin.admits(endpoint, cluster, self._endpoints, own=own)
+        return "" if admitted else pin.mismatch(cluster)
 
     def published(self) -> int:
         """Return the revision that the preferred store publishes; see `net.Connection.published`."""
@@ -244,7 +325,7 @@ class Endpoints:
         Raises:
             OSError, TimeoutError: it cannot be made.
         """
-        stream = WatchStream()
+        stream = WatchStream(self._check_of(endpoint))
         async with asyncio.timeout(_DIAL_S):
             stream.begin(await self._network.dial(endpoint, stream), request)
         return stream

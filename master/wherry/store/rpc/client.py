@@ -7,6 +7,8 @@ tried again, so that it is applied once however often it arrives.
 
 Each watch has a connection of its own, so that a slow consumer delays no other client. When its
 store fails, the watch continues at another endpoint, after the last revision that it saw.
+
+Only stores of one cluster are used (`pin.py`).
 """
 
 import asyncio
@@ -56,6 +58,7 @@ from wherry.store.paging import read_whole
 from wherry.store.rpc import messages
 from wherry.store.rpc.channel import Endpoints, WatchStream
 from wherry.store.rpc.net import Network
+from wherry.store.rpc.pin import ClusterPin
 
 _ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere
 _PURGE_S: Final = 600.0
@@ -71,6 +74,7 @@ class StoreClient:
         network: How to reach them: `Sockets`, or a simulated one.
         rng: Jitter of pauses.
         timeout_s: Deadline of every request; then `UnavailableError`.
+        pin: The cluster's id; by default it is learned from the stores, and kept in memory.
     """
 
     def __init__(
@@ -80,8 +84,9 @@ class StoreClient:
         rng: Random,
         *,
         timeout_s: float = 10.0,
+        pin: ClusterPin | None = None,
     ) -> None:
-        self._endpoints = Endpoints(endpoints, network)
+        self._endpoints = Endpoints(endpoints, network, pin or ClusterPin())
         self._rng = rng
         self._timeout_s = timeout_s
         self._session = 0
@@ -103,19 +108,21 @@ class StoreClient:
         loop = asyncio.get_running_loop()  # a system call each time: it looks for a fork
         deadline = loop.time() + (timeout_s or self._timeout_s)
         backoff: Backoff | None = None
-        attempts = 0
+        attempts, why = 0, ""
         while True:
             if self._closed:
                 raise UnavailableError("the store client is closed")
             attempts += 1
             now = loop.time()
             endpoint = self._endpoints.pick(now)
-            answer, why = await self._attempt(
+            answer, failure = await self._attempt(
                 endpoint, make_request, deadline, min(deadline, now + _ATTEMPT_S)
             )
             if answer is not None:
                 return answer, attempts
             left_s = deadline - loop.time()
+            if left_s > 0 or not why:  # an attempt that the deadline cut short tells nothing
+                why = failure
             if left_s <= 0:
                 raise UnavailableError(f"the store does not answer: {why} ({attempts} attempts)")
             if backoff is None:
@@ -246,6 +253,8 @@ class StoreClient:
                 )
                 while True:
                     answer = await stream.next(2 * progress_s + 2.0)
+                    if self._endpoints.has_left(stream.cluster):
+                        break
                     if isinstance(answer, messages.Batch):
                         backoff.reset()
                         if answer.revision >= position:

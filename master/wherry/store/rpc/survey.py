@@ -15,17 +15,20 @@ from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc import messages
 from wherry.store.rpc.channel import Endpoints
 from wherry.store.rpc.net import Network
+from wherry.store.rpc.pin import ClusterPin
 
 _ANSWER_S: Final = 0.75
 _Answer = tuple[messages.Member, Sequence[MemberInfo]]
 
 
 class Survey:
-    """`endpoints` are those of a `StoreClient`; the connections are kept between calls."""
+    """`endpoints` and `pin` are those of a `StoreClient`; connections are kept between calls."""
 
-    def __init__(self, endpoints: Sequence[str], network: Network) -> None:
+    def __init__(
+        self, endpoints: Sequence[str], network: Network, pin: ClusterPin | None = None
+    ) -> None:
         self._given = endpoints
-        self._endpoints = Endpoints(endpoints, network)
+        self._endpoints = Endpoints(endpoints, network, pin)
 
     async def ask(self) -> Raft:
         """Return all members; raises `UnavailableError` if none answers."""

@@ -1,0 +1,57 @@
+"""Asks one store, of whatever cluster, who it is. The answer needs no leader and no majority."""
+
+import asyncio
+import ssl
+from dataclasses import dataclass
+from enum import Enum
+from functools import partial
+from typing import Final
+
+from wherry.api.errors import UnavailableError
+from wherry.store.members.membership import MemberInfo
+from wherry.store.rpc import messages
+from wherry.store.rpc.channel import Channel
+from wherry.store.rpc.net import Network
+
+ANSWER_S: Final = 3.0
+"""A running store answers within this time, even without a majority."""
+_UNKNOWN_ISSUER: Final = (2, 7, 18, 19, 20, 21)
+"""OpenSSL's X509_V_ERR codes for a certificate that no trusted authority has signed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """A store's status, and the members as it knows them."""
+
+    status: messages.Member
+    members: tuple[MemberInfo, ...]
+
+
+class NotFound(Enum):
+    """Why a store did not say who it is."""
+
+    SILENT = "nothing answers"
+    OTHER_AUTHORITY = "its certificate is of another authority"
+    REFUSED = "it listens, but one side does not accept the other's certificate"
+
+
+async def probe(endpoint: str, network: Network) -> Found | NotFound:
+    """Ask the store at `endpoint` once, on a connection of its own."""
+    channel, deadline = Channel(), asyncio.get_running_loop().time() + ANSWER_S
+    try:
+        async with asyncio.timeout_at(deadline):
+            channel.attach(await network.dial(endpoint, channel))
+        status = await channel.ask(messages.Status, deadline)
+        listed = await channel.ask(partial(messages.ListMembers, serializable=True), deadline)
+    except ssl.SSLCertVerificationError as error:
+        foreign = error.verify_code in _UNKNOWN_ISSUER
+        return NotFound.OTHER_AUTHORITY if foreign else NotFound.REFUSED
+    except UnavailableError:  # in TLS 1.3 a server checks the client after the handshake
+        return NotFound.REFUSED
+    except OSError:
+        return NotFound.SILENT
+    finally:
+        channel.close()
+    if isinstance(status, messages.Member) and isinstance(listed, messages.Members):
+        return Found(status, listed.members)
+    return NotFound.SILENT

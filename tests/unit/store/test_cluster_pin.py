@@ -1,0 +1,133 @@
+"""A client uses the stores of one cluster, whichever others answer at its endpoints."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from support import virtual_loop
+from support.store.streams import SimStreams
+from support.store.world import SOCKET, StoreWorld
+from wherry.api.errors import UnavailableError
+from wherry.store.kv import Put, Range
+from wherry.store.raft.machine import RaftConfig
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.pin import ClusterPin, read_pin, write_pin
+
+ON_M2 = (SOCKET, "m1:2381", "m3:2381")
+
+
+class Restored(StoreWorld):
+    """A lone member of the cluster `restored`."""
+
+    def config(self, name: str) -> RaftConfig:
+        return replace(super().config(name), cluster="restored")
+
+
+class Split:
+    """m2, m3 and m4 are the cluster `sim`; m1 was restored beside them."""
+
+    def __init__(self) -> None:
+        self.streams = SimStreams(Random(1))
+        self.old = StoreWorld(("m2", "m3", "m4"), Random(2), self.streams)
+        self.restored = Restored(("m1",), Random(3), self.streams)
+
+    def client(self, host: str, *endpoints: str, pin: ClusterPin | None = None) -> StoreClient:
+        return StoreClient(endpoints, self.streams.host(host), Random(4), pin=pin)
+
+    def keys_of_m1(self) -> list[bytes]:
+        return self.restored.replicas["m1"].state.all_keys()
+
+
+@contextlib.asynccontextmanager
+async def split() -> AsyncIterator[Split]:
+    made = Split()
+    made.old.start_all()
+    made.restored.start_all()
+    try:
+        await made.client("m1", SOCKET).txn([], [Put(b"/of-backup", b"")])
+        await made.client("m2", SOCKET).txn([], [Put(b"/newer", b"")])
+        yield made
+    finally:
+        await made.old.stop()
+        await made.restored.stop()
+
+
+async def keys(client: StoreClient) -> list[bytes]:
+    return [kv.key for kv in (await client.range(Range(b"/", b"0"))).kvs]
+
+
+def test_reads_writes_and_watches_fail_over_within_the_cluster() -> None:
+    async def main() -> None:
+        async with split() as made:
+            client = made.client("m2", *ON_M2)
+            assert await keys(client) == [b"/newer"]
+            await made.old.kill("m2")
+            assert await keys(client) == [b"/newer"]
+            await asyncio.sleep(5)  # m1 is no longer passed over
+            await client.txn([], [Put(b"/newest", b"")])
+            assert made.keys_of_m1() == [b"/of-backup"]
+            await asyncio.sleep(5)
+            async with contextlib.aclosing(client.watch(b"/", b"0", revision=1)) as batches:
+                assert (await anext(batches)).events[0].kv.key == b"/newer"
+
+    virtual_loop.run(main())
+
+
+def test_a_client_that_starts_while_its_store_is_down_reads_the_id(tmp_path: Path) -> None:
+    async def main() -> None:
+        file = tmp_path / "store.sock.cluster"
+        write_pin(file, "sim")
+        async with split() as made:
+            await made.old.kill("m2")
+            client = made.client("m2", *ON_M2, pin=ClusterPin(file=file))
+            assert await keys(client) == [b"/newer"]
+            await made.old.kill("m3")
+            alone = made.client("m2", "m1:2381", pin=ClusterPin(file=file))
+            with pytest.raises(UnavailableError, match="cluster restored, this client to sim"):
+                await alone.txn([], [Put(b"/lost", b"")])
+            assert made.keys_of_m1() == [b"/of-backup"]
+            write_pin(file, "restored")
+            assert await keys(client) == [b"/of-backup"]
+
+    virtual_loop.run(main())
+
+
+def test_a_client_follows_its_own_store_and_leaves_the_old_cluster() -> None:
+    async def main() -> None:
+        async with split() as made:
+            await made.restored.kill("m1")
+            client = made.client("m1", SOCKET, "m2:2381", pin=ClusterPin("sim"))
+            assert await keys(client) == [b"/newer"]
+            async with contextlib.aclosing(client.watch(b"/", b"0", revision=1)) as batches:
+                await anext(batches)
+                made.restored.start("m1")
+                await asyncio.sleep(5)
+                await client.txn([], [Put(b"/restored", b"")])
+                await made.client("m2", SOCKET).txn([], [Put(b"/old", b"")])
+                while not (events := (await anext(batches)).events):
+                    pass
+                assert [event.kv.key for event in events] == [b"/restored"]
+            await made.restored.kill("m1")
+            with pytest.raises(UnavailableError):
+                await keys(client)
+
+    virtual_loop.run(main())
+
+
+def test_only_a_client_without_an_id_follows_when_all_its_stores_are_restored() -> None:
+    stores = ("a:1", "b:1")
+    for pin, follows in ((ClusterPin(), True), (ClusterPin("old"), False)):
+        assert pin.admits("a:1", "old", stores, own=False)
+        assert not pin.admits("a:1", "new", stores, own=False)
+        assert pin.admits("b:1", "new", stores, own=False) == follows
+
+
+@pytest.mark.parametrize("content", [b"", b"\0\0\0", b"\xff", b"two words"])
+def test_a_damaged_file_holds_no_id(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "pin").write_bytes(content)
+    assert read_pin(tmp_path / "pin") == ""
