@@ -10,6 +10,7 @@ from wherry.api.times import format_time
 from wherry.machine.backup.restore import restore
 from wherry.machine.directory import default_directory
 from wherry.process.flags import DIRECTORY, FILE, with_flags
+from wherry.store.tools.old_cluster import FORCE_HELP
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,6 +24,7 @@ class Flags:
     ] = None
     name: Annotated[str, "This master's name.  [default: that of the saved one]"] = ""
     address: Annotated[str, "The address others reach it at.  [default: the saved one]"] = ""
+    force: Annotated[bool, FORCE_HELP] = False
 
 
 @click.command("restore")
@@ -31,12 +33,12 @@ class Flags:
 def command(flags: Flags) -> None:
     """Make this machine a lone master, from a FILE that 'wherry backup' wrote.
 
-    Stop all masters of the cluster first. What FILE replaces is kept in the data directory, and
-    volumes are not touched.
+    Stop all masters of the cluster first: it refuses while a majority of them answers. What FILE
+    replaces is kept in the data directory, and volumes are not touched.
     """
     file = Path(click.get_current_context().params["file"])
     directory = (flags.data_dir or default_directory()).absolute()
-    done = restore(file, directory, name=flags.name, address=flags.address)
+    done = restore(file, directory, name=flags.name, address=flags.address, force=flags.force)
     click.echo(
         f"Restored master {done.host.name} ({done.host.address}) to {directory}: {done.keys} keys, "
         f"saved at {format_time(done.saved_at)}. A backup holds no volumes."

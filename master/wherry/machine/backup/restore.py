@@ -1,6 +1,6 @@
 """Restores a backup into a data directory, which becomes that of a lone master.
 
-    1  read and check the whole archive; nothing has changed yet
+    1  read and check the whole archive, and ask the old masters; nothing has changed yet
     2  DIR/restore.unfinished: from here on `wherry up` refuses the directory
     3  the new store, beside the old one
     4  what is replaced goes to DIR/before-restore-N, the old store to DIR/store.before-restore-N
@@ -26,12 +26,14 @@ from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
 from wherry.machine.backup.contents import UNFINISHED
+from wherry.machine.backup.old_masters import refuse_majority
 from wherry.machine.backup.restore_plan import Restored, first_revision, is_outside, restored
 from wherry.machine.init import PRIVATE, parse_host
 from wherry.machine.layout import Host
 from wherry.machine.plan import at
 from wherry.process.files import atomic_write, sync_directory
 from wherry.store.members import membership
+from wherry.store.rpc.pin import pin_file, write_pin
 from wherry.store.tools import rebuild, stopped
 from wherry.store.tools.files import held
 from wherry.store.tools.inspection import load
@@ -60,11 +62,14 @@ class Outcome:
     kept: Sequence[Path]
 
 
-def restore(file: Path, directory: Path, *, name: str = "", address: str = "") -> Outcome:
+def restore(
+    file: Path, directory: Path, *, name: str = "", address: str = "", force: bool = False
+) -> Outcome:
     """Restore the backup `file`; `name` and `address` default to those of the saved master.
 
     Raises:
-        ConfigError: the backup is damaged, or `directory` is in use or cannot be written.
+        ConfigError: the backup is damaged, `directory` is in use or cannot be written, or without
+            `force` a majority of the old cluster answers.
     """
     if (other := lock.holder(directory)) is not None and other.pid:
         raise ConfigError(lock.in_use(directory, other))  # before a large store is read
@@ -72,6 +77,8 @@ def restore(file: Path, directory: Path, *, name: str = "", address: str = "") -
         saved = archive.contents
         host = parse_host(f"{name or saved.name}={address or saved.address}")
         plan = restored(saved, archive.files, host, directory, in_place=_is_in_place(archive))
+        if not force:
+            refuse_majority(directory, archive.files)
         header, state = load(archive.store, SNAPSHOT)
         if LOG in archive.store.names():
             header = stopped.replay(state, header.cluster, archive.store, LOG)
@@ -118,8 +125,9 @@ def _replace(directory: Path, plan: Restored, origin: rebuild.Origin, host: Host
         marker.touch()
         sync_directory(directory)
         building = directory / "store.restoring"
+        cluster = f"{SystemRandom().getrandbits(64):016x}"  # the old members refuse it, and it them
         try:
-            _build(building, origin, host, plan.peer_port)
+            _build(building, origin, host, plan.peer_port, cluster)
         except BaseException:
             rebuild.clear(building)
             if intact:  # a directory without a store stays marked: `up` would begin a cluster
@@ -128,13 +136,13 @@ def _replace(directory: Path, plan: Restored, origin: rebuild.Origin, host: Host
         aside, old_store = _free_names(directory)
         _put_files(directory, plan.files, aside)
         rebuild.exchange(building, store, old_store)
+        write_pin(pin_file(directory / "store.sock"), cluster)
     marker.unlink()
     sync_directory(directory)
     return [path for path in (aside, old_store) if path.exists()]
 
 
-def _build(path: Path, origin: rebuild.Origin, host: Host, peer_port: int) -> None:
-    cluster = f"{SystemRandom().getrandbits(64):016x}"  # the old members refuse it, and it them
+def _build(path: Path, origin: rebuild.Origin, host: Host, peer_port: int, cluster: str) -> None:
     members = membership.initial(cluster, [host.name], [at(host.address, peer_port)])
     revision = origin.state.revision
     bump = first_revision(revision, SystemClock().now()) - revision

@@ -13,11 +13,13 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
 from wherry.process.text_table import format_columns
-from wherry.store.members.membership import cluster_id
+from wherry.store.members.membership import cluster_id, decode
+from wherry.store.raft import snapshot
 from wherry.store.rpc.net import parse_cluster
-from wherry.store.tools import recovery
+from wherry.store.tools import old_cluster, recovery
+from wherry.store.tools.archive import locate
 from wherry.store.tools.files import held, in_use
-from wherry.store.tools.rebuild import DEFAULT_BUMP, restore
+from wherry.store.tools.rebuild import DEFAULT_BUMP, require_empty, restore
 from wherry.store.tools.recovery import Choice, Survivor
 
 _directory = click.Path(file_okay=False, path_type=Path)
@@ -47,8 +49,9 @@ _bump = click.option(
 @click.option(
     "--initial-cluster-token",
     required=True,
-    help="Another than the old cluster's, the same for every member of the new one.",
+    help="One that no earlier restore has used, the same for every member of the new cluster.",
 )
+@click.option("--force", is_flag=True, help=old_cluster.FORCE_HELP)
 @_bump
 def restore_command(
     *,
@@ -58,19 +61,49 @@ def restore_command(
     initial_cluster: str,
     initial_cluster_token: str,
     bump_revision: int,
+    force: bool = False,
 ) -> None:
     """Make a member of a new cluster out of a snapshot file.
 
     Run it on every member of the new cluster, with the same file and flags but for --name and
-    --data-dir; then start them all with these flags.
+    --data-dir; then start them all with these flags. Stop the old cluster first.
     """
     peers = parse_cluster(initial_cluster)
-    cluster = cluster_id(tuple(peers), initial_cluster_token)
+    require_empty(data_dir)
+    snapshot.verify(*locate(file))
+    saved = snapshot.header(*locate(file))
+    cluster = _restored_id(peers, initial_cluster_token, saved.cluster)
+    if not force:
+        _check_stopped(data_dir, saved, peers, cluster)
     origin = restore(file, data_dir, name, peers, cluster, bump=bump_revision)
+    old_cluster.renew_pin(data_dir, cluster)
     click.echo(
         f"restored {origin.state.live_count} keys to {data_dir}: member {name} of cluster "
         f"{cluster}, revision {origin.state.revision + bump_revision}"
     )
+
+
+def _random_id() -> str:
+    return f"{SystemRandom().getrandbits(64):016x}"
+
+
+def _restored_id(peers: Mapping[str, str], token: str, old: str) -> str:
+    """Return an id that is not the snapshot's, and that all members of the new cluster compute."""
+    if len(peers) == 1:
+        return _random_id()
+    cluster = cluster_id(tuple(peers), token)
+    return cluster_id(tuple(peers), token + old) if cluster == old else cluster
+
+
+def _check_stopped(
+    path: Path, saved: snapshot.Header, peers: Mapping[str, str], cluster: str
+) -> None:
+    """Refuse to restore beside a running majority; a copy at other addresses only gets a warning."""
+    old = {one.peer for one in decode(saved.members).voters} if saved.members else set()
+    if majority := old_cluster.majority_beside(path, old, cluster):
+        if old_cluster.is_masters(path) or not old.isdisjoint(peers.values()):
+            raise old_cluster.refusal(majority)
+        click.echo(f"warning: {majority}; this is a copy of it at other addresses", err=True)
 
 
 @click.command("recover")
@@ -96,7 +129,11 @@ def restore_command(
     metavar="NAME=HOST:PORT,...",
     help="All members, for those who shall come back; default: whom the survivor knows.",
 )
-@click.option("--force", is_flag=True, help="Even if the survivors could elect a leader.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Even if the survivors could elect a leader, or a majority of the old cluster answers.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @_bump
 def recover_command(
@@ -120,6 +157,7 @@ def recover_command(
         raise click.UsageError("--data-dir is needed: the directory of a stopped member")
     for path in directories:
         if not look and recovery.finish_killed(path):
+            old_cluster.renew_pin(path, recovery.survey(path).cluster)
             click.echo(f"finished the recovery of {path} that was killed; start the member")
             return
     with contextlib.ExitStack() as stack:
@@ -137,9 +175,12 @@ def recover_command(
                 f"the best survivor is {choice.best.member}: run this on its machine, with the "
                 "reports of the others"
             )
+        peers = parse_cluster(initial_cluster) if initial_cluster else choice.best.peers
+        voters = set((choice.best.peers or peers).values())
+        if not force and (majority := old_cluster.majority_beside(best, voters)):
+            raise old_cluster.refusal(majority)
         if not yes:
             click.confirm(f"Make a cluster of one out of {best}?", abort=True)
-        peers = parse_cluster(initial_cluster) if initial_cluster else choice.best.peers
         _recover(best, choice.best.member, peers, bump_revision)
 
 
@@ -201,8 +242,9 @@ def _recover(path: Path, member: str, peers: Mapping[str, str], bump: int) -> No
         raise ConfigError(
             f"say --initial-cluster, as when the members are started: {member} is not in {peers}"
         )
-    cluster = f"{SystemRandom().getrandbits(64):016x}"
+    cluster = _random_id()
     aside = recovery.recover(path, recovery.founding_of(cluster, member, peers), bump=bump)
+    old_cluster.renew_pin(path, cluster)
     click.echo(
         f"{path} is now member {member} of cluster {cluster}, alone; the old one is {aside}.\n"
         "Start it with the flags that it had."

@@ -24,18 +24,27 @@ _SEGMENT_BYTES: Final = 1 << 16
 async def ask(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
     """Ask each other member for the place of `name`, until one has it.
 
+    A recovered cluster keeps a learner's place for `name`, and tells its id. That is preferred to
+    a voter's place, which a member of the old cluster offers if it still runs.
+
     Raises:
         UnavailableError: none does; says what each answered.
     """
     said = []
+    as_voter: Welcome | None = None
     for other in sorted(set(peers) - {name}):
         try:
             answer = await ask_to_join(network, peers[other], name, peers[name])
         except (OSError, ValueError) as error:
             answer = str(error) or "no answer"
-        if isinstance(answer, Welcome):
+        if not isinstance(answer, Welcome):
+            said.append(f"{other}: {answer}")
+        elif answer.id:
             return answer
-        said.append(f"{other}: {answer}")
+        else:
+            as_voter = as_voter or answer
+    if as_voter is not None:
+        return as_voter
     raise UnavailableError(f"nobody takes {name} in: {'; '.join(said) or 'there is nobody else'}")
 
 

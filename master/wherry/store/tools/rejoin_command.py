@@ -11,6 +11,7 @@ from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.rpc.net import Sockets, parse_cluster
 from wherry.store.tools import rejoin
 from wherry.store.tools.files import held
+from wherry.store.tools.old_cluster import renew_pin
 
 _file = click.Path(dir_okay=False, path_type=Path)
 
@@ -56,6 +57,7 @@ def rejoin_command(
     with held(data_dir) if data_dir.is_dir() else contextlib.nullcontext():
         welcome = asyncio.run(rejoin.ask(network, name, peers))
         aside = rejoin.begin_anew(data_dir, name, welcome)
+        renew_pin(data_dir, welcome.cluster)
     kept = f"; what was there is {aside}" if aside is not None else ""
     click.echo(f"{data_dir} is now member {name} of cluster {welcome.cluster}{kept}")
     click.echo("Start it with the flags that it had.")

@@ -1,0 +1,131 @@
+"""Looks whether the cluster that a restore or a recovery is to replace still has a majority.
+
+If it has, the command would make a second cluster with the same certificates and addresses, and
+without the newest writes.
+
+The stores are asked with a master's certificate, at the port for API servers. Only the data
+directory of `wherry up` tells where certificate and port are. Beside any other store's directory
+the command can merely see whether the members' peer ports are open.
+"""
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.client.endpoints import FILE, expand
+from wherry.pki.tls import TlsFiles, client_context
+from wherry.store.rpc.net import Network, Sockets, host_port
+from wherry.store.rpc.pin import pin_file, write_pin
+from wherry.store.rpc.probe import ANSWER_S, Found, NotFound, probe
+
+FORCE_HELP: Final = "Even if a majority of the old cluster answers."
+Answers = Mapping[str, Found | NotFound]
+"""By endpoint."""
+
+
+def majority_in(answers: Answers, size: int, new: str = "") -> str:
+    """Say which stores are a running majority; "" if there is none.
+
+    Args:
+        answers: Of the old cluster's stores.
+        size: How many members it has, for stores that do not say it.
+        new: The id of the cluster to be made. Its members may run and wait for this one.
+    """
+    found = [one for one in answers.values() if isinstance(one, Found)]
+    for cluster in sorted({one.status.cluster for one in found}):
+        stores = [one for one in found if one.status.cluster == cluster]
+        newest = max(stores, key=lambda one: one.status.applied)
+        voters = {member.key for member in newest.members if not member.learner}
+        names = {one.status.name for one in stores}
+        could_elect = cluster != new and len(names & voters) > len(voters) // 2
+        if could_elect or any(one.status.ready for one in stores):
+            return f"cluster {cluster} still has a majority (answers: {', '.join(sorted(names))})"
+    unknown = sorted(where for where, one in answers.items() if one is NotFound.REFUSED)
+    others = sum(one.status.cluster != new for one in found)
+    if unknown and len(unknown) + others > size // 2:
+        return (
+            f"the old cluster may still have a majority (something listens at {', '.join(unknown)}, "
+            "and this machine has no certificate that it accepts)"
+        )
+    return ""
+
+
+def refusal(majority: str) -> ConfigError:
+    """Return the error of a command that has found this majority."""
+    return ConfigError(
+        f"{majority}: this would make a second cluster without the newest writes; nothing was "
+        "changed. A member that is damaged needs no restore or recovery: move its store directory "
+        "aside and start it. To go back to older data, stop all masters first. --force goes on anyway"
+    )
+
+
+async def ask(endpoints: Collection[str], certificates: Sequence[TlsFiles]) -> Answers:
+    """Ask each store with one certificate after the other, until it accepts one."""
+    networks: list[Network] = []
+    for files in certificates:
+        try:
+            networks.append(Sockets(client_tls=client_context(files, check_hostname=False)))
+        except ConfigError:
+            continue  # missing or damaged, which may be the reason for the restore
+
+    async def one(endpoint: str) -> Found | NotFound:
+        if not networks:
+            return await _listens(endpoint)
+        failures = set()
+        for network in networks:
+            answer = await probe(endpoint, network)
+            if isinstance(answer, Found) or answer is NotFound.SILENT:
+                return answer
+            failures.add(answer)
+        return NotFound.REFUSED if NotFound.REFUSED in failures else NotFound.OTHER_AUTHORITY
+
+    return dict(zip(endpoints, await asyncio.gather(*map(one, endpoints)), strict=True))
+
+
+async def _listens(endpoint: str) -> NotFound:
+    try:
+        async with asyncio.timeout(ANSWER_S):
+            _, writer = await asyncio.open_connection(*host_port(endpoint))
+    except OSError:
+        return NotFound.SILENT
+    writer.transport.abort()
+    return NotFound.REFUSED
+
+
+def master_certificate(directory: Path) -> TlsFiles:
+    """Return the certificate in a master's data directory that opens the stores."""
+    pki = directory / "pki"
+    return TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
+
+
+def is_masters(store: Path) -> bool:
+    """Tell whether a store's directory lies in a data directory of `wherry up`."""
+    return (store.absolute().parent / "stores").is_file()
+
+
+def majority_beside(store: Path, peers: Collection[str], new: str = "") -> str:
+    """Return `majority_in` for the cluster of a store's directory.
+
+    Args:
+        store: The directory; it need not exist.
+        peers: The peer addresses of the old cluster's voters, this member's included.
+        new: See `majority_in`.
+    """
+    endpoints, certificates = set(filter(None, peers)), []
+    if is_masters(store):
+        directory = store.absolute().parent
+        certificates.append(master_certificate(directory))
+        endpoints = {f"{peer.rpartition(':')[0]}:{host_port(peer)[1] + 1}" for peer in endpoints}
+        endpoints |= set(expand([f"{FILE}{directory / 'stores'}"]))  # also those that came later
+    answers = asyncio.run(ask(endpoints, certificates))
+    return majority_in(answers, max(len(peers), len(endpoints)), new)
+
+
+def renew_pin(store: Path, cluster: str) -> None:
+    """Tell this machine's clients the new id of the store in `store`, before that store starts."""
+    store = store.absolute()
+    file = pin_file(store.with_name(f"{store.name}.sock"))
+    if is_masters(store) or file.exists():
+        write_pin(file, cluster)
