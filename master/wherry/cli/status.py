@@ -1,10 +1,11 @@
 """`wherry status`: prints a report on this machine, and changes nothing."""
 
 import asyncio
+import json
 import sys
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import click
 
@@ -12,41 +13,51 @@ from wherry.client.clock import SystemClock
 from wherry.machine.directory import default_directory
 from wherry.machine.status.gather import gather
 from wherry.machine.status.report import (
-    Level,
+    as_json,
     format_report,
     judge,
     worst,
 )
-from wherry.process.flags import DIRECTORY, with_flags
+from wherry.machine.status.rows import Level, Row
+from wherry.process.flags import DIRECTORY, Flag, with_flags
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """Which machine."""
+    """Which machine, and in which form."""
 
     data_dir: Annotated[
         Path | None,
         DIRECTORY,
         "That of 'wherry up' on this machine.  [default: ~/.wherry, /var/lib/wherry for root]",
     ] = None
+    output: Annotated[
+        Literal["text", "json"], "For people or programs.", Flag("-o", "--output")
+    ] = "text"
 
 
 @click.command("status")
 @with_flags(Flags)
 def command(flags: Flags) -> None:
-    """Say what runs on this machine, what is wrong, and what helps.
+    """Say what runs on this machine, how the masters compare, what is wrong, and what helps.
 
     Exit code 0: all is well; 1: something needs attention; 2: something fails, or nothing runs;
     3: the data directory cannot be examined.
     """
     directory = (flags.data_dir or default_directory()).absolute()
+    facts = None
     try:
-        rows = judge(asyncio.run(gather(directory, SystemClock().now())))
+        facts = asyncio.run(gather(directory, SystemClock().now()))
     except OSError as error:
-        click.echo(
-            f"UNKNOWN: cannot read {error.filename}: {error.strerror}; run this as the user of "
-            "'wherry up', and with its --data-dir"
+        why = (
+            f"cannot read {error.filename}: {error.strerror}; run this as the user of 'wherry up', "
+            "and with its --data-dir"
         )
-        sys.exit(Level.UNKNOWN)
-    click.echo(format_report(str(directory), rows))
+        rows, text = [Row("directory", Level.UNKNOWN, why)], f"UNKNOWN: {why}"
+    else:
+        rows = judge(facts)
+        text = format_report(str(directory), rows)
+    if flags.output == "json":
+        text = json.dumps(as_json(str(directory), rows, facts), indent=2)
+    click.echo(text)
     sys.exit(worst(rows))

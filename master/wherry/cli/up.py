@@ -28,6 +28,7 @@ from wherry.machine import addons, preflight
 from wherry.machine.directory import default_directory
 from wherry.machine.init import SAN_HELP, parse_host, parse_sans
 from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
+from wherry.machine.last_exit import record_exit
 from wherry.machine.lock import locked
 from wherry.machine.machine_file import FILE_NAME
 from wherry.machine.parts import PARTS, parse_parts
@@ -274,7 +275,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 during=in_kubeconfig,
                 on_ready=_greet,
             )
-            run(main, process)
+            run(partial(record_exit, main, lock), process)
     finally:
         for spare in spares:
             spare.dismiss()

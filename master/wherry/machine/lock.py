@@ -8,7 +8,8 @@ The kernel releases both locks, so none is ever stale. The children of a killed 
 some seconds to stop; until then they keep the first lock, and the next start waits for them.
 
 The first lock needs no write, so it also works on a full or read-only disk. DIR/lock is written in
-place, which needs no new block, and is never removed; its content counts only while it is locked.
+place, which needs no new block, and is never removed. Once it is unlocked, it only tells how its
+last holder has ended.
 """
 
 import fcntl
@@ -42,6 +43,7 @@ class Holder:
         roles: `master`, `node` or both.
         health_ports: The loopback port of `/readyz` and `/problems`, by name of the process.
         problems: Those that `wherry up` found itself, by name.
+        ended, ended_at_s, message: How, when and why `wherry up` has ended (`last_exit.py`).
     """
 
     command: str = ""
@@ -51,6 +53,9 @@ class Holder:
     roles: Sequence[str] = ()
     health_ports: Mapping[str, int] = field(default_factory=dict)
     problems: Mapping[str, str] = field(default_factory=dict)
+    ended: str = ""
+    ended_at_s: float = 0
+    message: str = ""
 
     def __str__(self) -> str:
         """Name the holder in a message."""
@@ -133,14 +138,17 @@ def in_use(directory: Path, other: Holder) -> str:
 
 
 def _living(directory: Path) -> Holder | None:
+    return last_holder(directory) if _is_locked(directory / FILE_NAME) else None
+
+
+def last_holder(directory: Path) -> Holder:
+    """Return what DIR/lock says; an earlier release, which records no end, has "unknown" for it."""
     path = directory / FILE_NAME
-    if not _is_locked(path):
-        return None
     try:
         # The first line: a longer text may stand behind it until the holder has cut the file.
         values = json.loads(path.read_bytes().partition(b"\n")[0])
         known = {key: values[key] for key in Holder.__dataclass_fields__ if key in values}
-        return Holder(**{**known, "roles": tuple(values["roles"])})
+        return Holder(**{"ended": "unknown", **known, "roles": tuple(values["roles"])})
     except (OSError, ValueError, KeyError, TypeError):
         return Holder()
 

@@ -115,7 +115,7 @@ def _give_up(drain_s: float) -> None:
 
 def _explain(name: str, error: BaseException) -> int:
     """Print what ended the process; a configuration error is the user's, the rest is ours."""
-    causes = list(_leaves(error))
+    causes = list(leaves(error))
     if all(isinstance(cause, ConfigError) for cause in causes):
         for said in dict.fromkeys(map(str, causes)):
             sys.stderr.write(f"wherry {name}: {said}\n")
@@ -126,11 +126,11 @@ def _explain(name: str, error: BaseException) -> int:
     return 1
 
 
-def _leaves(error: BaseException) -> Iterator[BaseException]:
+def leaves(error: BaseException) -> Iterator[BaseException]:
     """Yield what is inside groups of exceptions: tasks may fail for the same reason together."""
     if isinstance(error, BaseExceptionGroup):
         for inner in error.exceptions:
-            yield from _leaves(inner)
+            yield from leaves(inner)
     else:
         yield error
 

@@ -4,17 +4,17 @@ from dataclasses import replace
 
 import pytest
 
+from wherry.machine.status.masters import Master
 from wherry.machine.status.report import (
     Certificate,
     Facts,
-    Level,
-    Master,
     Process,
     Saved,
     format_report,
     judge,
     worst,
 )
+from wherry.machine.status.rows import Level
 
 NOW, HOUR, DAY, MIB = 1_800_000_000, 3600, 86_400, 1 << 20
 WELL = Facts(

@@ -2,39 +2,37 @@
 
 import asyncio
 import os
+import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from random import SystemRandom
 from typing import Final
 
 from cryptography import x509
 
 from wherry.api.duration import parse_duration
-from wherry.api.errors import ConfigError, UnavailableError
+from wherry.client.endpoints import parse_endpoints
 from wherry.machine import lock
 from wherry.machine.backup.contents import LAST_START, UNFINISHED, LastStart
 from wherry.machine.backup.last_backup import read_last_backup
-from wherry.machine.last_start import known_start
+from wherry.machine.install import paths
+from wherry.machine.last_start import known_start, read_last_start
 from wherry.machine.masters import lists
-from wherry.machine.masters.stores import RemoteStores
-from wherry.machine.status.report import (
-    Certificate,
-    Facts,
-    Master,
-    Process,
-    Saved,
-)
-from wherry.pki.tls import TlsFiles
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.plan import at
+from wherry.machine.status.ask import ask_as_node, ask_masters, ask_readiness, tls_of
+from wherry.machine.status.masters import Endpoint, Master
+from wherry.machine.status.report import Certificate, Exit, Facts, Process, Saved
 from wherry.process import health
 from wherry.store.backup.schedule import Schedule, format_name, parse_name
 
+_NEEDED: Final = ("ca.crt", "sa.key")
 _ASKS: Final = 3
 """How often a silent process is asked: a busy one may need more than one probe's time."""
 
 
 async def gather(directory: Path, now_s: float) -> Facts:
-    """Read the data directory, and ask the processes that run on it.
+    """Read the data directory, and ask the processes that run on it and the other masters.
 
     Raises:
         OSError: it is no data directory, or another user's.
@@ -43,9 +41,18 @@ async def gather(directory: Path, now_s: float) -> Facts:
     markers = {UNFINISHED: "wherry restore", lists.UNFINISHED: "wherry join"}
     unfinished = next((by for name, by in markers.items() if (directory / name).exists()), "")
     name = (holder and holder.name) or str(start.flags.get("name", ""))
-    certificates = () if unfinished else tuple(_certificates(directory / "pki", name, start))
+    pki, last_exit = directory / "pki", None if holder else _last_exit(directory)
+    never_ran = last_exit is not None and not pki.exists()
+    certificates = () if unfinished or never_ran else tuple(_certificates(pki, name, start))
+    cluster = lists.read_masters(directory)
+    needed = _NEEDED if cluster.masters and not unfinished else ()
     ports = holder.health_ports if holder else {}
-    processes = await asyncio.gather(*(_process(*each) for each in ports.items()))
+    processes, (masters, cluster_id), api_address, api_servers = await asyncio.gather(
+        asyncio.gather(*(_process(*each) for each in ports.items())),
+        _masters(directory, name, cluster, running="store" in ports),
+        _api_address(directory, cluster if ports else ClusterFile(())),
+        _api_servers(directory, holder),
+    )
     metrics = await _metrics(ports["store"]) if "store" in ports else {}
     stored = metrics.get("etcd_mvcc_db_total_size_in_use_in_bytes")
     store, record, backup = directory / "store", directory / LAST_START, read_last_backup(directory)
@@ -63,7 +70,15 @@ async def gather(directory: Path, now_s: float) -> Facts:
         stored_bytes=None if stored is None else int(stored),
         quota_bytes=int(metrics.get("etcd_server_quota_backend_bytes", 0)),
         certificates=certificates,
-        masters=await _masters(directory, running="store" in ports),
+        missing=[file for file in needed if not (pki / file).exists()],
+        last_exit=last_exit,
+        start_command=_start_command(directory) if last_exit else "",
+        name=name,
+        cluster_id=cluster_id,
+        peer_port=cluster.ports["peer"],
+        masters=masters,
+        api_address=api_address,
+        api_servers=api_servers,
         backup=Saved(backup.file, backup.saved_at) if backup else None,
         snapshot=_snapshot(
             Path(str(start.flags.get("snapshot-dir", directory / "snapshots"))), name
@@ -117,16 +132,52 @@ def _certificates(pki: Path, name: str, start: LastStart) -> Iterator[Certificat
             yield Certificate(path.name, valid)
 
 
-async def _masters(directory: Path, *, running: bool) -> list[Master]:
-    cluster, pki = lists.read_masters(directory), directory / "pki"
-    if not running or len(cluster.masters) < 2:
-        return [Master(master.name) for master in cluster.masters]
-    tls = TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
-    try:
-        members, answering = await RemoteStores(tls, rng=SystemRandom()).members(cluster)
-    except (UnavailableError, ConfigError):
-        return [Master(master.name, answers=False) for master in cluster.masters]
-    return [Master(one.key, one.name in answering, one.learner) for one in members]
+async def _masters(
+    directory: Path, name: str, cluster: ClusterFile, *, running: bool
+) -> tuple[list[Master], str]:
+    if running or len(cluster.masters) > 1:
+        return await ask_masters(directory, name, cluster)
+    return [Master(master.name, address=master.address) for master in cluster.masters], ""
+
+
+async def _api_address(directory: Path, cluster: ClusterFile) -> Endpoint | None:
+    if address := cluster.flags.get("api-address"):
+        return await ask_readiness(directory, at(str(address), cluster.ports["secure"]))
+    return None
+
+
+async def _api_servers(directory: Path, holder: lock.Holder | None) -> list[Endpoint]:
+    """Ask the API servers of a running machine that is no master."""
+    if holder is None or tuple(holder.roles) != ("node",):
+        return []
+    tls = tls_of(directory, f"agent-{holder.name}")
+    if not tls.cert.exists():
+        tls = tls_of(directory, "hollow")
+    addresses = parse_endpoints((directory / "apiservers").read_text(errors="replace"))
+    return await asyncio.gather(*(ask_as_node(tls, holder.name, one) for one in addresses))
+
+
+def _last_exit(directory: Path) -> Exit | None:
+    last = lock.last_holder(directory)
+    if last.command != "wherry up" or last.ended == "unknown":
+        return None
+    return Exit(last.ended, last.ended_at_s, last.message) if last.ended else Exit("killed")
+
+
+def _start_command(directory: Path) -> str:
+    """Return the command of the last start that became ready, or else of the first."""
+    start = read_last_start(directory)
+    if start is None:
+        return ""
+    if start.flags.get("config") == str(paths.SETTINGS):
+        return f"systemctl start {paths.SERVICE}"
+    words = ["wherry", "up", f"--data-dir={directory}"]
+    for flag, value in start.flags.items():
+        if isinstance(value, bool):
+            words += [f"--{flag}"] if value else []
+        elif flag != "data-dir":
+            words += [f"--{flag}={one}" for one in (value if isinstance(value, list) else [value])]
+    return shlex.join(words)
 
 
 def _snapshot(directory: Path, name: str) -> Saved | None:

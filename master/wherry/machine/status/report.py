@@ -4,12 +4,21 @@ Each row has a level, and the worst is the exit code, as monitoring plugins have
 that is not OK names a cause and what helps.
 """
 
+import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import IntEnum
-from typing import Final
+from typing import Any, Final
 
 from wherry.api.times import format_time
+from wherry.machine.status.masters import (
+    Endpoint,
+    Master,
+    Viewpoint,
+    compare,
+    judge_api_address,
+    judge_node,
+)
+from wherry.machine.status.rows import Level, Row
 from wherry.process.text_table import format_columns
 
 _DAY_S: Final = 86_400
@@ -21,15 +30,6 @@ _CERTIFICATE_WARNING: Final = 0.08  # of its life; a node renews while more than
 _CA_WARNING_S: Final = 90 * _DAY_S
 _UNSAVED_S: Final = 7 * _DAY_S
 _OWN_TOPICS: Final = ("disk", "quota", "clock")
-
-
-class Level(IntEnum):
-    """The exit codes."""
-
-    OK = 0
-    WARNING = 1
-    CRITICAL = 2
-    UNKNOWN = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,20 +50,20 @@ class Certificate:
 
 
 @dataclass(frozen=True, slots=True)
-class Master:
-    """A member of the store; `answers` is None if it was not asked."""
-
-    name: str
-    answers: bool | None = None
-    learner: bool = False
-
-
-@dataclass(frozen=True, slots=True)
 class Saved:
     """A backup or a scheduled snapshot."""
 
     file: str
     at_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class Exit:
+    """How `wherry up` has ended: `stopped`, `refused`, `crashed`, or `killed`, which has no time."""
+
+    reason: str
+    at_s: float | None = None
+    message: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +76,12 @@ class Facts:
         unfinished: The command that did not come to its end here.
         started_at_s: When `wherry up` last started, if that is known.
         stored_bytes, quota_bytes: Of a store that answers; a quota of 0 or less is none.
+        last_exit: Of `wherry up`, while it does not run; None if it is not known.
+        start_command: Starts it as it last ran; "" if that is not known.
+        missing: Files of pki/ without which a master does not start.
         masters: Empty on a node.
+        api_address: That of `--api-address`.
+        api_servers: Those that a running node knows.
         snapshot_interval_s: 0 if none are scheduled.
     """
 
@@ -92,19 +97,18 @@ class Facts:
     stored_bytes: int | None = None
     quota_bytes: int = 0
     certificates: Sequence[Certificate] = ()
+    missing: Sequence[str] = ()
+    last_exit: Exit | None = None
+    start_command: str = ""
+    name: str = ""
+    cluster_id: str = ""
+    peer_port: int = 2380
     masters: Sequence[Master] = ()
+    api_address: Endpoint | None = None
+    api_servers: Sequence[Endpoint] = ()
     backup: Saved | None = None
     snapshot: Saved | None = None
     snapshot_interval_s: float = 0
-
-
-@dataclass(frozen=True, slots=True)
-class Row:
-    """A line of the report."""
-
-    topic: str
-    level: Level
-    text: str
 
 
 def judge(facts: Facts) -> list[Row]:
@@ -125,9 +129,48 @@ def format_report(directory: str, rows: Sequence[Row]) -> str:
     head = f"{worst(rows).name}: {directory}" + (f": {', '.join(wrong)}" if wrong else "")
     level_width = len(Level.CRITICAL.name)  # the same columns whatever is wrong
     cells = [
-        ((r.level.name if r.level else "ok").ljust(level_width), r.topic, r.text) for r in rows
+        ((r.level.name if r.level else "ok").ljust(level_width), r.topic, _one_line(r.text))
+        for r in rows
     ]
     return "\n".join([head, *format_columns(cells)])
+
+
+def _one_line(text: str) -> str:
+    """Keep the line breaks and control characters of a quoted message from the terminal."""
+    return "".join(each if each.isprintable() else " " for each in text)
+
+
+def as_json(directory: str, rows: Sequence[Row], facts: Facts | None = None) -> dict[str, Any]:
+    """Return the report for programs; without `facts`, the directory could not be examined."""
+    ended = facts.last_exit if facts else None
+    return {
+        "status": worst(rows).name,
+        "exitCode": int(worst(rows)),
+        "directory": directory,
+        "checks": [{"topic": r.topic, "status": r.level.name, "message": r.text} for r in rows],
+        "masters": [_master_as_json(one) for one in (facts.masters if facts else ())],
+        "lastExit": ended
+        and {
+            "reason": ended.reason,
+            "time": None if ended.at_s is None else format_time(ended.at_s),
+            "message": ended.message,
+        },
+    }
+
+
+def _master_as_json(master: Master) -> dict[str, Any]:
+    return {
+        "name": master.name,
+        "address": master.address or None,
+        "memberID": master.member_id or None,
+        "learner": master.learner,
+        "storeAnswers": master.answers,
+        "clusterID": master.cluster_id or None,
+        "leader": master.leader or None,
+        "lag": master.lag if master.answers else None,
+        "apiServerReady": None if master.api_server is None else not master.api_server,
+        "version": master.version or None,
+    }
 
 
 def format_bytes(count: int) -> str:
@@ -147,12 +190,7 @@ def _span(seconds: float) -> str:
 
 def _processes(facts: Facts) -> Iterator[Row]:
     if not facts.holder:
-        text = (
-            f"stopped, and '{facts.unfinished}' did not come to its end: run it again"
-            if facts.unfinished
-            else f"stopped: start 'wherry up --data-dir {facts.directory}' with its usual flags"
-        )
-        yield Row("processes", Level.CRITICAL, text)
+        yield Row("processes", Level.CRITICAL, _why_stopped(facts))
     elif not facts.processes:
         text = (
             f"{facts.holder} has the directory and lists no processes: ask again later, or restart "
@@ -165,6 +203,29 @@ def _processes(facts: Facts) -> Iterator[Row]:
         if one.not_ready:
             text = f"not ready: {one.not_ready}; see {facts.directory}/logs/{one.name}.log"
             yield Row(one.name, Level.CRITICAL, text)
+
+
+def _why_stopped(facts: Facts) -> str:
+    if facts.unfinished:
+        return f"stopped, and '{facts.unfinished}' did not come to its end: run it again"
+    start = (
+        f"run '{facts.start_command}'"
+        if facts.start_command
+        else f"start 'wherry up --data-dir {facts.directory}' with its usual flags"
+    )
+    match facts.last_exit:
+        case Exit("killed"):
+            return f"stopped: 'wherry up' was killed, or the machine lost power; {start}"
+        case Exit("stopped", float() | int() as at_s):
+            return f"stopped by a signal at {format_time(at_s)}: {start}"
+        case Exit("refused", float() | int() as at_s, message):
+            return f"stopped at {format_time(at_s)}: {message.rstrip('.')}; after that, {start}"
+        case Exit("crashed", float() | int() as at_s, message):
+            return (
+                f"stopped at {format_time(at_s)} by a bug, {message}: report it with the traceback "
+                f"in the output of 'wherry up', and {start}"
+            )
+    return f"stopped: {start}"
 
 
 def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
@@ -225,6 +286,7 @@ def _clock(facts: Facts) -> Iterator[Row]:
 
 
 def _certificates(facts: Facts) -> Iterator[Row]:
+    directory = shlex.quote(facts.directory)
     renew = (
         "restart 'wherry up', or renew with 'wherry init' if that made them"
         if facts.masters
@@ -235,7 +297,9 @@ def _certificates(facts: Facts) -> Iterator[Row]:
         *_ending(
             facts,
             [one for one in facts.certificates if one.name == "ca.crt"],
-            "the cluster needs a new authority",
+            f"the cluster needs a new authority: run 'wherry rotate ca --data-dir {directory}'"
+            if facts.masters
+            else "the cluster needs a new authority: run 'wherry rotate ca' on a master",
         ),
     ]
     if damaged := [one.name for one in facts.certificates if one.valid is None]:
@@ -243,6 +307,9 @@ def _certificates(facts: Facts) -> Iterator[Row]:
         rows.append(
             Row("certificates", Level.CRITICAL, f"cannot read {', '.join(damaged)}: {helps}")
         )
+    for name in facts.missing:
+        text = f"{facts.directory}/pki/{name} is missing: copy it from another master or a backup"
+        rows.append(Row("certificates", Level.CRITICAL, text))
     yield from [row for row in rows if row.level] or rows[:1]
 
 
@@ -264,21 +331,15 @@ def _ending(facts: Facts, certificates: Sequence[Certificate], helps: str) -> It
 
 
 def _masters(facts: Facts) -> Iterator[Row]:
-    if not facts.masters:
-        return
-    voters = [one for one in facts.masters if not one.learner]
-    silent = [one.name for one in facts.masters if one.answers is False]
-    answering = sum(one.answers is not False for one in voters)
-    count = f"{answering} of {len(voters)} voters answer, not {', '.join(silent)}"
-    if answering <= len(voters) // 2:
-        text = f"no majority: {count}: start what is down, or see docs/store.md"
-        yield Row("members", Level.CRITICAL, text)
-    elif silent:
-        text = f"{count}: start what is down, or replace it (docs/masters.md)"
-        yield Row("members", Level.WARNING, text)
-    else:
-        names = (one.name + " (learner)" * one.learner for one in facts.masters)
-        yield Row("members", Level.OK, ", ".join(names))
+    here = Viewpoint(
+        directory=facts.directory,
+        name=facts.name,
+        cluster_id=facts.cluster_id,
+        peer_port=facts.peer_port,
+    )
+    yield from compare(facts.masters, here)
+    yield from judge_api_address(facts.api_address)
+    yield from judge_node(facts.api_servers)
 
 
 def _backups(facts: Facts) -> Iterator[Row]:

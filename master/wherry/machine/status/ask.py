@@ -1,0 +1,166 @@
+"""Asks the masters' stores and API servers, by the ports and with the checks of their clients."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from random import SystemRandom
+from typing import Final
+
+from wherry.api.errors import ConfigError, StatusError, UnauthorizedError, UnavailableError
+from wherry.api.kinds import NODE
+from wherry.client.credentials import StaticCredentials
+from wherry.client.grpc_api import GrpcApi
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.membership import masters_of
+from wherry.machine.plan import at
+from wherry.machine.status.masters import Endpoint, Master
+from wherry.pki.tls import TlsFiles, client_context
+from wherry.process.health import failed_checks
+from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.pin import pin_file, read_pin
+from wherry.store.rpc.probe import Found, NotFound, probe
+
+ANSWER_S: Final = 5.0
+"""An API server answers within this time, also without a majority."""
+CATCH_UP_S: Final = 5.0
+"""An election, and the replication of what was committed before it, take less."""
+_AGAIN_S: Final = 0.25
+
+
+def tls_of(directory: Path, identity: str) -> TlsFiles:
+    """Return one of a machine's certificates."""
+    pki = directory / "pki"
+    return TlsFiles(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
+
+
+async def ask_masters(directory: Path, name: str, cluster: ClusterFile) -> tuple[list[Master], str]:
+    """Return the members of the store, and the id of this master's cluster.
+
+    The store that has applied most knows best who the members are; `cluster.yaml` says whom to ask
+    first, and stands in if nobody answers.
+    """
+    asking = _Asking(directory, name, cluster)
+    await asking.ask(cluster.masters)
+    stores = asking.stores
+    ids = [answer.status.cluster for answer in stores.values()]
+    cluster_id = (
+        stores[name].status.cluster
+        if name in stores
+        else read_pin(pin_file(directory / "store.sock")) or max(ids, key=ids.count, default="")
+    )
+    ours = [answer for answer in stores.values() if answer.status.cluster == cluster_id]
+    if not ours:
+        return [asking.master(host.name, host.address) for host in cluster.masters], cluster_id
+    members = max(ours, key=lambda answer: answer.status.applied).members
+    hosts = {host.name: host for host in masters_of(members)}
+    await asking.ask([host for host in hosts.values() if host not in cluster.masters])
+    committed = max(answer.status.index for answer in ours)
+    lags = await asyncio.gather(
+        *(asking.lag(hosts.get(one.name), cluster_id, committed) for one in members)
+    )
+    masters = []
+    for one, lag in zip(members, lags, strict=True):
+        found = asking.master(one.key, hosts[one.name].address if one.name in hosts else "")
+        masters.append(replace(found, learner=one.learner, member_id=f"{one.id:x}", lag=lag))
+    return sorted(masters, key=lambda master: master.name), cluster_id
+
+
+class _Asking:
+    """Collects the answers of stores and API servers, by the name of the master."""
+
+    def __init__(self, directory: Path, name: str, cluster: ClusterFile) -> None:
+        self._directory = directory
+        self._name = name
+        self._ports = cluster.ports
+        self.stores: dict[str, Found] = {}
+        self._other_authority: set[str] = set()
+        self._api_servers: dict[str, str] = {}
+
+    def master(self, name: str, address: str) -> Master:
+        found = Master(name, answers=False, address=address, api_server=self._api_servers.get(name))
+        if name not in self.stores:
+            return replace(found, other_authority=name in self._other_authority)
+        status = self.stores[name].status
+        return replace(found, answers=True, cluster_id=status.cluster, leader=status.leader)
+
+    async def ask(self, hosts: Sequence[Host]) -> None:
+        await asyncio.gather(*map(self._ask_store, hosts), *map(self._ask_api_server, hosts))
+
+    async def lag(self, host: Host | None, cluster_id: str, committed: int) -> int:
+        """Return how many of the entries up to `committed` a store does not apply in time.
+
+        Under load every follower is some entries behind at any moment, so no number of entries
+        tells a sound one from one that has stopped. Time does.
+        """
+        if host is None or host.name not in self.stores:
+            return 0
+        if self.stores[host.name].status.cluster != cluster_id:
+            return 0
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CATCH_UP_S):
+                while (now := self.stores[host.name].status).applied < committed or not now.leader:
+                    await asyncio.sleep(_AGAIN_S)
+                    await self._ask_store(host)
+        return max(0, committed - self.stores[host.name].status.applied)
+
+    async def _ask_api_server(self, host: Host) -> None:
+        server = at(host.address, self._ports["secure"])
+        self._api_servers[host.name] = (await ask_readiness(self._directory, server)).failure
+
+    async def _ask_store(self, host: Host) -> None:
+        try:
+            if host.name == self._name:
+                endpoint, network = f"unix://{self._directory}/store.sock", Sockets()
+            else:
+                endpoint = at(host.address, self._ports["store-rpc"])
+                network = Sockets(client_tls=client_context(tls_of(self._directory, "apiserver")))
+        except ConfigError:
+            return  # the line about the certificates says why
+        found = await probe(endpoint, network)
+        if isinstance(found, Found):
+            self.stores[host.name] = found
+        elif found is NotFound.OTHER_AUTHORITY:
+            self._other_authority.add(host.name)
+
+
+async def ask_readiness(directory: Path, address: str) -> Endpoint:
+    """Ask the API server at HOST:PORT for `/readyz`, as the administrator's kubectl would."""
+    tls = tls_of(directory, "admin")
+    config = ClientConfig(
+        f"https://{address}", tls.ca, StaticCredentials(certificate=tls.cert, key=tls.key)
+    )
+    try:
+        async with (
+            asyncio.timeout(ANSWER_S),
+            RestApi(config) as api,
+            api.stream("GET", "/readyz", check=False) as response,
+        ):
+            body = (await response.read(1 << 16)).decode(errors="replace")
+    except TimeoutError:
+        return Endpoint(address, f"no answer in {ANSWER_S:.0f} s")
+    except (UnavailableError, ConfigError) as error:
+        return Endpoint(address, str(error))
+    if response.status == 200:
+        return Endpoint(address)
+    return Endpoint(address, failed_checks(body) if "[-]" in body else f"HTTP {response.status}")
+
+
+async def ask_as_node(tls: TlsFiles, name: str, address: str) -> Endpoint:
+    """Read the machine's Node from one API server, as its agent does."""
+    api = GrpcApi(
+        [address], ca=tls.ca, cert=tls.cert, key=tls.key, rng=SystemRandom(), timeout_s=ANSWER_S
+    )
+    try:
+        await api.get(NODE, name)
+    except (UnavailableError, ConfigError, UnauthorizedError) as error:
+        return Endpoint(address, str(error))
+    except StatusError as error:  # hollow nodes have other names
+        return Endpoint(address, str(error) if error.code >= 500 else "")
+    finally:
+        await api.close()
+    return Endpoint(address)

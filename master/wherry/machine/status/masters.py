@@ -1,0 +1,205 @@
+"""Compares the masters with each other, for `wherry status`. Pure.
+
+One cause gets one line. A master whose store is silent is not also reported for its API server,
+and without a majority no API server is: none of them can be ready then.
+"""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from wherry.machine.status.rows import Level, Row
+
+
+@dataclass(frozen=True, slots=True)
+class Master:
+    """A member of the store.
+
+    Attributes:
+        answers: Whether its store answers; None if it was not asked.
+        member_id: In hexadecimal; "" if no store has listed it.
+        cluster_id: As its store says.
+        other_authority: Its store shows a certificate that this cluster has not signed.
+        leader: Whom its store follows, "" for nobody; None if it did not say.
+        lag: Entries that it has still not applied some seconds after they were committed.
+        api_server: Why its API server is not ready, "" if it is; None if it was not asked.
+        version: Of Wherry; "" if it has recorded none.
+    """
+
+    name: str
+    answers: bool | None = None
+    learner: bool = False
+    address: str = ""
+    member_id: str = ""
+    cluster_id: str = ""
+    other_authority: bool = False
+    leader: str | None = None
+    lag: int = 0
+    api_server: str | None = None
+    version: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """An address of API servers; `failure` is "" if a request to it has succeeded."""
+
+    address: str
+    failure: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Viewpoint:
+    """The master from which the others were asked."""
+
+    directory: str
+    name: str = ""
+    cluster_id: str = ""
+    peer_port: int = 2380
+
+
+def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
+    """Yield the rows about the members of the store and their API servers."""
+    if all(one.answers is None for one in masters):
+        return
+    foreign = [
+        one for one in masters if one.other_authority or one.cluster_id not in ("", here.cluster_id)
+    ]
+    up = [one for one in masters if one.answers and one not in foreign]
+    voters = [one for one in masters if not one.learner]
+    voting = [one for one in voters if one in up]
+    majority = len(voting) > len(voters) // 2
+    rows = [*_voters(voters, voting, foreign, here), *_learners(masters, here)]
+    if here.name and all(one.name != here.name for one in masters):
+        names = ", ".join(one.name for one in masters)
+        text = f"{here.name} is no member of the store, only {names}: see the other lines"
+        rows.append(Row("members", Level.CRITICAL, text))
+    if majority:
+        rows += _replication(voting, len(voters), here)
+    yield from rows or [Row("members", Level.OK, _well(masters, here))]
+    for one in foreign:
+        differs = (
+            "a certificate of another authority"
+            if one.other_authority
+            else f"the cluster id {one.cluster_id}, and this master {here.cluster_id}"
+        )
+        text = (
+            f"{one.name} has {differs}: they are two clusters, each with writes of its own; stop "
+            "the one that is not wanted, and join it again (docs/masters.md)"
+        )
+        yield Row("cluster id", Level.CRITICAL, text)
+    if majority:
+        yield from _api_servers([one for one in up if not one.learner], here)
+
+
+def _well(masters: Sequence[Master], here: Viewpoint) -> str:
+    names = ", ".join(f"{m.name} (leader)" if m.leader == m.name else m.name for m in masters)
+    return f"{names}; cluster id {here.cluster_id}" if here.cluster_id else names
+
+
+def _remove(master: Master, here: Viewpoint) -> str:
+    socket = shlex.quote(f"{here.directory}/store.sock")
+    return f"'wherry store member remove {master.member_id} --socket {socket}'"
+
+
+def _voters(
+    voters: Sequence[Master], voting: Sequence[Master], foreign: Sequence[Master], here: Viewpoint
+) -> Iterator[Row]:
+    missing = [one for one in voters if one not in voting]
+    silent = [one for one in missing if one not in foreign and one.name != here.name]
+    count = f"{len(voting)} of {len(voters)} voters answer"
+    count += f", not {', '.join(one.name for one in missing)}"
+    ask = f"run 'wherry status' on {', '.join(one.name for one in silent)}"
+    if len(voting) <= len(voters) // 2:
+        helps = f"{ask}, or check the network" if silent else "see the other lines"
+        text = (
+            f"no majority: {count}: {helps}; if they are lost for good, see 'The majority is lost "
+            "for good' in docs/store.md"
+        )
+        yield Row("members", Level.CRITICAL, text)
+    elif silent:
+        text = f"{count}: {ask}, or check the network"
+        if silent[0].member_id and any(one.name == here.name for one in voting):
+            text += f"; if {silent[0].name} is lost for good, run {_remove(silent[0], here)}"
+        yield Row("members", Level.WARNING, text)
+    elif missing:
+        yield Row("members", Level.WARNING, f"{count}: see the other lines")
+
+
+def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
+    for one in masters:
+        if one.learner and one.answers:
+            text = (
+                f"{one.name} is a learner, and does not count for the majority yet: it votes once "
+                f"it has caught up and its processes are ready; if this lasts, run 'wherry status' "
+                f"on {one.name}"
+            )
+            yield Row("members", Level.WARNING, text)
+        elif one.learner:
+            text = (
+                f"{one.name} is a learner that does not answer, and no master can be added beside "
+                f"it: start it, or run {_remove(one, here)}"
+            )
+            yield Row("members", Level.WARNING, text)
+
+
+def _replication(voting: Sequence[Master], voters: int, here: Viewpoint) -> Iterator[Row]:
+    """Yield the voters that answer, and yet do not take part."""
+    port = f"open TCP port {here.peer_port} between the masters"
+    if all(one.leader == "" for one in voting):
+        text = f"{len(voting)} of {voters} voters answer, and have no leader: {port}"
+        yield Row("members", Level.CRITICAL, text)
+        return
+    stuck = [one for one in voting if one.lag or one.leader == ""]
+    level = Level.WARNING if len(voting) - len(stuck) > voters // 2 else Level.CRITICAL
+    for one in stuck:
+        facts = ["has no leader"] if one.leader == "" else []
+        facts += [f"is {one.lag} entries behind"] if one.lag else []
+        text = (
+            f"{one.name} {' and '.join(facts)}, so it cannot stand in for another master: {port}; "
+            f"if it is open, run 'wherry status' on {one.name}"
+        )
+        yield Row("lag", level, text)
+
+
+def _api_servers(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
+    asked = [one for one in masters if one.api_server is not None]
+    failing = [one for one in asked if one.api_server]
+    level = Level.CRITICAL if failing == asked else Level.WARNING
+    for one in failing:
+        helps = (
+            f"see {here.directory}/logs/apiserver.log"
+            if one.name == here.name
+            else f"run 'wherry status' on {one.name}, or check the network"
+        )
+        yield Row("API servers", level, f"not ready on {one.name}: {one.api_server}; {helps}")
+    if asked and not failing:
+        yield Row("API servers", Level.OK, f"ready on {', '.join(one.name for one in asked)}")
+
+
+def judge_api_address(endpoint: Endpoint | None) -> Iterator[Row]:
+    """Yield the row about `--api-address`, if there is one."""
+    if endpoint is not None and endpoint.failure:
+        text = (
+            f"{endpoint.address} does not serve: {endpoint.failure}; it needs a master with a ready "
+            "API server and this --api-address, and no other host may use it"
+        )
+        yield Row("API address", Level.CRITICAL, text)
+    elif endpoint is not None:
+        yield Row("API address", Level.OK, f"{endpoint.address} is ready")
+
+
+def judge_node(endpoints: Sequence[Endpoint]) -> Iterator[Row]:
+    """Yield the row of a node about the API servers that it knows; it needs one of them."""
+    failed = [one for one in endpoints if one.failure]
+    count = f"{len(endpoints) - len(failed)} of {len(endpoints)} answer this node"
+    if endpoints and len(failed) == len(endpoints):
+        text = (
+            f"{count}: {'; '.join(f'{one.address}: {one.failure}' for one in failed)}; run 'wherry "
+            "status' on a master; if that is OK, check the network, or run 'wherry join' again"
+        )
+        yield Row("API servers", Level.CRITICAL, text)
+    elif failed:
+        text = f"{count}, not {', '.join(one.address for one in failed)}"
+        yield Row("API servers", Level.OK, text)
+    elif endpoints:
+        yield Row("API servers", Level.OK, count)
