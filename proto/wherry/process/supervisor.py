@@ -1,7 +1,7 @@
 """Supervises child processes: start in order, restart with back-off, stop in reverse.
 
     STARTING --ready--> RUNNING --exit--> WAITING --delay--> STARTING
-    any --stop asked--> STOPPED
+    any --stop asked--> STOPPED          RUNNING --restart asked--> STARTING
 
 A child that ends with code 2 before it ever served was configured wrongly: that ends the
 supervisor too, with the child's last line, unless the child may outlast that cause (`retried`).
@@ -92,6 +92,11 @@ class _Life:
     tried: asyncio.Event = field(default_factory=asyncio.Event)
     """It has been ready, or it is failing."""
     stop: asyncio.Event = field(default_factory=asyncio.Event)
+    restart: asyncio.Event = field(default_factory=asyncio.Event)
+    """The present process is to be replaced."""
+    outcome: asyncio.Event = field(default_factory=asyncio.Event)
+    """A process that began after the last `restart` is ready, or failing."""
+    started: bool = False
 
 
 def stop_order(children: Sequence[Child]) -> list[list[str]]:
@@ -165,6 +170,19 @@ class Supervisor:
         for name, life in self._lives.items():
             await (life.tried if name in unless_failing else life.ready_once).wait()
 
+    async def restart(self, name: str) -> None:
+        """End a child, start it again at once, and wait until it is ready; that counts as no failure.
+
+        Raises:
+            ConfigError: it keeps failing.
+        """
+        life = self._lives[name]
+        life.outcome.clear()
+        life.restart.set()
+        await life.outcome.wait()
+        if life.state is not State.RUNNING:
+            raise ConfigError(life.failure)
+
     async def run(self) -> None:
         """Start everything, keep it running, and on cancellation stop it.
 
@@ -198,9 +216,12 @@ class Supervisor:
             while not self._stopping.is_set():
                 life.state = State.STARTING
                 began_s = loop.time()
+                life.restart.clear()
                 code = await self._run_once(child, life)
                 if self._stopping.is_set():
                     break
+                if life.restart.is_set():
+                    continue
                 said = life.log.last_line if life.log else "see above"
                 first_refusal = code == CONFIG_CODE and not life.ready_once.is_set()
                 if first_refusal and not (child.retried and child.retried(said)):
@@ -224,7 +245,8 @@ class Supervisor:
 
     async def _run_once(self, child: Child, life: _Life) -> int:
         with life.log.pipe() if life.log else nullcontext() as output:
-            if self._spares and output is not None and not life.restarts:
+            first, life.started = not life.started, True
+            if self._spares and output is not None and first:
                 spare = self._spares.pop(0)
                 if spare.become(child.argv, output, child.inherits):
                     return await self._wait(child, life, spare)
@@ -247,7 +269,7 @@ class Supervisor:
         probe = asyncio.ensure_future(self._probe(child, life))
         exited = asyncio.ensure_future(process.wait())
         try:
-            await _first(exited, life.stop.wait())
+            await _first(exited, life.stop.wait(), life.restart.wait())
         finally:
             probe.cancel()
             if not exited.done():
@@ -273,6 +295,8 @@ class Supervisor:
         life.state = State.RUNNING
         life.ready_once.set()
         life.tried.set()
+        if not life.restart.is_set():
+            life.outcome.set()
         if not life.failure:
             log.info("running", extra={"child": child.name, "pid": life.pid})
         await asyncio.sleep(max(0, began_s + self._healthy_s - loop.time()))
@@ -298,12 +322,14 @@ def _note_end(child: Child, life: _Life, code: int, said: str) -> None:
         log.warning("process ended; starting it again", extra=values)
     if life.failure:
         life.tried.set()
+        life.outcome.set()
 
 
-async def _first(task: "asyncio.Task[Any]", other: Coroutine[Any, Any, object]) -> None:
-    """Wait for either; cancel the other one."""
-    beside = asyncio.ensure_future(other)
+async def _first(task: "asyncio.Task[Any]", *others: Coroutine[Any, Any, object]) -> None:
+    """Wait until one has ended; cancel `others`."""
+    beside = [asyncio.ensure_future(other) for other in others]
     try:
-        await asyncio.wait([task, beside], return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait([task, *beside], return_when=asyncio.FIRST_COMPLETED)
     finally:
-        beside.cancel()
+        for each in beside:
+            each.cancel()
