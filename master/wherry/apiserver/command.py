@@ -247,6 +247,7 @@ def bootstrap_config(flags: Flags, config: RegistryConfig) -> BootstrapConfig:
         dns_ip=config.dns_ip if flags.dns_service else "",
         network=network_config(flags.cluster_cidr),
         ca=read_text(flags.client_ca_file),
+        ca_file=flags.client_ca_file,
         grpc_port=flags.grpc_port,
         certificate=flags.tls_cert_file,
     )

@@ -21,9 +21,13 @@ class Reload:
     Args:
         files: The files; the first one is named in the log.
         load: Reads them. Raises OSError or ValueError where they cannot be used.
+        what: What the log calls them.
     """
 
-    def __init__(self, files: Sequence[Path], load: Callable[[], None]) -> None:
+    def __init__(
+        self, files: Sequence[Path], load: Callable[[], None], *, what: str = "certificate"
+    ) -> None:
+        self._what = what
         self._files = files
         self._load = load
         self._seen = self._times()
@@ -42,10 +46,10 @@ class Reload:
         try:
             self._load()
         except (OSError, ValueError) as error:
-            log.warning("keeping the old certificate %s: %s", self._files[0], error)
+            log.warning("keeping the old %s %s: %s", self._what, self._files[0], error)
         else:
             self._seen = times
-            log.info("using the new certificate %s", self._files[0])
+            log.info("using the new %s %s", self._what, self._files[0])
 
     def _times(self) -> tuple[int, ...]:
         try:

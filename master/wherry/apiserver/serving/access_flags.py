@@ -73,6 +73,9 @@ def set_up(
         authorities = Authorities(ca_file.read_bytes())
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot use --client-ca-file {ca_file}: {error}") from error
+    tasks = [trusting.run]
+    if (file := flags.token_auth_file) is not None:
+        tasks.append(Reload([file], lambda: _reload_tokens(who, file), what="token file").run)
     who = Authenticator(
         registry,
         clock=clock,
@@ -82,9 +85,14 @@ def set_up(
         oidc=None if oidc is None else Oidc(oidc, partial(fetch, _tls(flags.oidc_ca_file)), clock),
     )
     roles = BootstrapRoles(registry, store, clock=clock, rng=rng)
-    return Access(
-        who, registry.authorizer, ready=roles.done.is_set, tasks=(roles.run, trusting.run)
-    )
+    return Access(who, registry.authorizer, ready=roles.done.is_set, tasks=(roles.run, *tasks))
+
+
+def _reload_tokens(who: Authenticator, file: Path) -> None:
+    try:
+        who.use_static(read_token_file(read_text(file)))
+    except ConfigError as error:
+        raise ValueError(str(error)) from error
 
 
 def oidc_config(flags: AccessFlags) -> OidcConfig | None:

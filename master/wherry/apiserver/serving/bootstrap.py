@@ -2,7 +2,9 @@
 
 Everything is created where it is missing and otherwise left alone: what an administrator changed
 stays changed, what was deleted by `kubectl delete svc --all` comes back. Any number of API
-servers may do it at the same time.
+servers may do it at the same time. The exception is the authority in `cluster-info`, which each API
+server writes at its start and when its file changes. It does not write it at each pass, because
+masters whose files differ, as during a rotation, would overwrite each other without end.
 
 The masters' addresses are kept as upstream's lease endpoint reconciler does: each API server
 holds a key `/registry/masterleases/ADDRESS:PORT` on a store lease of 15 s, and each writes the
@@ -16,8 +18,9 @@ import base64
 import ipaddress
 import logging
 import random
+import re
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -40,7 +43,9 @@ from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User,
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.classes import SYSTEM_CLASSES
+from wherry.pki.trust import Authorities
 from wherry.store.kv import LeaseNotFoundError, Put, Range, Store, prefix_end
+from wherry.system.text import decode
 
 _LOG = logging.getLogger(__name__)
 _SELF = User("system:apiserver", ("system:masters",))
@@ -72,6 +77,7 @@ class BootstrapConfig:
         network: flannel's configuration.
         ca: The cluster's authority, PEM, told to everybody (`cluster-info`); "" tells nobody.
         certificate: Its serving certificate, whose hosts are reserved: see `names.py`.
+        ca_file: Where `ca` was read; `cluster-info` follows this file.
     """
 
     advertise_address: str
@@ -82,6 +88,7 @@ class BootstrapConfig:
     network: Object = field(default_factory=lambda: {"Network": "10.244.0.0/16"})
     ca: str = ""
     certificate: Path | None = None
+    ca_file: Path | None = None
 
 
 def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
@@ -166,6 +173,13 @@ def cluster_info(config: BootstrapConfig) -> Object:
     }
 
 
+def with_authority(kubeconfig: str, config: BootstrapConfig) -> str:
+    """Return the text of `cluster-info` with the present authority; its `server` stays."""
+    encoded = base64.b64encode(config.ca.encode()).decode()
+    text, count = re.subn(r"(certificate-authority-data:) .*", rf"\1 {encoded}", kubeconfig)
+    return text if count == 1 else str(cluster_info(config)["data"]["kubeconfig"])
+
+
 @dataclass(frozen=True, slots=True, order=True)
 class Master:
     """Where one API server is reached."""
@@ -232,6 +246,7 @@ class Bootstrap:
         self._me = Master(config.advertise_address, config.secure_port)
         self._published = not ipaddress.ip_address(config.advertise_address).is_loopback
         self._lease = 0
+        self._published_ca = ""
 
     async def run(self, ready: asyncio.Event | None = None) -> None:
         """Run until cancelled; this master's address is published from `ready` until then."""
@@ -242,6 +257,8 @@ class Bootstrap:
                 # Apart, so that a webhook that holds up ConfigMaps costs no master its lease.
                 names = keep_names(self._verbs, me.address, me.port, self._config.certificate)
                 tasks.create_task(names)
+                if self._config.ca:
+                    tasks.create_task(self._keep_cluster_info())
                 if ready is not None:
                     await ready.wait()
                 while True:
@@ -272,6 +289,36 @@ class Bootstrap:
                 )
             except NotFoundError:
                 await self._create(kind, namespace, obj)
+
+    async def _keep_cluster_info(self) -> None:
+        failure = ""
+        while True:
+            try:
+                await self.publish_authority()
+                failure = ""
+            except (StatusError, UnavailableError, OSError, ValueError) as error:
+                if not failure:
+                    _LOG.warning("cannot update the ConfigMap %s: %s", CLUSTER_INFO, error)
+                failure = repr(error)
+            await asyncio.sleep(RENEW_S)
+
+    async def publish_authority(self) -> None:
+        """Write the authority into `cluster-info`, unless this process has written this one."""
+        if (file := self._config.ca_file) is not None:
+            text = decode(file.read_bytes())
+            Authorities(text.encode())  # raises ValueError while the file is half written
+            self._config = replace(self._config, ca=text)
+        if self._config.ca == self._published_ca:
+            return
+        row = BUILT_IN[kinds.CONFIG_MAP]
+        get = ApiRequest("get", row, "kube-public", CLUSTER_INFO, user=_SELF)
+        there = orjson.loads(await self._verbs.get(get))
+        data = there.get("data", {})
+        kubeconfig = with_authority(data.get("kubeconfig", ""), self._config)
+        if kubeconfig != data.get("kubeconfig"):
+            update = ApiRequest("update", row, "kube-public", CLUSTER_INFO, user=_SELF)
+            await self._verbs.update(update, {**there, "data": {**data, "kubeconfig": kubeconfig}})
+        self._published_ca = self._config.ca
 
     async def _create(self, kind: Kind, namespace: str, obj: Object) -> None:
         try:

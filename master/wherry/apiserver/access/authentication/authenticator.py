@@ -165,6 +165,10 @@ class Authenticator:
         """Replace the authorities for client certificates, also for open connections."""
         self._certificates.trust(authorities)
 
+    def use_static(self, static: Mapping[bytes, User]) -> None:
+        """Replace the users of the static token file."""
+        self._static = dict(static)
+
     async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
         """Return whose token this is, and for which of the audiences it was made.
 

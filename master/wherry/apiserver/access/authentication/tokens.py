@@ -10,6 +10,7 @@ import json
 import math
 from base64 import urlsafe_b64decode
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -27,6 +28,7 @@ from jwt.algorithms import ECAlgorithm
 
 from wherry.api import secret_token
 from wherry.api.errors import ConfigError
+from wherry.pki.bundle import entries
 
 ALGORITHM = "ES256"
 DEFAULT_ISSUER = "https://kubernetes.default.svc.cluster.local"
@@ -38,7 +40,7 @@ _LEEWAY_S = 10
 
 @dataclass(frozen=True, slots=True)
 class TokenConfig:
-    """`signing_key` is a PEM EC P-256 private key; None: no tokens are issued or accepted."""
+    """`signing_key` holds EC P-256 private keys, PEM; None: no tokens are issued or accepted."""
 
     signing_key: bytes | None = field(default=None, repr=False)
     issuer: str = DEFAULT_ISSUER
@@ -76,24 +78,17 @@ class InvalidTokenError(Exception):
 
 
 class TokenIssuer:
-    """Signs and verifies with one key."""
+    """Signs with the first key of `signing_key`, and verifies with all of them."""
 
     def __init__(self, config: TokenConfig) -> None:
         if config.signing_key is None:
             raise ConfigError("no key to sign ServiceAccount tokens with")
-        try:
-            key = load_pem_private_key(config.signing_key, password=None)
-        except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-            raise ConfigError(
-                "the key for ServiceAccount tokens is no unencrypted private key in PEM"
-            ) from error
-        if not isinstance(key, ec.EllipticCurvePrivateKey) or key.curve.name != "secp256r1":
-            raise ConfigError("the key for ServiceAccount tokens must be an EC P-256 key")
+        pems = [pem for pem in entries(config.signing_key) if b"PRIVATE KEY-----" in pem]
+        keys = [_load(pem) for pem in pems or [config.signing_key]]
         self._config = config
-        self._private = key
-        self._public = key.public_key()
-        public = self._public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-        self._key_id = hashlib.sha256(public).hexdigest()[:32]
+        self._private = keys[0]
+        self._public = {_key_id(key.public_key()): key.public_key() for key in keys}
+        self._key_id = next(iter(self._public))
 
     def issue(
         self,
@@ -161,8 +156,8 @@ class TokenIssuer:
 
     def keys(self) -> dict[str, Any]:
         """Return the JSON web key set with which our tokens are verified."""
-        jwk = ECAlgorithm.to_jwk(self._public, as_dict=True)
-        return {"keys": [{"use": "sig", "kid": self._key_id, "alg": ALGORITHM, **jwk}]}
+        jwks = {kid: ECAlgorithm.to_jwk(key, as_dict=True) for kid, key in self._public.items()}
+        return {"keys": [{"use": "sig", "kid": k, "alg": ALGORITHM, **j} for k, j in jwks.items()]}
 
     def verify(self, token: str, *, now: float, audiences: Sequence[str] = ()) -> Identity:
         """Check signature, issuer, audience and times.
@@ -172,7 +167,8 @@ class TokenIssuer:
         """
         try:
             in_secret = issuer_of(token) == secret_token.ISSUER != self._config.issuer
-            who = self._of_secret(token) if in_secret else self._requested(token, now)
+            key = self._key_of(token)
+            who = self._of_secret(token, key) if in_secret else self._requested(token, key, now)
         except (jwt.InvalidTokenError, msgspec.DecodeError) as error:
             raise InvalidTokenError(str(error)) from error
         wanted = audiences or self._config.audiences
@@ -182,8 +178,17 @@ class TokenIssuer:
             raise InvalidTokenError(why)
         return who
 
-    def _of_secret(self, token: str) -> Identity:
-        payload = jwt.api_jws.decode(token, self._public, [ALGORITHM])
+    def _key_of(self, token: str) -> ec.EllipticCurvePublicKey:
+        """Return the key that has signed the token, else the last; a Secret's token names none."""
+        *others, last = self._public.values()
+        for key in others:
+            with suppress(jwt.InvalidSignatureError):
+                jwt.api_jws.decode(token, key, [ALGORITHM])
+                return key
+        return last
+
+    def _of_secret(self, token: str, key: ec.EllipticCurvePublicKey) -> Identity:
+        payload = jwt.api_jws.decode(token, key, [ALGORITHM])
         claims = msgspec.json.decode(payload, type=secret_token.SecretClaims)
         return Identity(
             claims.namespace,
@@ -195,10 +200,10 @@ class TokenIssuer:
             secret=claims.secret,
         )
 
-    def _requested(self, token: str, now: float) -> Identity:
+    def _requested(self, token: str, key: ec.EllipticCurvePublicKey, now: float) -> Identity:
         claims = jwt.decode(
             token,
-            self._public,
+            key,
             algorithms=[ALGORITHM],
             issuer=self._config.issuer,
             # Times are checked below against the clock that we were given.
@@ -215,6 +220,23 @@ class TokenIssuer:
         if now + _LEEWAY_S < claims.get("nbf", 0):
             raise InvalidTokenError("service account token is not valid yet")
         return _identity(claims)
+
+
+def _load(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    try:
+        key = load_pem_private_key(pem, password=None)
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        raise ConfigError(
+            "the key for ServiceAccount tokens is no unencrypted private key in PEM"
+        ) from error
+    if not isinstance(key, ec.EllipticCurvePrivateKey) or key.curve.name != "secp256r1":
+        raise ConfigError("the key for ServiceAccount tokens must be an EC P-256 key")
+    return key
+
+
+def _key_id(key: ec.EllipticCurvePublicKey) -> str:
+    der = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return hashlib.sha256(der).hexdigest()[:32]
 
 
 def issuer_of(token: str) -> str:
