@@ -39,6 +39,7 @@ SUBCOMMANDS: Final = {
     ),
     "secrets-encrypt": ("wherry.cli.secrets_encrypt", "Encrypt stored Secrets, check the disk."),
     "token": ("wherry.cli.token_command", "Make tokens for 'wherry join'."),
+    "rotate": ("wherry.cli.rotate", "Replace the join token, the ServiceAccount key or the CA."),
     "up": ("wherry.cli.up", "Run and supervise all processes of this machine."),
     "envtest": ("wherry.cli.envtest", "Stand in for etcd and kube-apiserver in Go tests."),
     "status": ("wherry.cli.status", "Say what runs here, what is wrong, and what helps."),

@@ -29,6 +29,7 @@ from wherry.machine.join.master_files import (
 )
 from wherry.machine.join.server import Address, RestServer
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
+from wherry.machine.rotation.files import RECORD
 
 
 def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, Address]:
@@ -38,6 +39,11 @@ def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, A
         ConfigError: `directory` is no master's, or no master stores the Secret.
     """
     files, cluster = _shared(directory)
+    if role == "master" and (directory / RECORD).exists():
+        raise ConfigError(
+            "no master can join while 'wherry rotate' replaces the keys; 'wherry status "
+            f"--data-dir {directory}' names the command that finishes it"
+        )
     key = secrets.token_bytes(KEY_BYTES) if role == "master" else b""
     token = JoinToken(
         secrets.token_hex(3), secrets.token_hex(8), ca_fingerprint(files["pki/ca.crt"]), key.hex()

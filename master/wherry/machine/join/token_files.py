@@ -55,6 +55,22 @@ def complete(tokens: str | None, join: str, ca: bytes, fresh: str) -> dict[str, 
     return {TOKENS: tokens.removesuffix("\n") + "\n" + row, JOIN: whole(fresh)}
 
 
+def replaced(tokens: str, join: str, ca: bytes, bearer: str) -> dict[str, str]:
+    """Return the files with `bearer` as the only join token; the lines of other users stay.
+
+    The arguments and the order of the result are those of `complete`.
+    """
+    old = [".".join(join.strip().split(".")[:2])] if join.strip() else []
+    kept = [
+        line
+        for line in tokens.splitlines()
+        if not _JOIN_ROW.match(line) and re.split(r"[,;\t]", line)[0].strip(' "') not in old
+    ]
+    delimiter = _DELIMITER.search(tokens)
+    text = "".join(f"{line}\n" for line in kept) + _row(bearer, delimiter[1] if delimiter else ",")
+    return {TOKENS: text, JOIN: f"{bearer}.{ca_fingerprint(ca)}\n"}
+
+
 def _rehashed(ca_hash: str, ca: bytes, text: str) -> dict[str, str]:
     """Return `join.token` as `text` if its hash is of a certificate that `ca` no longer holds."""
     try:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from functools import partial
+from random import Random
 
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import ENDPOINTS
@@ -68,17 +69,23 @@ def why_not_certified(machine: Machine) -> str | None:
     return None
 
 
-async def keep_node(machine: Machine, lists: LatestWrite, runtime: Runtime) -> None:
-    """Keep a node's certificates valid and its list of API servers current, as that node."""
+def connect_as_node(machine: Machine, rng: Random) -> GrpcApi:
+    """Return a client of the API servers with the agent's certificate."""
     pairs, agent = Pairs(machine.pki), agent_identity(machine.host)
-    subjects = node_pairs(machine.host.name, machine.host.address)
-    api = GrpcApi(
+    return GrpcApi(
         [f"file://{machine.api_servers}"],
         ca=pairs.path("ca", "crt"),
         cert=pairs.path(agent, "crt"),
         key=pairs.path(agent, "key"),
-        rng=runtime.rng,
+        rng=rng,
     )
+
+
+async def keep_node(machine: Machine, lists: LatestWrite, runtime: Runtime) -> None:
+    """Keep a node's certificates valid and its list of API servers current, as that node."""
+    pairs, agent = Pairs(machine.pki), agent_identity(machine.host)
+    subjects = node_pairs(machine.host.name, machine.host.address)
+    api = connect_as_node(machine, runtime.rng)
     renewal = Renewal(
         pairs,
         subjects,

@@ -13,6 +13,7 @@ from wherry.api.errors import ConfigError
 from wherry.machine import addons, preflight
 from wherry.machine.backup import contents
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
+from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.watch import issue
 from wherry.machine.init import Cluster, parse_host
 from wherry.machine.layout import Host
@@ -71,6 +72,7 @@ def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster
             f"'wherry restore' did not come to its end in {machine.directory}: run it again"
         )
     machine = _with_own_name(machine, name)
+    Pairs(machine.pki).settle("ca")  # a crash in `wherry rotate ca` may have split the pair
     preflight.check(machine)
     check_api_address(machine)
     if "proxy" in machine.disabled:

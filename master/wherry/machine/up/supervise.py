@@ -22,8 +22,10 @@ from wherry.machine.plan import (
     plan,
 )
 from wherry.machine.problems import Problems
+from wherry.machine.rotation.master import MasterRotation
+from wherry.machine.rotation.node import NodeRotation
 from wherry.machine.up.api_address import ApiAddress
-from wherry.machine.up.node import keep_node, why_not_certified
+from wherry.machine.up.node import connect_as_node, keep_node, why_not_certified
 from wherry.machine.up.prepare import prepare, remember_masters
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.health import not_ready
@@ -67,6 +69,7 @@ async def supervise(
     identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
     peers = Peers(machine, _tls(machine, identity), runtime.clock)
     floating = ApiAddress(machine, runtime.clock) if machine.api_address else None
+    rotation = _rotation(machine, supervisor, runtime)
     ports = {each.name: each.health_port for each in planned}
     roles, host = sorted(machine.roles), machine.host
     holder = Holder("wherry up", os.getpid(), host.name, host.address, roles, ports)
@@ -81,6 +84,7 @@ async def supervise(
             "address": preflight.why_no_address(machine) or why_not_certified(machine),
             "member": member.problem if member else None,
             "api-address": floating.problem if floating else None,
+            "rotation": rotation.problem if rotation else None,
             **supervisor.failures(),
         }
         standing = {name: why for name, why in found.items() if why}
@@ -105,6 +109,8 @@ async def supervise(
                 group.create_task(keep_issued(cluster, runtime.clock))
             if machine.is_worker:
                 group.create_task(keep_node(machine, lists, runtime))
+            if rotation is not None:
+                group.create_task(rotation.run())
             if member is not None:
                 group.create_task(member.run())
             await supervisor.ready(
@@ -115,6 +121,19 @@ async def supervise(
             await problems.look()
             record(ready=True)
             on_ready(machine)
+
+
+def _rotation(
+    machine: Machine, supervisor: Supervisor, runtime: Runtime
+) -> MasterRotation | NodeRotation | None:
+    """Return the task that takes this machine's steps of `wherry rotate`."""
+    if machine.is_worker:
+        api = connect_as_node(machine, runtime.rng)
+        return NodeRotation(machine, api, supervisor.restart, runtime.rng)
+    if "master" not in machine.roles or machine.ephemeral:
+        return None
+    store = StoreClient([f"unix://{machine.directory}/store.sock"], Sockets(), runtime.rng)
+    return MasterRotation(machine, store, supervisor.restart, runtime.clock)
 
 
 def _tls(machine: Machine, identity: str) -> TlsFiles:

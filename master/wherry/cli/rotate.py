@@ -1,0 +1,127 @@
+"""`wherry rotate`: replaces the join token, the ServiceAccount key or the authority."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from random import SystemRandom
+from typing import Annotated, Literal
+
+import click
+
+from wherry.api.duration import parse_duration
+from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
+from wherry.machine.directory import default_directory
+from wherry.machine.rotation.run import Options, Rotation, opened
+from wherry.machine.rotation.steps import Credential, Step
+from wherry.process.flags import DIRECTORY, Flag, with_flags
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Flags:
+    """Where the master is."""
+
+    data_dir: Annotated[Path | None, DIRECTORY, "That of 'wherry up' on this master."] = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TokenFlags(Flags):
+    """Of every rotation."""
+
+    timeout: Annotated[
+        str,
+        "Give up after waiting so long for one machine; the rotation can be continued. 0s: never.",
+        Flag(metavar="DURATION"),
+    ] = "0s"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyFlags(TokenFlags):
+    """Of the rotations that nodes and pods take part in."""
+
+    skip_node: Annotated[
+        tuple[str, ...], "Do not wait for this node; repeat for each.", Flag(metavar="NAME")
+    ] = ()
+    grace: Annotated[
+        str,
+        "How long pods get to read their new files. client-go reads its token once a minute.",
+        Flag(metavar="DURATION"),
+    ] = "90s"
+    until: Annotated[
+        Literal["trust", "switch", "renew"] | None,
+        click.Choice(["trust", "switch", "renew"]),
+        "Stop after this step, while the old and the new credential both work.",
+    ] = None
+
+    def options(self) -> Options:
+        """Return the flags as the rotation takes them."""
+        return Options(
+            skipped=self.skip_node,
+            grace_s=_seconds("--grace", self.grace),
+            until=Step(self.until) if self.until else None,
+            timeout_s=_seconds("--timeout", self.timeout),
+        )
+
+
+@click.group("rotate", context_settings={"show_default": True})
+def command() -> None:
+    """Replace a credential of the running cluster; run it on any master.
+
+    A rotation that was interrupted goes on when the same command is run again.
+    """
+
+
+@command.command("token")
+@with_flags(TokenFlags)
+def token(flags: TokenFlags) -> None:
+    """Replace the join token, and end those of 'wherry token create'."""
+    options = Options(timeout_s=_seconds("--timeout", flags.timeout))
+    _run(flags, lambda rotation: rotation.run(Credential.TOKEN, options))
+
+
+@command.command("service-account")
+@with_flags(KeyFlags)
+def service_account(flags: KeyFlags) -> None:
+    """Replace the key that signs ServiceAccount tokens."""
+    options = flags.options()
+    _run(flags, lambda rotation: rotation.run(Credential.SERVICE_ACCOUNT, options))
+
+
+@command.command("ca")
+@with_flags(KeyFlags)
+def ca(flags: KeyFlags) -> None:
+    """Replace the certificate authority, and with it admin.kubeconfig."""
+    options = flags.options()
+    _run(flags, lambda rotation: rotation.run(Credential.CA, options))
+
+
+@command.command("abort")
+@with_flags(Flags)
+def abort(flags: Flags) -> None:
+    """End a rotation that still waits in its first step."""
+    _run(flags, Rotation.abort)
+
+
+def _seconds(flag: str, text: str) -> float:
+    try:
+        seconds = parse_duration(text)
+    except ValueError as error:
+        raise ConfigError(f"{flag}: {error}") from error
+    if seconds < 0:
+        raise ConfigError(f"{flag}: {text} is negative")
+    return seconds
+
+
+def _run(flags: Flags, work: Callable[[Rotation], Awaitable[None]]) -> None:
+    directory = (flags.data_dir or default_directory()).absolute()
+    logging.disable(logging.WARNING)  # the clients warn of each restart that the rotation makes
+
+    async def main() -> None:
+        async with opened(
+            directory, click.echo, clock=SystemClock(), rng=SystemRandom()
+        ) as rotation:
+            await work(rotation)
+
+    asyncio.run(main())

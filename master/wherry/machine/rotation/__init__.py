@@ -1,0 +1,11 @@
+"""`wherry rotate`: replaces the join token, the ServiceAccount key or the authority (ADR 143).
+
+steps.py     the steps of each rotation, its state, and who is next
+sealing.py   signs the state, and encrypts the new credential for each master
+records.py   the state and the masters' reports in the store
+files.py     what a step does to a machine's files
+master.py    a master's `wherry up` takes the step when it is its turn
+node.py      a node's `wherry up` takes the step that its Node's annotation names
+objects.py   what a step does to the cluster's objects
+run.py       the command, which alone changes the state
+"""

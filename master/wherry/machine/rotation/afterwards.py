@@ -1,0 +1,53 @@
+"""What the owner must still do after a rotation. Pure."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import PurePath
+
+from wherry.machine.rotation.steps import Credential
+
+
+def afterwards(
+    credential: Credential, directory: PurePath, behind: Sequence[str], secrets: Mapping[str, bool]
+) -> str:
+    """Return the last lines of `wherry rotate`.
+
+    Args:
+        credential: What was replaced.
+        directory: The data directory of this master.
+        behind: Skipped nodes that have not taken the last step.
+        secrets: Whether each Secret with a ServiceAccount token has a new one.
+    """
+    data_dir, nodes = f"--data-dir {directory}", ", ".join(behind)
+    tasks: list[str] = []
+    match credential:
+        case Credential.TOKEN:
+            result = f"Every master refuses the old join token. The new one is in {directory}/join.token."
+            tasks.append("After a leak, look for Nodes that are not yours: kubectl get nodes")
+        case Credential.SERVICE_ACCOUNT:
+            result = "Every master refuses the tokens of the old key."
+            tasks.append("Restart pods that read their token only once; they get 401 now.")
+            tasks.append("Make anew the tokens of 'kubectl create token' that are still needed.")
+            if renewed := ", ".join(name for name, new in secrets.items() if new):
+                tasks.append(f"Replace the copies of the tokens in these Secrets: {renewed}")
+            if stale := ", ".join(name for name, new in secrets.items() if not new):
+                tasks.append(f"Create these Secrets again, which have no valid token: {stale}")
+            if behind:
+                tasks.append(f"Restart 'wherry up' on {nodes}, so that the pods get new tokens.")
+        case Credential.CA:
+            result = "Every master refuses the certificates of the old authority."
+            tasks += [
+                f"Replace all copies of {directory}/admin.kubeconfig; for kubectl's own file: "
+                f"wherry kubeconfig merge {data_dir}",
+                "Give other users the new pki/ca.crt, and new certificates.",
+                "Restart pods that read ca.crt only once, unless they started after the step trust.",
+                "After a leak, go on with 'After a leak' in docs/rotation.md.",
+            ]
+            if behind:
+                tasks.append(
+                    f"On {nodes}, which may still trust the old authority: stop 'wherry up', "
+                    "remove pki/ca.crt, and run 'wherry join' with the new join.token."
+                )
+    tasks.append(
+        f"Make a backup, since earlier ones bring the old one back: wherry backup FILE {data_dir}"
+    )
+    return "\n".join((result, "Still to do:", *(f"* {task}" for task in tasks)))

@@ -1,0 +1,210 @@
+"""A master's part in a rotation, run by `wherry up`.
+
+    read the state -> is it my turn? -> change the files -> restart processes -> check -> report
+
+The report is written last, so a master that was killed takes the whole step again.
+"""
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+import orjson
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError, UnauthorizedError, UnavailableError, WherryError
+from wherry.api.kinds import ENDPOINTS
+from wherry.client.credentials import StaticCredentials
+from wherry.client.kubeconfig import ClientConfig
+from wherry.machine.certificates.pairs import PRIVATE, Pairs
+from wherry.machine.join import token_files
+from wherry.machine.join.join_token import parse_token
+from wherry.machine.join.server import Address, RestServer
+from wherry.machine.machine_file import addresses_of
+from wherry.machine.plan import Machine
+from wherry.machine.rotation.files import RECORD, change_master
+from wherry.machine.rotation.processes import Restart, check_flags, restart_all
+from wherry.machine.rotation.records import Records
+from wherry.machine.rotation.sealing import create_private_key, recipient_of, unseal
+from wherry.machine.rotation.steps import Credential, Report, State, Step
+from wherry.pki.certificates import issue
+from wherry.pki.request import belongs
+from wherry.pki.subject import KeyPair, Subject
+from wherry.process.files import atomic_write
+from wherry.store.kv import DeleteRange, Store
+from wherry.system.text import read_text
+
+log = logging.getLogger(__name__)
+IDLE_S: Final = 3.0
+BUSY_S: Final = 0.5
+_LEAVE_S: Final = 15.0
+"""API servers write the Endpoints every 5 s."""
+_PROXIES_S: Final = 2.0
+"""The nodes' proxies follow the Endpoints within this time."""
+_PROBE: Final = Subject("wherry:rotation-probe")
+
+
+class _Record(msgspec.Struct, frozen=True):
+    """The content of `RECORD`. The old credential is kept to see at the end that it is refused."""
+
+    id: str
+    private_key: bytes
+    old_token: str = ""
+    old_certificate: bytes = b""
+    old_key: bytes = b""
+
+
+class MasterRotation:
+    """See the module.
+
+    Args:
+        machine: This master.
+        store: Its store.
+        restart: Restarts one of its processes.
+        clock: When certificates begin.
+    """
+
+    def __init__(self, machine: Machine, store: Store, restart: Restart, clock: Clock) -> None:
+        self._machine = machine
+        self._store = store
+        self._restart = restart
+        self._clock = clock
+        self._pairs = Pairs(machine.pki)
+        self._records = Records(store, self._pairs)
+        self._file = machine.directory / RECORD
+        self._restarted = ""
+        self.problem: str | None = None
+
+    async def run(self) -> None:
+        """Follow rotations until cancelled."""
+        try:
+            while True:
+                try:
+                    await self.look()
+                except (WherryError, OSError, ValueError) as error:
+                    log.debug("rotation: %s", error)  # the store's and the disk's own problem
+                await asyncio.sleep(BUSY_S if self.problem else IDLE_S)
+        finally:
+            await self._store.close()
+
+    async def look(self) -> None:
+        """Take the step under way if that is this master's turn."""
+        if not (self.problem or self._file.exists() or await self._records.any_locally()):
+            return
+        found = await self._records.read()
+        state, name = found.state, self._machine.host.name
+        if not found.revision:
+            self._file.unlink(missing_ok=True)
+            self.problem = None
+            return
+        if state is None:
+            self.problem = (
+                "the store holds a rotation that this master's authority has not signed; if no "
+                "other master can continue it, end it: "
+                f"'wherry rotate abort --data-dir {self._machine.directory}'"
+            )
+            return
+        self.problem = state.unfinished(self._machine.directory)
+        before = found.reports.get(name, Report(id=state.id, name=name))
+        if before.done == state.mark or not (state.step is Step.PREPARE or state.turn == name):
+            return
+        try:
+            recipient = await self._take(state)
+        except (WherryError, OSError) as error:
+            if str(error) != before.problem:
+                await self._records.report(msgspec.structs.replace(before, problem=str(error)))
+        else:
+            done = Report(id=state.id, name=name, done=state.mark, recipient=recipient)
+            await self._records.report(done)
+
+    async def _take(self, state: State) -> bytes:
+        """Take the step; return this master's public key."""
+        record = self._record(state)
+        if state.step is Step.PREPARE:
+            return recipient_of((record or self._prepare(state)).private_key)
+        sealed = state.sealed.get(self._machine.host.name, b"")
+        secret = unseal(sealed, record.private_key) if record else None
+        if record is None or secret is None:
+            raise ConfigError(
+                f"it has joined after the rotation began, or lost {self._file}; remove it from the "
+                "masters, and let it join when the rotation has finished (docs/masters.md)"
+            )
+        if self._restarted != state.mark:  # a check that fails restarts nothing again
+            change_master(self._machine.directory, state, secret, self._clock.now())
+            await restart_all(self._machine, state.work.restarts, self._restart, self._leave)
+            self._restarted = state.mark
+        if state.step is Step.RETIRE:
+            await self._check_refused(state.credential, record)
+        return recipient_of(record.private_key)
+
+    def _record(self, state: State) -> _Record | None:
+        with suppress(FileNotFoundError, msgspec.DecodeError):
+            record = msgspec.json.decode(self._file.read_bytes(), type=_Record)
+            return record if record.id == state.id else None
+        return None
+
+    def _prepare(self, state: State) -> _Record:
+        check_flags(self._machine, state.credential)
+        ca = KeyPair(self._pairs.read("ca"), self._pairs.read("ca", "key"))
+        if not belongs(ca.certificate, ca.key):
+            raise ConfigError(f"{self._pairs.path('ca', 'key')} is not the key of ca.crt")
+        token, old = "", KeyPair(b"", b"")
+        if state.credential is Credential.TOKEN:
+            token = parse_token(read_text(self._machine.directory / token_files.JOIN)).bearer
+        if state.credential is Credential.CA:
+            old = issue(ca, _PROBE, now_s=self._clock.now())
+        record = _Record(state.id, create_private_key(), token, old.certificate, old.key)
+        atomic_write(self._file, msgspec.json.encode(record), mode=PRIVATE)
+        return record
+
+    async def _leave(self) -> None:
+        """Have pods use the other API servers; this one enters the Service again when it starts."""
+        address, port = self._machine.host.address, self._machine.ports["secure"]
+        with suppress(WherryError, TimeoutError):
+            async with asyncio.timeout(_LEAVE_S):
+                if address not in (serving := await self._serving()) or len(serving) < 2:
+                    return
+                key = f"/registry/masterleases/{address}:{port}".encode()
+                await self._store.txn((), [DeleteRange(key)])
+                while address in await self._serving():  # noqa: ASYNC110  # another process' work
+                    await asyncio.sleep(BUSY_S)
+            await asyncio.sleep(_PROXIES_S)
+
+    async def _serving(self) -> list[str]:
+        raw = await self._get(ENDPOINTS.path("default", "kubernetes"))
+        return list(addresses_of(orjson.loads(raw)))
+
+    async def _check_refused(self, credential: Credential, record: _Record) -> None:
+        """Ask this master's API server whether it has given up the old credential.
+
+        Raises:
+            ConfigError: it has not.
+        """
+        if credential is Credential.SERVICE_ACCOUNT:
+            if len(orjson.loads(await self._get("/openid/v1/jwks"))["keys"]) == 1:
+                return
+        else:
+            old = StaticCredentials(token=record.old_token)
+            if credential is Credential.CA:
+                old = StaticCredentials(certificate=record.old_certificate, key=record.old_key)
+            try:
+                await self._get("/apis", old)
+            except (UnauthorizedError, UnavailableError):  # TLS refuses without an answer
+                await self._get("/apis")
+                return
+        raise ConfigError("its API server still accepts the old credential; restart 'wherry up'")
+
+    async def _get(self, path: str, credentials: StaticCredentials | None = None) -> bytes:
+        address = Address(self._machine.host.address, self._machine.ports["secure"])
+        return await ask(address, self._pairs, path, credentials)
+
+
+async def ask(
+    address: Address, pairs: Pairs, path: str, credentials: StaticCredentials | None = None
+) -> bytes:
+    """GET a path from one API server, by default as the administrator; see `RestServer.request`."""
+    admin = StaticCredentials(certificate=pairs.read("admin"), key=pairs.read("admin", "key"))
+    config = ClientConfig(address.url, pairs.read("ca"), credentials or admin)
+    return await RestServer(address).request(config, "GET", path, b"")

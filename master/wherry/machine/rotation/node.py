@@ -1,0 +1,132 @@
+"""A node's part in a rotation, run by `wherry up`.
+
+The command writes the signed state into an annotation of the Node, and the node answers in two
+others. A node has these rights anyway, and one that was off finds its order when it returns.
+"""
+
+import asyncio
+import logging
+from contextlib import suppress
+from random import Random
+from typing import Final
+
+import orjson
+
+from wherry.api.errors import ConfigError, WherryError
+from wherry.api.kinds import NODE
+from wherry.api.objects.node import Node
+from wherry.client.api import Api
+from wherry.client.grpc_api import GrpcApi
+from wherry.client.informer import Informer
+from wherry.machine.certificates.obtain import obtain
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.plan import Machine, agent_identity
+from wherry.machine.rotation.files import change_authorities
+from wherry.machine.rotation.processes import Restart, check_flags
+from wherry.machine.rotation.sealing import verified
+from wherry.machine.rotation.steps import Credential, State, Step
+from wherry.pki.bundle import issued_by
+from wherry.pki.node import node_pairs
+
+log = logging.getLogger(__name__)
+ORDER: Final = "wherry.io/rotation"
+DONE: Final = "wherry.io/rotation-done"
+PROBLEM: Final = "wherry.io/rotation-problem"
+RETRY_S: Final = 5.0
+
+
+async def annotate(api: Api, node: str, annotations: dict[str, str | None]) -> None:
+    """Set annotations of a Node; None removes one."""
+    await api.patch(NODE, node, orjson.dumps({"metadata": {"annotations": annotations}}))
+
+
+class NodeRotation:
+    """See the module.
+
+    Args:
+        machine: This node.
+        api: With its certificate; closed at the end.
+        restart: Restarts one of its processes.
+        rng: Jitter.
+    """
+
+    def __init__(self, machine: Machine, api: GrpcApi, restart: Restart, rng: Random) -> None:
+        self._machine = machine
+        self._api = api
+        self._restart = restart
+        self._rng = rng
+        self._pairs = Pairs(machine.pki)
+        self._taken = ""
+        self.problem: str | None = None
+
+    async def run(self) -> None:
+        """Follow rotations until cancelled."""
+        try:
+            await self._follow(self._api)
+        finally:
+            await self._api.close()
+
+    async def _follow(self, api: Api) -> None:
+        name, changed = self._machine.host.name, asyncio.Event()
+        own = Informer(api, NODE, Node, fields=f"metadata.name={name}", rng=self._rng)
+        own.add_listener(lambda _old, _new: changed.set())
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(own.run())
+            while True:
+                await changed.wait()
+                changed.clear()
+                try:
+                    await self.look(api, own.get(name) or Node())
+                except (WherryError, OSError) as error:
+                    log.debug("rotation: %s", error)
+                    with suppress(WherryError):
+                        await annotate(api, name, {PROBLEM: str(error)})
+                    await asyncio.sleep(RETRY_S)
+                    changed.set()
+
+    async def look(self, api: Api, node: Node) -> None:
+        """Take the step that the Node's annotation names, unless it is taken.
+
+        Raises:
+            WherryError, OSError: the step is not taken.
+        """
+        annotations = node.metadata.annotations
+        if ORDER not in annotations:
+            self.problem = None
+            return
+        state = verified(annotations[ORDER].encode(), State, self._pairs.read("ca"))
+        if state is None:
+            self.problem = None
+            raise ConfigError(f"no authority in its ca.crt has signed the annotation {ORDER}")
+        self.problem = state.unfinished()
+        if self._taken != state.mark and annotations.get(DONE) != state.mark:
+            await self._take(api, state)
+            self._taken = state.mark
+        if annotations.get(DONE) != state.mark:
+            await annotate(api, self._machine.host.name, {DONE: state.mark, PROBLEM: None})
+
+    async def _take(self, api: Api, state: State) -> None:
+        if state.step is Step.PREPARE:
+            check_flags(self._machine, state.credential)
+            return
+        if state.credential is Credential.CA:
+            if state.step is not Step.TRUST:  # at `retire` too: a skipped node may lack them
+                await self._renew(api, state.authority)
+            change_authorities(self._pairs, state)
+        await self._restart("agent")
+
+    async def _renew(self, api: Api, authority: bytes) -> None:
+        """Replace each certificate that is not of the new authority."""
+        pairs, host = self._pairs, self._machine.host
+        subjects = node_pairs(host.name, host.address)
+        requester = subjects[agent_identity(host)].user
+        for name, subject in subjects.items():
+            pairs.settle(name)
+            if issued_by(pairs.read(name), authority):
+                continue
+            key = pairs.next_key(name)
+            certificate = await obtain(api, subject, key, requester=requester, rng=self._rng)
+            if not issued_by(certificate, authority):
+                pairs.path(name, "key.next").unlink(missing_ok=True)  # a new key is a new request
+                raise ConfigError(f"the old authority has signed its request for {subject.user}")
+            pairs.install(name, certificate)

@@ -1,0 +1,123 @@
+"""What the steps of a rotation read from the cluster's objects, and change in them."""
+
+import base64
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import jwt
+import orjson
+
+from wherry.api.errors import InvalidError, NotFoundError
+from wherry.api.kinds import CONFIG_MAP, NAMESPACE, NODE, SECRET, Kind
+from wherry.api.namespace_content import CA_KEY, ROOT_CA
+from wherry.client.api import Api
+from wherry.machine.join.master_files import FIELD
+from wherry.machine.layout import Host
+from wherry.machine.rotation.node import DONE, ORDER, PROBLEM
+from wherry.machine.rotation.steps import NodeProgress
+from wherry.pki.certificates import public_key_of
+
+Object = dict[str, Any]
+_PAGE: Final = 200
+_ACCOUNT_SECRETS: Final = "type=kubernetes.io/service-account-token"
+_AUTHENTICATION: Final = "extension-apiserver-authentication"
+
+
+async def _each(
+    api: Api, kind: Kind, namespace: str = "", fields: str = ""
+) -> AsyncIterator[Object]:
+    token = ""
+    while True:
+        page = await api.list(kind, namespace, fields=fields, limit=_PAGE, continue_token=token)
+        for raw in page.items:
+            yield orjson.loads(raw)
+        if not (token := page.continue_token):
+            return
+
+
+async def nodes(api: Api, masters: Sequence[Host], agent_port: int) -> list[NodeProgress]:
+    """Return the Nodes, except those whose agent runs on a master and is rotated with it."""
+    found = []
+    async for node in _each(api, NODE):
+        meta, status = node["metadata"], node.get("status", {})
+        port = status.get("daemonEndpoints", {}).get("kubeletEndpoint", {}).get("Port")
+        addresses = {each["address"] for each in status.get("addresses", ())}
+        if any(
+            master.name == meta["name"] or (master.address in addresses and port == agent_port)
+            for master in masters
+        ):
+            continue
+        conditions = {each["type"]: each["status"] for each in status.get("conditions", ())}
+        notes = meta.get("annotations", {})
+        found.append(
+            NodeProgress(
+                meta["name"],
+                ready=conditions.get("Ready") == "True",
+                order=notes.get(ORDER, ""),
+                done=notes.get(DONE, ""),
+                problem=notes.get(PROBLEM, ""),
+            )
+        )
+    return found
+
+
+async def delete_join_tokens(api: Api, *, of_masters_only: bool) -> list[str]:
+    """Delete the tokens of `wherry token create`, and return their Secrets' names."""
+    deleted = []
+    async for secret in _each(api, SECRET, "kube-system", "type=bootstrap.kubernetes.io/token"):
+        meta = secret["metadata"]
+        if FIELD in secret.get("data", {}) or not of_masters_only:
+            with suppress(NotFoundError):
+                await api.delete(SECRET, meta["name"], "kube-system", uid=meta["uid"])
+                deleted.append(meta["name"])
+    return deleted
+
+
+async def namespaces_without(api: Api, authority: bytes) -> list[str]:
+    """Return the namespaces whose pods are not given this authority yet."""
+    active = _each(api, NAMESPACE, fields="status.phase=Active")
+    names = {namespace["metadata"]["name"] async for namespace in active}
+    async for found in _each(api, CONFIG_MAP, fields=f"metadata.name={ROOT_CA}"):
+        if authority.decode() in found.get("data", {}).get(CA_KEY, ""):
+            names.discard(found["metadata"]["namespace"])
+    return sorted(names)
+
+
+async def retire_for_aggregated_servers(api: Api, authority: bytes) -> None:
+    """Have aggregated API servers trust only this authority; API servers only ever add theirs."""
+    body = orjson.dumps({"data": {"client-ca-file": authority.decode()}})
+    with suppress(NotFoundError):
+        await api.patch(CONFIG_MAP, _AUTHENTICATION, body, "kube-system")
+
+
+async def renew_secret_tokens(api: Api, signing_key: bytes) -> None:
+    """Remove the tokens of other keys from Secrets, which the controller manager fills again."""
+    async for secret in _each(api, SECRET, fields=_ACCOUNT_SECRETS):
+        meta, token = secret["metadata"], secret.get("data", {}).get("token")
+        if token and not _is_signed(token, signing_key):
+            body = {
+                "metadata": {"resourceVersion": meta["resourceVersion"]},
+                "data": {"token": None},
+            }
+            with suppress(NotFoundError, InvalidError):  # an immutable one is named at the end
+                await api.patch(SECRET, meta["name"], orjson.dumps(body), meta["namespace"])
+
+
+async def secret_tokens(api: Api, signing_key: bytes) -> dict[str, bool]:
+    """Return whether each Secret with a ServiceAccount token has one of this key, by NAMESPACE/NAME."""
+    return {
+        f"{secret['metadata']['namespace']}/{secret['metadata']['name']}": _is_signed(
+            secret.get("data", {}).get("token", ""), signing_key
+        )
+        async for secret in _each(api, SECRET, fields=_ACCOUNT_SECRETS)
+    }
+
+
+def _is_signed(encoded: str, signing_key: bytes) -> bool:
+    public: Any = public_key_of(signing_key)
+    try:
+        jwt.api_jws.decode(base64.b64decode(encoded), public, ["ES256"])
+    except (jwt.InvalidTokenError, ValueError):
+        return False
+    return True

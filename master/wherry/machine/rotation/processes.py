@@ -1,0 +1,78 @@
+"""Restarts the processes that a step of a rotation names, and finds flags that would defeat it."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.plan import Machine, plan
+from wherry.machine.rotation.steps import Credential
+
+Restart = Callable[[str], Awaitable[None]]
+"""`Supervisor.restart`."""
+_FILE_FLAGS: Final[Mapping[Credential, tuple[str, ...]]] = {
+    Credential.TOKEN: ("token-auth-file",),
+    Credential.SERVICE_ACCOUNT: (
+        "service-account-signing-key-file",
+        "service-account-private-key-file",
+    ),
+    Credential.CA: (
+        *("ca-file", "cert-file", "client-ca-file", "tls-cert-file", "kube-root-ca-file"),
+        *("kubelet-client-certificate", "cluster-signing-cert-file"),
+    ),
+}
+
+
+def check_flags(machine: Machine, credential: Credential) -> None:
+    """Refuse a machine whose processes would go on reading the old credential from another file.
+
+    Raises:
+        ConfigError: names the flag.
+    """
+    for planned in plan(machine):
+        words = [part for word in planned.arguments for part in _split(word)]
+        given = dict(pairwise(words))  # the last one wins, as in the process
+        for flag in _FILE_FLAGS[credential]:
+            path = given.get(f"--{flag}")
+            if path and str(Path(path).parent) not in (str(machine.pki), str(machine.directory)):
+                raise ConfigError(
+                    f"its {planned.name} runs with --{flag} {path}, a file that a rotation does "
+                    "not replace; start it without that flag"
+                )
+
+
+def _split(word: str) -> list[str]:
+    return word.split("=", 1) if word.startswith("--") else [word]
+
+
+async def restart_all(
+    machine: Machine,
+    names: Sequence[str],
+    restart: Restart,
+    leave_service: Callable[[], Awaitable[None]],
+) -> None:
+    """Restart those of the named processes that the machine has: servers first, then their clients.
+
+    Args:
+        machine: This one.
+        names: `Work.restarts`.
+        restart: Restarts one process.
+        leave_service: Takes the API server out of the Service `kubernetes`.
+
+    Raises:
+        ConfigError: one of them keeps failing.
+    """
+    chosen = [each for each in plan(machine) if each.name.startswith(tuple(names))]
+    present = [each.name for each in chosen]
+    if "store" in present:
+        await restart("store")
+    if "apiserver" in present:
+        await leave_service()
+        await restart("apiserver")
+    clients = [each for each in chosen if each.name not in ("store", "apiserver")]
+    results = await asyncio.gather(*(restart(c.name) for c in clients), return_exceptions=True)
+    for client, result in zip(clients, results, strict=True):
+        if result is not None and not client.dispensable:
+            raise result

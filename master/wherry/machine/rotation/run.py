@@ -1,0 +1,341 @@
+"""Leads a rotation through its steps: the work of `wherry rotate`.
+
+Each pass reads the state, the masters' reports and the Nodes, and makes one change. The command keeps
+nothing else, so it can be killed at any time and run again on any master. While it does not run, the
+machines finish the step that they were given and then wait.
+"""
+
+import asyncio
+import logging
+import os
+import secrets
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError, NotFoundError, WherryError
+from wherry.client.api import Api
+from wherry.client.grpc_api import GrpcApi
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.join.server import Address
+from wherry.machine.layout import Host
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.masters.membership import masters_of
+from wherry.machine.masters.stores import RemoteStores
+from wherry.machine.rotation import objects
+from wherry.machine.rotation.afterwards import afterwards
+from wherry.machine.rotation.files import create_credential
+from wherry.machine.rotation.master import ask
+from wherry.machine.rotation.node import DONE, ORDER, PROBLEM, annotate
+from wherry.machine.rotation.records import Found, Records
+from wherry.machine.rotation.sealing import seal, verified
+from wherry.machine.rotation.steps import (
+    STEPS,
+    Credential,
+    GiveTurn,
+    NodeProgress,
+    State,
+    Step,
+    Wait,
+    next_for_masters,
+    next_for_nodes,
+)
+from wherry.pki.request import belongs
+from wherry.pki.tls import TlsFiles
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
+
+log = logging.getLogger(__name__)
+LOOK_S: Final = 0.5
+PATIENCE_S: Final = 8.0
+"""A reason to wait is printed once it has lasted this long; machines look every 3 s."""
+Say = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The flags of `wherry rotate`.
+
+    Attributes:
+        skipped: Nodes not to wait for.
+        grace_s: How long pods get to read changed files.
+        until: Stop after this step.
+        timeout_s: Give up when one wait lasts this long; 0: never.
+    """
+
+    skipped: tuple[str, ...] = ()
+    grace_s: float = 0.0
+    until: Step | None = None
+    timeout_s: float = 0.0
+
+
+class Rotation:
+    """The rotations of the cluster whose master runs in `directory`; made by `opened`."""
+
+    def __init__(
+        self, directory: Path, store: StoreClient, api: Api, say: Say, *, clock: Clock, rng: Random
+    ) -> None:
+        self._directory = directory
+        self._store = store
+        self._api = api
+        self._say = say
+        self._clock = clock
+        self._rng = rng
+        self._pairs = Pairs(directory / "pki")
+        self._records = Records(store, self._pairs)
+        self._said: set[tuple[str, str]] = set()
+        self._graced = ""
+
+    async def run(self, credential: Credential, options: Options) -> None:
+        """Begin or continue a rotation, and return when it has finished or reached `until`.
+
+        Raises:
+            ConfigError: another rotation is under way, or a wait has lasted too long.
+        """
+        state = await self._begin(credential, options.skipped)
+        since: dict[str, float] = {}
+        loop = asyncio.get_running_loop()
+        while True:
+            try:
+                found = await self._records.read()
+                if found.state is None or found.state.id != state.id:
+                    break
+                state = found.state
+                wait = await self._pass(found, state, options)
+            except (WherryError, OSError) as error:  # this master restarts, too
+                wait = Wait((f"the cluster: {error}",))
+            if wait is None:
+                return
+            now_s = loop.time()
+            since = {reason: since.get(reason, now_s) for reason in wait.reasons}
+            for reason, began_s in since.items():
+                if options.timeout_s and now_s - began_s >= options.timeout_s:
+                    raise ConfigError(
+                        f"still waiting: {reason}\n{state.unfinished(self._directory)}"
+                    )
+                if now_s - began_s >= PATIENCE_S:
+                    self._once(state, f"  waiting: {reason}")
+            await asyncio.sleep(LOOK_S)
+        raise ConfigError("another command has finished or aborted this rotation")
+
+    async def abort(self) -> None:
+        """End a rotation that has changed nothing yet, or that this master cannot verify.
+
+        Raises:
+            ConfigError: it has changed files.
+        """
+        found = await self._records.read()
+        if not found.revision:
+            self._say("No rotation is under way.")
+            return
+        if found.state is not None and found.state.step is not Step.PREPARE:
+            raise ConfigError(
+                "machines may have changed their files, so the rotation cannot be aborted: "
+                + found.state.unfinished(self._directory)
+            )
+        await self._release_nodes()
+        if not await self._records.delete(found.revision):
+            raise ConfigError("the rotation has moved on meanwhile: stop the command that leads it")
+        self._say("The rotation is aborted.")
+
+    async def _begin(self, credential: Credential, skipped: Sequence[str]) -> State:
+        if unknown := skipped and set(skipped) - {n.name for n in await self._nodes()}:
+            raise ConfigError(
+                f"--skip-node {min(unknown)}: there is no such Node, or it runs on a master"
+            )
+        while True:
+            found = await self._records.read()
+            if found.revision and found.state is None:
+                raise ConfigError(
+                    "the store holds a rotation that this master's authority has not signed: "
+                    f"continue it on another master, or run 'wherry rotate abort --data-dir "
+                    f"{self._directory}'"
+                )
+            state = found.state or State(id=secrets.token_hex(8), credential=credential)
+            if state.credential is not credential:
+                raise ConfigError(state.unfinished(self._directory))
+            state = replace(state, skipped=tuple(sorted({*state.skipped, *skipped})))
+            if state == found.state or await self._records.write(state, found.revision):
+                if found.state is not None:
+                    self._say("Continuing the rotation that is under way.")
+                return state
+
+    async def _pass(self, found: Found, state: State, options: Options) -> Wait | None:
+        """Make the next change; return what to wait for, or None at the end."""
+        steps = list(STEPS[state.credential])
+        number = steps.index(state.step)
+        if options.until is not None and number > steps.index(options.until):
+            self._say(f"The rotation is past the step {options.until}: it is at {state.step}.")
+            return None
+        self._once(state, f"[{number + 1}/{len(steps)}] {state.step}: {state.work.summary}")
+        masters = await self._masters()
+        if wait := await self._lead_masters(found, state, masters):
+            return wait
+        if state.work.nodes and (wait := await self._lead_nodes(state)):
+            return wait
+        if wait := await self._change_objects(state):
+            return wait
+        return await self._end_step(found, state, masters, options)
+
+    async def _end_step(
+        self, found: Found, state: State, masters: Sequence[Host], options: Options
+    ) -> Wait | None:
+        if state.step is options.until:
+            self._say(f"Stopped after {state.step}. To go on, run the command without --until.")
+            return None
+        if state.work.grace and options.grace_s and self._graced != state.mark:
+            self._say(f"  pods get {options.grace_s:g} s to read their new files")
+            await asyncio.sleep(options.grace_s)
+            self._graced = state.mark
+            return Wait(())  # machines may have joined or failed meanwhile
+        if state.following is None:
+            return await self._finish(found, state)
+        following = replace(state, step=state.following, turn="")
+        if state.step is Step.PREPARE:
+            new = create_credential(state.credential, self._clock.now())
+            sealed = {m.name: seal(new.key, found.reports[m.name].recipient) for m in masters}
+            following = replace(following, authority=new.certificate, sealed=sealed)
+        await self._records.write(following, found.revision)
+        return Wait(())
+
+    async def _lead_masters(
+        self, found: Found, state: State, masters: Sequence[Host]
+    ) -> Wait | None:
+        names = [master.name for master in masters]
+        done = [n for n in names if n in found.reports and found.reports[n].done == state.mark]
+        for name in done:
+            self._once(state, f"  master {name}: done")
+        busy = state.turn in names and state.turn not in done
+        ask_all = not busy and len(done) < len(names)
+        down = await self._down(masters) if ask_all else ()
+        action = next_for_masters(state, names, found.reports, down)
+        if isinstance(action, GiveTurn):
+            await self._records.write(replace(state, turn=action.master), found.revision)
+            return Wait(())
+        return action
+
+    async def _lead_nodes(self, state: State) -> Wait | None:
+        nodes, order = await self._nodes(), state.for_nodes()
+        for node in nodes:
+            if node.done == state.mark:
+                self._once(state, f"  node {node.name}: done")
+                continue
+            if verified(node.order.encode(), State, self._pairs.read("ca")) != order:
+                signed = self._records.signed(order).decode()
+                with suppress(NotFoundError):
+                    await annotate(self._api, node.name, {ORDER: signed, PROBLEM: None})
+            if node.name in state.skipped:
+                self._once(state, f"  node {node.name}: not waited for")
+        return next_for_nodes(state, nodes)
+
+    async def _change_objects(self, state: State) -> Wait | None:
+        api, credential, step = self._api, state.credential, state.step
+        if step in (Step.PREPARE, Step.RETIRE):
+            # A master's token holds the old keys, and every token the hash of the old authority.
+            only = credential is Credential.SERVICE_ACCOUNT
+            for name in await objects.delete_join_tokens(api, of_masters_only=only):
+                self._say(f"  deleted the Secret kube-system/{name}")
+        if (credential, step) == (Credential.SERVICE_ACCOUNT, Step.RENEW):
+            await objects.renew_secret_tokens(api, self._pairs.read("sa", "key"))
+        if (credential, step) == (Credential.CA, Step.RETIRE):
+            await objects.retire_for_aggregated_servers(api, state.authority)
+        if (credential, step) == (Credential.CA, Step.TRUST) and (
+            behind := await objects.namespaces_without(api, state.authority)
+        ):
+            reason = (
+                f"the ConfigMap {behind[0]}/kube-root-ca.crt lacks the new authority; see the "
+                "log of the controller manager"
+            )
+            return Wait((reason,))
+        return None
+
+    async def _finish(self, found: Found, state: State) -> Wait | None:
+        tokens: dict[str, bool] = {}
+        if state.credential is Credential.SERVICE_ACCOUNT:
+            tokens = await objects.secret_tokens(self._api, self._pairs.read("sa", "key"))
+        behind = [n.name for n in await self._nodes() if state.work.nodes and n.done != state.mark]
+        if set(behind) - set(state.skipped):
+            return Wait(())  # it has just joined
+        await self._release_nodes()
+        if not await self._records.delete(found.revision):
+            return Wait(())
+        self._say(afterwards(state.credential, self._directory, behind, tokens))
+        return None
+
+    async def _release_nodes(self) -> None:
+        for node in await self._nodes():
+            if node.order or node.done or node.problem:
+                with suppress(NotFoundError):
+                    await annotate(self._api, node.name, dict.fromkeys((ORDER, DONE, PROBLEM)))
+
+    async def _masters(self) -> Sequence[Host]:
+        return masters_of(await self._store.members())
+
+    async def _nodes(self) -> list[NodeProgress]:
+        port = read_masters(self._directory).ports["agent"]
+        return await objects.nodes(self._api, await self._masters(), port)
+
+    async def _down(self, masters: Sequence[Host]) -> set[str]:
+        """Return the masters whose store does not answer, or whose API server is not ready."""
+        pairs, cluster = self._pairs, read_masters(self._directory)
+        tls = TlsFiles(
+            *(pairs.path("apiserver", e) for e in ("crt", "key")), pairs.path("ca", "crt")
+        )
+
+        async def is_ready(master: Host) -> bool:
+            try:
+                await ask(Address(master.address, cluster.ports["secure"]), pairs, "/readyz")
+            except WherryError:
+                return False
+            return True
+
+        ready = await asyncio.gather(*map(is_ready, masters))
+        _, answering = await RemoteStores(tls, rng=self._rng).members(cluster)
+        well = {m.name for m, is_well in zip(masters, ready, strict=True) if is_well} & answering
+        return {master.name for master in masters} - well
+
+    def _once(self, state: State, line: str) -> None:
+        if (state.mark, line) not in self._said:
+            self._said.add((state.mark, line))
+            self._say(line)
+
+
+@asynccontextmanager
+async def opened(
+    directory: Path, say: Say, *, clock: Clock, rng: Random
+) -> AsyncIterator[Rotation]:
+    """Connect to the master that runs in `directory`.
+
+    Raises:
+        ConfigError: none does, or it lacks the authority's key.
+    """
+    socket, pairs = directory / "store.sock", Pairs(directory / "pki")
+    if not os.access(socket, os.W_OK):
+        raise ConfigError(
+            f"cannot use {socket}: run this on a master while 'wherry up' runs, with its user and "
+            "its --data-dir"
+        )
+    if not belongs(pairs.read("ca"), pairs.read("ca", "key")):
+        raise ConfigError(
+            f"{pairs.path('ca', 'key')} is missing or not the key of ca.crt: every master needs it "
+            "for a rotation"
+        )
+    store = StoreClient([f"unix://{socket}"], Sockets(), rng)
+    api = GrpcApi(
+        [f"file://{directory / 'apiservers'}"],
+        ca=pairs.path("ca", "crt"),
+        cert=pairs.path("admin", "crt"),
+        key=pairs.path("admin", "key"),
+        rng=rng,
+    )
+    try:
+        yield Rotation(directory, store, api, say, clock=clock, rng=rng)
+    finally:
+        await api.close()
+        await store.close()

@@ -1,0 +1,255 @@
+"""The steps of a rotation, its state, and the decision what happens next. Pure.
+
+    step      ca                       service-account            token
+    prepare   every machine answers; nothing changes, and the rotation can be aborted
+    trust     ca.crt: old, new         sa.key: old, new
+    switch    ca.crt: new, old         sa.key: new, old
+    renew     nodes get certificates   pods get tokens
+    retire    ca.crt: new              sa.key: new                tokens.csv, join.token: new
+
+The first entry of a file signs, and all entries are trusted. A step begins when every machine has
+finished the one before, so any two machines are at most one step apart and accept each other.
+
+Within a step the masters go first, one at a time, because each restarts processes and the store
+needs a majority. The nodes follow, all together. Then the command changes the cluster's objects.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+import msgspec
+
+
+class Credential(StrEnum):
+    """What is replaced, by the name of its subcommand."""
+
+    TOKEN = "token"  # noqa: S105
+    SERVICE_ACCOUNT = "service-account"
+    CA = "ca"
+
+
+class Step(StrEnum):
+    """See the module."""
+
+    PREPARE = "prepare"
+    TRUST = "trust"
+    SWITCH = "switch"
+    RENEW = "renew"
+    RETIRE = "retire"
+
+
+ADDONS: Final = "addon-"
+"""In `Work.restarts`: the processes of all add-ons."""
+
+
+@dataclass(frozen=True, slots=True)
+class Work:
+    """What one step asks of the machines.
+
+    Attributes:
+        summary: What holds after the step.
+        restarts: Processes that a master restarts. They read the files at their start, and the
+            restart ends their open connections. Overlay, proxy and DNS only are clients, which
+            notice new certificates by themselves.
+        nodes: The nodes take part; after `prepare`, each restarts its agent.
+        grace: Pods get time to read their changed files before the next step.
+    """
+
+    summary: str
+    restarts: tuple[str, ...] = ()
+    nodes: bool = False
+    grace: bool = False
+
+
+_SIGNERS: Final = ("apiserver", "controller-manager")
+_SERVERS: Final = ("store", *_SIGNERS, ADDONS, "agent")
+STEPS: Final[Mapping[Credential, Mapping[Step, Work]]] = {
+    Credential.TOKEN: {
+        Step.PREPARE: Work("every master answers"),
+        Step.RETIRE: Work("the masters accept the new token, and no earlier one", ("apiserver",)),
+    },
+    Credential.SERVICE_ACCOUNT: {
+        Step.PREPARE: Work("every machine answers", nodes=True),
+        Step.TRUST: Work("the masters accept tokens of both keys", ("apiserver",)),
+        Step.SWITCH: Work("the masters sign with the new key", _SIGNERS),
+        Step.RENEW: Work(
+            "pods and Secrets get new tokens", (ADDONS, "agent"), nodes=True, grace=True
+        ),
+        # An agent remembers the tokens that it has accepted at port 10250.
+        Step.RETIRE: Work("tokens of the old key are refused", (*_SIGNERS, "agent"), nodes=True),
+    },
+    Credential.CA: {
+        Step.PREPARE: Work("every machine answers", nodes=True),
+        Step.TRUST: Work(
+            "machines and pods trust both authorities", _SERVERS, nodes=True, grace=True
+        ),
+        Step.SWITCH: Work("the masters get certificates of the new authority", _SERVERS),
+        Step.RENEW: Work("the nodes get certificates of the new authority", nodes=True),
+        Step.RETIRE: Work("certificates of the old authority are refused", _SERVERS, nodes=True),
+    },
+}
+
+
+class State(msgspec.Struct, frozen=True, kw_only=True):
+    """A rotation that has begun.
+
+    Attributes:
+        id: Random; tells it from earlier rotations.
+        credential: What it replaces.
+        step: The step under way.
+        turn: The master that may take the step now.
+        authority: The new authority's certificate, PEM.
+        sealed: The new key or token, encrypted for each master, by name.
+        skipped: Nodes that it does not wait for.
+    """
+
+    id: str
+    credential: Credential
+    step: Step = Step.PREPARE
+    turn: str = ""
+    authority: bytes = b""
+    sealed: dict[str, bytes] = {}
+    skipped: tuple[str, ...] = ()
+
+    @property
+    def work(self) -> Work:
+        """Return what the step under way asks for."""
+        return STEPS[self.credential][self.step]
+
+    @property
+    def mark(self) -> str:
+        """Return what a machine reports once it has taken the step under way."""
+        return f"{self.id}/{self.step}"
+
+    @property
+    def following(self) -> Step | None:
+        """Return the next step, None after the last."""
+        steps = list(STEPS[self.credential])
+        return next(iter(steps[steps.index(self.step) + 1 :]), None)
+
+    def for_nodes(self) -> "State":
+        """Return the part that nodes are told."""
+        return State(
+            id=self.id, credential=self.credential, step=self.step, authority=self.authority
+        )
+
+    def unfinished(self, directory: object | None = None) -> str:
+        """Return the problem that a machine has meanwhile; a master names its data directory."""
+        command = f"wherry rotate {self.credential}"
+        where = f"'{command} --data-dir {directory}'" if directory else f"{command} on a master"
+        return f"{command} has not finished; if it does not run any more, continue it: {where}"
+
+
+class Report(msgspec.Struct, frozen=True, kw_only=True):
+    """How far a master is.
+
+    Attributes:
+        id: The rotation.
+        name: The master.
+        done: `State.mark` of the last step that it has taken.
+        recipient: The public key for which the new credential is to be encrypted.
+        problem: Why it cannot take the step under way.
+    """
+
+    id: str
+    name: str
+    done: str = ""
+    recipient: bytes = b""
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Nothing can be done now; each reason names a machine and the remedy."""
+
+    reasons: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class GiveTurn:
+    """Let this master take the step."""
+
+    master: str
+
+
+def next_for_masters(
+    state: State, masters: Sequence[str], reports: Mapping[str, Report], down: Collection[str]
+) -> Wait | GiveTurn | None:
+    """Return what the step needs next from the masters, None once all have taken it.
+
+    Args:
+        state: The rotation.
+        masters: The members of the store.
+        reports: By name; those of this rotation.
+        down: Masters whose store or API server does not answer.
+    """
+    pending = [name for name in masters if name not in reports or reports[name].done != state.mark]
+    problems = [
+        f"master {name}: {reports[name].problem}"
+        for name in pending
+        if name in reports and reports[name].problem
+    ]
+    if problems:
+        return Wait(tuple(problems))
+    if state.turn in pending:
+        return Wait((f"master {state.turn} takes this step; if it is down, start it",))
+    if down:  # a restart beside a master that is down may cost the majority
+        return Wait(tuple(_is_down(name) for name in masters if name in down))
+    if not pending:
+        return None
+    if state.step is Step.PREPARE:
+        return Wait(tuple(_is_silent(name) for name in pending))
+    return GiveTurn(pending[0])
+
+
+def _is_down(master: str) -> str:
+    return f"master {master} is down or not ready; start it, or remove it (docs/masters.md)"
+
+
+def _is_silent(master: str) -> str:
+    return (
+        f"master {master} has not answered; it needs 'wherry up' of a release that has "
+        "'wherry rotate', so upgrade it if it is older"
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class NodeProgress:
+    """A Node that is no master's.
+
+    Attributes:
+        name: Of the Node.
+        ready: Its condition Ready.
+        order: The signed state in its annotation.
+        done: `State.mark` of the last step that it has taken.
+        problem: Why it cannot take the step under way.
+    """
+
+    name: str
+    ready: bool
+    order: str = ""
+    done: str = ""
+    problem: str = ""
+
+
+def next_for_nodes(state: State, nodes: Sequence[NodeProgress]) -> Wait | None:
+    """Return the nodes that the step waits for, None if there are none."""
+    reasons = []
+    for node in nodes:
+        if node.done == state.mark or node.name in state.skipped:
+            continue
+        skip = f"or go on without it: --skip-node {node.name}"
+        if not node.ready:
+            reasons.append(f"node {node.name} is not Ready; start it, {skip}")
+        elif node.problem:
+            reasons.append(f"node {node.name}: {node.problem}; mend that, {skip}")
+        elif state.step is Step.PREPARE:
+            reasons.append(
+                f"node {node.name} has not answered; it needs 'wherry up' of a release that has "
+                f"'wherry rotate': start or upgrade it, {skip}"
+            )
+        else:
+            reasons.append(f"node {node.name} takes this step; if it is down, start it, {skip}")
+    return Wait(tuple(reasons)) if reasons else None
