@@ -155,6 +155,11 @@ class Flags:
         str,
         "Image with HAProxy and bash, for the ingress pods.  [default: docker.io/library/haproxy:2.6]",
     ] = ""
+    mesh_image: Annotated[
+        str,
+        "Image with Envoy, for the sidecars of new pods.  [default: docker.io/envoyproxy/envoy, "
+        "in the version that this release names]",
+    ] = ""
     store_arg: Annotated[
         tuple[str, ...],
         "A flag of 'wherry store', as log-level=debug; repeat for several.",
@@ -258,7 +263,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         disabled=flags.disable,
         sans=parse_sans(flags.tls_san),
         api_address=parse_api_address(flags.api_address),
-        addons=addons.find(enabled, images={"ingress": flags.ingress_image}),
+        addons=addons.find(
+            enabled, images={"ingress": flags.ingress_image, "mesh": flags.mesh_image}
+        ),
     )
     # The supervisor bounds the time itself; what is left is for our own tasks.
     process = replace(process, drain_s=STOP_ALL_S + 10)
