@@ -83,8 +83,19 @@ class Machines:
         self, name: str, *flags: str, ready: bool = True, python: Path | str = sys.executable
     ) -> None:
         """Start a machine, and wait until all its processes serve."""
-        log = self._directory / f"{name}.log"
-        argv = self.argv(name, "up", "--data-dir", str(self.data(name)), *flags, python=python)
+        words = ["up", "--data-dir", str(self.data(name)), *flags]
+        self.start(name, words, ready=ready, python=python)
+
+    def start(
+        self,
+        name: str,
+        words: Sequence[str],
+        *,
+        ready: bool = True,
+        python: Path | str = sys.executable,
+    ) -> None:
+        """Like `up`, with the whole command line after `wherry`."""
+        log, argv = self._directory / f"{name}.log", self.argv(name, *words, python=python)
         with log.open("wb") as output:
             self.running[name] = process = subprocess.Popen(argv, stdout=output, stderr=output)
         if ready:

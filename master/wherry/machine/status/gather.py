@@ -22,7 +22,7 @@ from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.plan import at
 from wherry.machine.status.ask import ask_as_node, ask_masters, ask_readiness, tls_of
 from wherry.machine.status.masters import Endpoint, Master
-from wherry.machine.status.report import Certificate, Exit, Facts, Process, Saved
+from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
 from wherry.process import health
 from wherry.store.backup.schedule import Schedule, format_name, parse_name
 
@@ -97,7 +97,7 @@ async def _ask(port: int, path: str) -> tuple[bool, str] | None:
 async def _process(name: str, port: int) -> Process:
     answer = await _ask(port, "/readyz")
     if answer is None:
-        return Process(name, "it does not answer")
+        return Process(name, NO_ANSWER)
     ready, body = answer
     return Process(
         name, "" if ready else health.failed_checks(body), await health.problems(port) or {}

@@ -180,8 +180,8 @@ def judge_api_address(endpoint: Endpoint | None) -> Iterator[Row]:
     """Yield the row about `--api-address`, if there is one."""
     if endpoint is not None and endpoint.failure:
         text = (
-            f"{endpoint.address} does not serve: {endpoint.failure}; it needs a master with a ready "
-            "API server and this --api-address, and no other host may use it"
+            f"{endpoint.address} does not serve: {endpoint.failure}; if an API server is ready, "
+            "check the firewall for this address, and that no other host uses it"
         )
         yield Row("API address", Level.CRITICAL, text)
     elif endpoint is not None:

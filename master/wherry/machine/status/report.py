@@ -21,6 +21,7 @@ from wherry.machine.status.masters import (
 from wherry.machine.status.rows import Level, Row
 from wherry.process.text_table import format_columns
 
+NO_ANSWER: Final = "it does not answer"
 _DAY_S: Final = 86_400
 _QUOTA_WARNING: Final = 0.8
 _LEAST_FREE_BYTES: Final = 64 << 20  # a segment of the store's log
@@ -202,6 +203,8 @@ def _processes(facts: Facts) -> Iterator[Row]:
     for one in facts.processes:
         if one.not_ready:
             text = f"not ready: {one.not_ready}; see {facts.directory}/logs/{one.name}.log"
+            if one.not_ready == NO_ANSWER:
+                text += "; if this lasts, restart 'wherry up'"
             yield Row(one.name, Level.CRITICAL, text)
 
 

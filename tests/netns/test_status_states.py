@@ -1,0 +1,264 @@
+"""The bad states of docs/status.md: none is OK, and what `wherry status` advises ends each.
+
+A state is a generator. It breaks the cluster and yields; it gets the line that the manual's table
+promises, and mends by that line. Commands are taken from the line. Where the line has words in their
+place, the state asserts these words before it does what they say. All states share one cluster.
+"""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from support.clients.manual import ROOT
+from support.clusters.hollow import until
+from support.clusters.master_hosts import machines
+from support.clusters.watched import API_ADDRESS, MASTERS, Owner
+
+pytestmark = pytest.mark.netns
+Story = Generator[None, str, None]
+STATES: dict[str, Callable[[Owner], Story]] = {}
+BY_DEFAULT = ("m3's store cannot be reached by its peers", "m3's log is damaged")
+
+
+def table() -> dict[str, tuple[str, str]]:
+    """Return the machine to ask and the fragment of its line, by state."""
+    text = (ROOT / "docs/status.md").read_text().partition("## Bad states")[2]
+    rows = re.findall(r"^\| ([^|]+) \| (m\d) \| `([^`]+)` \|", text, re.MULTILINE)
+    return {state: (name, fragment) for state, name, fragment in rows}
+
+
+def state(name: str) -> Callable[[Callable[[Owner], Story]], Callable[[Owner], Story]]:
+    return lambda story: STATES.setdefault(name, story)
+
+
+# -- wherry up has ended
+
+
+@state("m3 is stopped")
+def stopped(o: Owner) -> Story:
+    o.made.stop("m3")
+    line = yield
+    o.type("m3", o.follow(line, "m3", "stopped by a signal at"), "wherry up")
+
+
+@state("m3 was killed")
+def killed(o: Owner) -> Story:
+    o.made.kill("m3")
+    o.type("m3", (yield), "wherry up")
+
+
+@state("m2 and m3 are down")
+def no_majority(o: Owner) -> Story:
+    o.made.kill("m2")
+    o.made.kill("m3")
+    line = yield
+    for name in ("m2", "m3"):
+        o.type(name, o.follow(line, name, "was killed"), "wherry up")
+
+
+@state("m3 is lost for good")
+def lost(o: Owner) -> Story:
+    o.made.kill("m3")
+    shutil.rmtree(o.made.data("m3"))
+    o.type("m1", (yield), "wherry store member remove")
+    o.well("m1", "m2")
+    o.made.become_master("m3", "m1")
+
+
+@state("m3 was removed")
+def removed(o: Owner) -> Story:
+    made = o.made
+    made.done("m1", "store", "member", "remove", made.member_id("m3", "m1"), *made.socket("m1"))
+    o.await_refusal("m3")
+    line = yield
+    assert "store directory" in line
+    shutil.rmtree(made.data("m3") / "store")
+    o.type("m3", line, "wherry up")
+
+
+@state("m3's log is damaged")
+def damaged_log(o: Owner) -> Story:
+    o.made.stop("m3")
+    store = o.made.data("m3") / "store"
+    with min(store.glob("*.wal")).open("r+b") as file:
+        file.seek(4096)
+        file.write(b"\xff" * 64)
+    o.fail_to_start("m3")
+    line = yield
+    assert o.report("m3")["lastExit"]["reason"] == "refused"
+    assert "remove its data directory (store/)" in line
+    shutil.rmtree(store)
+    o.type("m3", line, "wherry up")
+
+
+@state("m3 was started without its `sa.key`")
+def key_missing(o: Owner) -> Story:
+    o.made.stop("m3")
+    (o.made.data("m3") / "pki/sa.key").unlink()
+    o.fail_to_start("m3")
+    line = yield
+    shutil.copy(o.made.data("m1") / "pki/sa.key", re.search(r"(\S+) is missing: copy it", line)[1])
+    o.type("m3", line, "wherry up")
+
+
+@state("m3 was started with a flag that names no file")
+def wrong_flag(o: Owner) -> Story:
+    o.made.stop("m3")
+    o.fail_to_start("m3", "--kube-scheduler-arg", "config=/missing")
+    o.type("m3", (yield), "wherry up")
+
+
+@state("another program had m3's port")
+def port_taken(o: Owner) -> Story:
+    o.made.stop("m3")
+    listen = "import socket; s = socket.create_server(('', 6443)); print(flush=True); input()"
+    argv = [*o.made.hosts.hosts["m3"].enter, sys.executable, "-c", listen]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+        other.stdout.readline()
+        o.fail_to_start("m3")
+        line = yield
+        other.kill()
+    o.type("m3", line, "wherry up")
+
+
+# -- a process or a file of a running master
+
+
+def frozen(o: Owner, process: str) -> Story:
+    os.kill(o.made.pid("m3", process), signal.SIGSTOP)
+    line = yield
+    if process != "scheduler":
+        line = o.follow(line, "m3", f"{process} … not ready: it does not answer")
+    assert "restart 'wherry up'" in line
+    o.restart("m3")
+
+
+STATES["m3's store hangs"] = lambda o: frozen(o, "store")
+STATES["m3's API server hangs"] = lambda o: frozen(o, "apiserver")
+STATES["m3's scheduler hangs"] = lambda o: frozen(o, "scheduler")
+
+
+@state("m3's `sa.key` is deleted while it runs")
+def key_deleted(o: Owner) -> Story:
+    (o.made.data("m3") / "pki/sa.key").unlink()
+    line = yield
+    shutil.copy(o.made.data("m1") / "pki/sa.key", re.search(r"(\S+) is missing: copy it", line)[1])
+
+
+@state("a certificate of m3 is damaged")
+def damaged_certificate(o: Owner) -> Story:
+    (o.made.data("m3") / "pki/scheduler.crt").write_text("")
+    assert "restart 'wherry up'" in (yield)
+    o.restart("m3")
+
+
+# -- the network
+
+
+@state("m3 is cut off")
+def cut_off(o: Owner) -> Story:
+    o.made.hosts.isolate("m3")
+    assert "check the network" in (yield)
+    o.made.hosts.heal()
+
+
+def close_peer_port(o: Owner, *names: str) -> Story:
+    for name in names:
+        o.block(name, "tcp dport 2380")
+        o.block(name, "tcp sport 2380")
+    line = yield
+    assert "open TCP port 2380" in line
+    o.made.hosts.heal()
+
+
+STATES["m3's store cannot be reached by its peers"] = lambda o: close_peer_port(o, "m3")
+STATES["no store can be reached by its peers"] = lambda o: close_peer_port(o, *MASTERS)
+
+
+@state("m3's API server cannot be reached")
+def api_port_closed(o: Owner) -> Story:
+    o.block("m3", f"ip daddr {o.made.address('m3')} tcp dport 6443")
+    assert "check the network" in (yield)
+    o.made.hosts.heal()
+
+
+@state("the `--api-address` cannot be reached")
+def address_blocked(o: Owner) -> Story:
+    for name in MASTERS:
+        o.block(name, f"ip daddr {API_ADDRESS}")
+    assert "firewall" in (yield)
+    o.made.hosts.heal()
+
+
+@state("the node m4 reaches no master")
+def node_alone(o: Owner) -> Story:
+    made = o.made
+    made.done("m4", *made.join_words("m4", made.token("m1"), "m1"))
+    made.up("m4", "--runtime", "hollow")
+    o.well("m4")
+    made.hosts.isolate("m4")
+    assert "check the network" in (yield)
+    made.hosts.heal()
+    o.well("m4")
+    made.stop("m4")
+    assert made.kubectl("m1", "delete", "node", "m4")
+    shutil.rmtree(made.data("m4"))
+
+
+class Shared:
+    """Keeps one cluster for all states, and makes a new one after a state that has failed."""
+
+    def __init__(self, directories: pytest.TempPathFactory) -> None:
+        self._directories = directories
+        self._stack = ExitStack()
+        self._owner: Owner | None = None
+
+    def take(self) -> Owner:
+        owner, self._owner = self._owner, None
+        if owner is None:
+            self.close()
+            owner = Owner(self._stack.enter_context(machines(self._directories.mktemp("s"), 4)))
+            owner.well("m1")
+        return owner
+
+    def give_back(self, owner: Owner) -> None:
+        self._owner = owner
+
+    def close(self) -> None:
+        self._stack.close()
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shared]:
+    made = Shared(tmp_path_factory)
+    yield made
+    made.close()
+
+
+def test_the_manual_lists_these_states() -> None:
+    assert table().keys() == STATES.keys()
+    assert len(STATES) >= 20
+
+
+@pytest.mark.needs("kubectl")
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(one, marks=() if one in BY_DEFAULT else pytest.mark.release) for one in STATES],
+)
+def test_a_bad_state_is_named_and_its_remedy_ends_it(shared: Shared, name: str) -> None:
+    owner = shared.take()
+    story = STATES[name](owner)
+    next(story)
+    line = owner.line(*table()[name])
+    with suppress(StopIteration):
+        story.send(line)
+    until(lambda: owner.made.members("m1") == dict.fromkeys(MASTERS, False), "three voters")
+    owner.well()
+    shared.give_back(owner)
