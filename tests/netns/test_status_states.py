@@ -20,6 +20,9 @@ from support.clients.manual import ROOT
 from support.clusters.hollow import until
 from support.clusters.master_hosts import machines
 from support.clusters.watched import API_ADDRESS, MASTERS, Owner
+from wherry.client.clock import SystemClock
+from wherry.pki.certificates import CA_DAYS, create_ca
+from wherry.pki.trust import read
 
 pytestmark = pytest.mark.netns
 Story = Generator[None, str, None]
@@ -210,6 +213,28 @@ def node_alone(o: Owner) -> Story:
     made.stop("m4")
     assert made.kubectl("m1", "delete", "node", "m4")
     shutil.rmtree(made.data("m4"))
+
+
+# -- credentials
+
+
+@state("a rotation was interrupted")
+def rotation(o: Owner) -> Story:
+    data = ("--data-dir", str(o.made.data("m1")))
+    o.made.done("m1", "rotate", "service-account", "--until", "trust", *data)
+    o.type("m1", (yield), "wherry rotate")
+
+
+@state("the authority expires in a month")
+def authority_ends(o: Owner) -> Story:
+    key = (o.made.data("m1") / "pki/ca.key").read_bytes()
+    name = read((o.made.data("m1") / "pki/ca.crt").read_bytes()).subject.rfc4514_string()
+    began_s = SystemClock().now() - (CA_DAYS - 30) * 86_400
+    old = create_ca(name.removeprefix("CN="), now_s=began_s, key_pem=key).certificate
+    for master in MASTERS:
+        (o.made.data(master) / "pki/ca.crt").write_bytes(old)
+        o.restart(master)
+    o.type("m1", (yield), "wherry rotate ca")
 
 
 class Shared:

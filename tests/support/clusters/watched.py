@@ -17,6 +17,7 @@ class Owner:
 
     def __init__(self, made: Machines) -> None:
         self.made = made
+        made.patience_s = 600  # a rotation waits twice for pods
         self.start("m1")
         made.become_master("m2", "m1")
         made.become_master("m3", "m1")
@@ -57,7 +58,7 @@ class Owner:
 
     def line(self, name: str, fragment: str) -> str:
         """Wait for a line that is not ok and has `fragment`, in which `…` is any text."""
-        pattern = ".*".join(map(re.escape, fragment.split("…")))
+        pattern = ".*".join(re.escape(part.strip()) for part in fragment.split("…"))
         return self._wait(name, rf"^(WARNING|CRITICAL) .*{pattern}.*$")
 
     def well(self, *names: str) -> None:

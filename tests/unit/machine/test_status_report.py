@@ -1,15 +1,19 @@
 """What `wherry status` makes of facts."""
 
+import json
 from dataclasses import replace
 
 import pytest
 
-from wherry.machine.status.masters import Master
+from support.clients.manual import ROOT
+from wherry.machine.status.masters import Endpoint, Master
 from wherry.machine.status.report import (
     Certificate,
+    Exit,
     Facts,
     Process,
     Saved,
+    as_json,
     format_report,
     judge,
     worst,
@@ -99,3 +103,80 @@ def test_what_is_wrong_and_what_helps(change, code, said):
 def test_a_node_has_neither_members_nor_backups() -> None:
     rows = judge(replace(WELL, masters=[], stored_bytes=None, backup=None, snapshot=None))
     assert [row.topic for row in rows] == ["processes", "disk", "clock", "certificates"]
+
+
+def compared(**changes: dict[str, object]) -> dict[str, object]:
+    """Three masters as m1 sees them, well but for the changes; m4 exists if it has any."""
+    well = {"answers": True, "cluster_id": "aa", "leader": "m1", "api_server": ""}
+    names = dict.fromkeys(("m1", "m2", "m3", *changes))
+    masters = [Master(n, member_id=f"{n[1]}f", **{**well, **changes.get(n, {})}) for n in names]
+    return {"name": "m1", "cluster_id": "aa", "masters": masters}
+
+
+SILENT = {"answers": False, "cluster_id": "", "leader": None, "api_server": "refused"}
+LEADERLESS = {"leader": "", "api_server": "etcd: no answer"}
+STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"}
+
+
+@pytest.mark.parametrize(
+    ("change", "code", "said"),
+    [
+        (compared(), 0, "m1 (leader), m2, m3; cluster id aa"),
+        (compared(), 0, "ready on m1, m2, m3"),
+        (compared(m3=SILENT), 1, "'wherry store member remove 3f --socket /d/store.sock'"),
+        (compared(m3={"cluster_id": "bb"}), 2, "m3 has the cluster id bb, and this master aa"),
+        (compared(m3=SILENT | {"other_authority": True}), 2, "of another authority"),
+        (compared(m2=SILENT, m3={"cluster_id": "bb"}), 2, "no majority: 1 of 3"),
+        (compared(m3={"lag": 9}), 1, "m3 is 9 entries behind"),
+        (compared(m2=SILENT, m3={"lag": 9}), 2, "m3 is 9 entries behind"),
+        (compared(m3={"leader": ""}), 1, "m3 has no leader"),
+        (compared(m1=LEADERLESS, m2=LEADERLESS, m3=LEADERLESS), 2, "have no leader"),
+        (
+            compared(m2={"api_server": "etcd"}),
+            1,
+            "not ready on m2: etcd; run 'wherry status' on m2",
+        ),
+        (compared(m4={"learner": True}), 1, "m4 is a learner, and does not count"),
+        (compared(m4=SILENT | {"learner": True}), 1, "member remove 4f"),
+        (compared() | {"name": "m9"}, 2, "m9 is no member of the store"),
+        ({"api_address": Endpoint("a:1")}, 0, "a:1 is ready"),
+        ({"api_address": Endpoint("a:1", "refused")}, 2, "a:1 does not serve: refused"),
+        ({"api_servers": [Endpoint("a:1", "x"), Endpoint("b:1")]}, 0, "1 of 2 answer this node"),
+        ({"api_servers": [Endpoint("a:1", "x")]}, 2, "0 of 1 answer this node: a:1: x"),
+        ({"missing": ["sa.key"]}, 2, "/d/pki/sa.key is missing"),
+        (STOPPED | {"last_exit": Exit("killed")}, 2, "lost power; run 'wherry up --name=m1'"),
+        (STOPPED | {"last_exit": Exit("stopped", NOW)}, 2, "by a signal at 2027-01-15T08:00:00Z"),
+        (STOPPED | {"last_exit": Exit("refused", NOW, "no key.")}, 2, "no key; after that, run"),
+        (STOPPED | {"last_exit": Exit("crashed", NOW, "KeyError: 1")}, 2, "a bug, KeyError: 1"),
+    ],
+)
+def test_the_other_masters_and_the_last_exit(change, code, said):
+    facts = replace(WELL, **change)
+    rows = judge(facts)
+    assert worst(rows) == code
+    assert any(said in row.text and row.level == code for row in rows), rows
+    assert json.loads(json.dumps(as_json("/d", rows, facts)))["exitCode"] == code
+
+
+def test_a_dead_master_gets_one_line() -> None:
+    rows = judge(replace(WELL, **compared(m3=SILENT)))
+    assert [row.topic for row in rows if row.level] == ["members"]
+
+
+def test_members_that_were_not_asked_are_not_called_ok() -> None:
+    rows = judge(replace(WELL, masters=[Master("m1")], **STOPPED))
+    assert "members" not in [row.topic for row in rows]
+
+
+def test_a_quoted_message_stays_on_its_line() -> None:
+    facts = replace(WELL, last_exit=Exit("refused", NOW, "a\nOK: \x1b[2J"), **STOPPED)
+    assert "a OK:  [2J" in format_report("/d", judge(facts)).splitlines()[1]
+
+
+def test_json_has_the_keys_of_the_manual() -> None:
+    facts = replace(WELL, last_exit=Exit("killed"), **compared(m3={"lag": 9}))
+    found = as_json("/d", judge(facts), facts)
+    manual = (ROOT / "docs/status.md").read_text().partition("## JSON")[2].partition("\n## ")[0]
+    keys = {*found, *found["checks"][0], *found["masters"][0], *found["lastExit"]}
+    assert {key for key in keys if f"`{key}`" not in manual} == set()
+    assert [one["lag"] for one in found["masters"]] == [0, 0, 9]
