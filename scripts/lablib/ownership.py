@@ -13,7 +13,7 @@ from lablib.layout import DATA, RUN
 
 RESERVED: Final = frozenset(
     {"agent", "apiservers", "backups", "containerd", "dns", "logs", "manifests"}
-    | {"overlay", "pki", "proxy", "run", "snapshots", "store", "stores"}
+    | {"masters", "overlay", "pki", "proxy", "run", "snapshots", "store", "stores"}
 )
 """Entries of a data directory; `wherry up` may make them after a lab has started."""
 _MARKS: Final = ("agent-args", "log/master-1-store.log", "log/node-1-agent.log")

@@ -148,6 +148,13 @@ class Flags:
     manifests: Annotated[
         Path | None, DIRECTORY, "Apply the YAML and JSON files in it, whenever they change."
     ] = None
+    manifests_masters: Annotated[
+        Path | None,
+        FILE,
+        "The names of all masters, one on each line, this one's first. While their --manifests "
+        "differ, nothing is pruned and no older file is applied. Needs "
+        "--service-account-private-key-file.",
+    ] = None
     node_monitor_grace_period: Annotated[
         float,
         "Silence after which a node is not ready.",
@@ -221,10 +228,14 @@ class Flags:
 @with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Run the control loops."""
+    if flags.manifests_masters and not flags.service_account_private_key_file:
+        raise click.UsageError("--manifests-masters needs --service-account-private-key-file")
     config = ControllerManagerConfig(
         identity=default_identity(),
         controllers=flags.controllers,
         manifests=flags.manifests,
+        manifests_masters=flags.manifests_masters,
+        manifests_key=flags.service_account_private_key_file,
         node_grace_s=flags.node_monitor_grace_period,
         node_startup_grace_s=flags.node_startup_grace_period,
         eviction_rates=EvictionRates(

@@ -27,8 +27,10 @@ from wherry.controllers.catalogue import choose
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.custom_kinds import referenced_kind
 from wherry.controllers.manifests.applier import NAME, Manifests
+from wherry.controllers.manifests.masters import OtherMasters
 
 LEASE_NAME: Final = "kube-controller-manager"
+_DEPLOYER: Final = "deploy-controller"
 
 
 class ControllerManager:
@@ -59,6 +61,15 @@ class ControllerManager:
         self._rng = rng
         self._caches: SharedInformers | None = None
         self._elector: LeaderElector | None = None
+        self._masters: OtherMasters | None = None
+        if config.manifests and config.manifests_masters and config.manifests_key:
+            self._masters = OtherMasters(
+                config.manifests,
+                config.manifests_masters,
+                config.manifests_key,
+                self._api_of(_DEPLOYER),
+                clock=clock,
+            )
 
     def not_ready(self) -> str | None:
         """Say what is missing before this process can act, None if nothing (readiness check)."""
@@ -70,6 +81,15 @@ class ControllerManager:
 
     async def run(self) -> None:
         """Run until cancelled."""
+        if self._masters is None:
+            await self._compete()
+            return
+        async with asyncio.TaskGroup() as group:
+            recording = group.create_task(self._masters.run())
+            await self._compete()
+            recording.cancel()
+
+    async def _compete(self) -> None:
         config = self._config
         if not config.leader_elect:
             await self._lead()
@@ -131,9 +151,11 @@ class ControllerManager:
 
     async def _deploy(self, directory: Path, caches: SharedInformers) -> None:
         events = EventRecorder(self._api, self._clock, NAME, rng=self._rng)
-        api = self._api_of("deploy-controller")
+        api = self._api_of(_DEPLOYER)
         custom = partial(referenced_kind, caches)
-        manifests = Manifests(directory, api, clock=self._clock, events=events, custom=custom)
+        manifests = Manifests(
+            directory, api, clock=self._clock, events=events, custom=custom, masters=self._masters
+        )
         async with asyncio.TaskGroup() as group:
             group.create_task(events.run())
             group.create_task(manifests.run())

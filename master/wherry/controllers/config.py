@@ -25,6 +25,9 @@ class ControllerManagerConfig:
         renew_s: How long a leader tries to renew before it stops.
         retry_s: Pause between attempts.
         manifests: Directory whose files are applied, None for none.
+        manifests_masters: File with the names of the masters that have such a directory, this one
+            first; None if their files are not compared.
+        manifests_key: File of the key with which the files' fingerprints are made.
         node_grace_s: Silence after which a node counts as lost.
         node_startup_grace_s: The same for a node that has never posted its status.
         eviction_rates: How fast nodes that are lost may lose their pods.
@@ -47,6 +50,8 @@ class ControllerManagerConfig:
     renew_s: float = 10.0
     retry_s: float = 2.0
     manifests: Path | None = None
+    manifests_masters: Path | None = None
+    manifests_key: Path | None = None
     node_grace_s: float = GRACE_S
     node_startup_grace_s: float = STARTUP_GRACE_S
     eviction_rates: EvictionRates = field(default_factory=EvictionRates)

@@ -35,7 +35,7 @@ class JoinedMachine:
     host: Host
     apiservers: tuple[str, ...]
     roles: tuple[str, ...] = ("node",)
-    flags: Mapping[str, str | int] = field(default_factory=dict)
+    flags: Mapping[str, str | int | list[str]] = field(default_factory=dict)
 
 
 def format_machine(machine: JoinedMachine) -> bytes:

@@ -156,6 +156,11 @@ class Machine:
         return self.directory / "stores"
 
     @property
+    def masters_file(self) -> Path:
+        """Return the file with the masters' names, this one's first; `wherry up` keeps it current."""
+        return self.directory / "masters"
+
+    @property
     def api_servers(self) -> Path:
         """Return the file with the doors, which `wherry up` keeps current."""
         return self.directory / "apiservers"
@@ -289,6 +294,7 @@ def _deciders(machine: Machine) -> list[Planned]:
                 *("--kube-root-ca-file", machine.pki / "ca.crt"),
                 *("--service-account-private-key-file", machine.pki / "sa.key"),
                 *("--manifests", machine.manifests),
+                *("--manifests-masters", machine.masters_file),
                 *(f"--service-lb-reserved-port={port}" for port in moved),
                 *(f"--service-lb-reserved-address={one}" for one in [machine.api_address] if one),
                 *(signing if machine.signs else ()),

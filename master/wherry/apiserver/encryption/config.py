@@ -20,6 +20,8 @@ REGISTRY: Final = b"/registry/"
 _SOME: Final = msgspec.Meta(min_length=1)
 _ROWS: Final = [BUILT_IN[kind] for kind in KINDS if BUILT_IN[kind].prefix().startswith(REGISTRY)]
 _CUSTOM: Final = re.compile(r"(\*|[a-z0-9-]+)(\.[a-z0-9-]+){2,}")
+_LONGEST_NAME: Final = 128
+_KEY_NAME: Final = re.compile(rf"[ -9;-~]{{1,{_LONGEST_NAME}}}")
 
 
 class _Strict(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
@@ -27,10 +29,15 @@ class _Strict(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields
 
 
 class _Key(_Strict, frozen=True):
-    name: Annotated[str, msgspec.Meta(pattern=r"^[ -9;-~]{1,128}\Z")]  # ASCII without a colon
+    name: str
     secret: bytes
 
     def __post_init__(self) -> None:
+        if not _KEY_NAME.fullmatch(self.name):
+            raise ValueError(
+                f"{self.name[:_LONGEST_NAME]!r} cannot name a key: use 1 to {_LONGEST_NAME} ASCII "
+                "characters without a colon, as key1"
+            )
         if len(self.secret) not in (16, 24, 32):
             raise ValueError(f"the secret has {len(self.secret)} bytes, expected 16, 24 or 32")
 
@@ -58,6 +65,12 @@ class _Provider(_Strict, frozen=True):
         if self.aescbc is not None:
             return [AesCbc(key.name, key.secret) for key in self.aescbc.keys]
         return [Identity()]
+
+    def secrets(self) -> list[tuple[str, bytes]]:
+        for provider, keys in (("aesgcm", self.aesgcm), ("aescbc", self.aescbc)):
+            if keys is not None:
+                return [(f'{provider} key "{key.name}"', key.secret) for key in keys.keys]
+        return [("identity", b"")]
 
 
 class _Entry(_Strict, frozen=True):
@@ -105,6 +118,18 @@ def resource_at(key: bytes) -> tuple[str, str] | None:
         case ["", "registry", group, plural, _, *_] if "." in group:
             return group, plural
     return None
+
+
+def listed_keys(path: Path) -> list[tuple[list[str], list[tuple[str, bytes]]]]:
+    """Return the resources of each entry of a file, with the name and secret of each of its keys.
+
+    Raises:
+        ConfigError: the file cannot be used.
+    """
+    return [
+        (entry.resources, [each for one in entry.providers for each in one.secrets()])
+        for entry in read_config(path, _File).resources
+    ]
 
 
 class Encryption:

@@ -14,21 +14,23 @@ What is in memory only says where to look; the files, the record and the object 
 a deletion. Namespaces, definitions, claims and volumes are never pruned.
 
 The record of a removed file is deleted: another file of that name must not inherit its objects.
+
+Each master has a directory of its own. While their files differ (`masters.py`), nothing is pruned,
+and a file is applied only if it cannot be older than what was applied before (`versions.py`).
 """
 
 import asyncio
 import contextlib
 import hashlib
 import logging
-import os
 import re
-import stat
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import orjson
 
 from wherry.api.clock import Clock
@@ -50,6 +52,17 @@ from wherry.controllers.manifests.file import (
     parse,
     to_text,
 )
+from wherry.controllers.manifests.listing import Listing, Stamp, list_files
+from wherry.controllers.manifests.masters import OtherMasters
+from wherry.controllers.manifests.versions import (
+    ALONE,
+    ANNOTATION,
+    Step,
+    Version,
+    format_version,
+    parse_version,
+    step,
+)
 from wherry.kinds.catalogue import BUILT_IN
 
 log = logging.getLogger(__name__)
@@ -61,24 +74,9 @@ RETRY_S: Final = 15.0
 _SUBDOMAIN: Final = re.compile(r"[a-z0-9]+(-+[a-z0-9]+)*(\.[a-z0-9]+(-+[a-z0-9]+)*)*")
 _PAGE: Final = 50
 _LONGEST: Final = 200
-_SUFFIXES: Final = (".yaml", ".yml", ".json")
+_DIFFER_S: Final = 20.0
+"""A difference that ends within this time gets no Event: files are copied to one master at a time."""
 _decode = Decoder(Meta)
-Stamp = tuple[int, int]
-"""Modification time in nanoseconds, and size."""
-
-
-@dataclass(slots=True)
-class _Listing:
-    """The manifests below the directory, those with a `.skip`, and the paths that are unreadable."""
-
-    files: dict[str, Stamp] = field(default_factory=dict)
-    skipped: set[str] = field(default_factory=set)
-    unreadable: dict[str, str] = field(default_factory=dict)
-
-    def lacks(self, name: str) -> bool:
-        """Tell whether a file is known to be absent."""
-        hidden = any(Path(name).is_relative_to(path) for path in self.unreadable)
-        return not (hidden or name in self.files or name in self.skipped)
 
 
 @dataclass(slots=True)
@@ -95,8 +93,19 @@ class _File:
     record: Json | None = None
     """The reference of the file's record, for Events."""
     done: bool = False
+    held: bool = False
+    """It may be older than what another master has applied."""
     retry_s: float = 0.0
     told: set[str] = field(default_factory=set)
+
+
+@dataclass(frozen=True, slots=True)
+class _Record:
+    """The ConfigMap about a file."""
+
+    objects: dict[Identity, str]
+    version: Version
+    reference: Json
 
 
 class Manifests:
@@ -108,6 +117,7 @@ class Manifests:
         clock: When to try again.
         events: Where outcomes are told.
         custom: Finds the kinds of CustomResourceDefinitions.
+        masters: Compares the files with those of the other masters; None if there are none.
     """
 
     def __init__(
@@ -118,13 +128,18 @@ class Manifests:
         clock: Clock,
         events: EventRecorder,
         custom: CustomKinds = no_custom_kinds,
+        masters: OtherMasters | None = None,
     ) -> None:
+        self._masters = masters
+        self._comparison = ALONE
+        self._differ_since_s: float | None = None
+        """When the comparison changed; None once an Event has reported it."""
         self._custom = custom
         self._directory = directory
         self._api = api
         self._clock = clock
         self._events = events
-        self._listing = _Listing()
+        self._listing = Listing()
         self._files: dict[str, _File] = {}
         self._recorded: set[str] = set()
         """The files that may have a record."""
@@ -140,13 +155,14 @@ class Manifests:
 
     async def look(self) -> None:
         """Apply each file that has changed, and then stayed the same since the last look."""
-        before, self._listing = self._listing, _list(self._directory)
+        before, self._listing = self._listing, list_files(self._directory)
         for path, why in self._listing.unreadable.items() - before.unreadable.items():
             log.error("cannot read %s: %s", self._directory / path, why)
         stamps = self._listing.files
         known = {name: file for name, file in self._files.items() if file.stamp == stamps.get(name)}
         self._files = {name: known.get(name) or _File(stamp) for name, stamp in stamps.items()}
         try:
+            await self._compare(live=False)
             await self._forget_removed()
         except (StatusError, UnavailableError) as error:
             log.warning("%s: %s", self._directory, error)
@@ -162,15 +178,41 @@ class Manifests:
             except (OSError, ManifestError, StatusError, UnavailableError) as error:
                 log.warning("%s: not pruned: %s", self._directory, error)
 
+    async def _compare(self, *, live: bool) -> None:
+        """Compare the masters' files; `live` reads the others' fingerprints now, for a decision."""
+        if self._masters is None:
+            return
+        now_s, found = self._clock.monotonic(), await self._masters.compare(live=live)
+        if found != self._comparison:
+            self._comparison, self._differ_since_s = found, now_s
+            for file in self._files.values():
+                if file.held:
+                    file.retry_s = 0.0
+        since_s = self._differ_since_s
+        if found.differs and since_s is not None and now_s - since_s >= _DIFFER_S:
+            self._differ_since_s = None
+            message = f"{found.cause}; nothing is pruned until they are the same; {found.remedy}"
+            log.warning("%s", message)
+            self._events.event(self._masters.reference, "Warning", "ManifestsDiffer", message)
+
     async def _forget_removed(self) -> None:
-        """Delete the records of absent files, also of those removed while another process led."""
+        """Delete the records of absent files, also of those removed while another process led.
+
+        The record of a file that another master may have stays.
+        """
         self._recorded |= self._files.keys()
         self._removed |= set(filter(self._listing.lacks, self._recorded))
         if not self._records_listed:
             self._recorded |= await self._list_records()
             self._removed |= set(filter(self._listing.lacks, self._recorded))
             self._records_listed = True
+        self._removed = {name for name in self._removed if not self._comparison.elsewhere(name)}
+        if self._removed:
+            await self._compare(live=True)
         for name in sorted(self._removed):
+            if self._comparison.elsewhere(name):
+                self._removed.remove(name)
+                continue
             with contextlib.suppress(NotFoundError):
                 raw = await self._api.get(CONFIG_MAP, record_name(name), NAMESPACE)
                 if _source(raw) == name:
@@ -199,19 +241,36 @@ class Manifests:
         """Apply one file; return whether nothing is left to do until the file changes."""
         path = self._directory / name
         try:
-            recorded, file.record = await self._record(name)
-            file.applied, file.named = recorded | file.applied, None
+            await self._compare(live=True)
+            record = await self._record(name)
+            file.record = record.reference
+            file.applied, file.named = record.objects | file.applied, None
             try:
                 warn = partial(self._warn, name, "RepeatedKey")
-                manifests = parse(path.read_bytes(), self._custom, warn)
+                data = path.read_bytes()
+                manifests = parse(data, self._custom, warn)
             except (OSError, ManifestError) as error:
                 unreadable = isinstance(error, OSError)
                 reason = "ReadManifestFailed" if unreadable else "ParseManifestFailed"
                 self._warn(name, reason, str(error))
                 return not unreadable
             file.named = frozenset(each.identity for each in manifests)
+            next_step, version = await self._step(name, data, record, file.named)
+            file.held = next_step is Step.HOLD
+            if file.held:
+                found = self._comparison
+                why = f"not applied, because it may be older than what is applied: {found.cause}"
+                self._warn(name, "ApplyDeferred", f"{why}; {found.remedy}")
+            elif (
+                version != record.version
+            ):  # first: the next leader must know of a half-applied one
+                await self._write_record(name, file.applied, version)
+            if next_step is not Step.APPLY:
+                return not file.held
             failures = await self._apply(name, manifests, file)
-            await self._write_record(name, file.applied)
+            await self._write_record(
+                name, file.applied, msgspec.structs.replace(version, complete=not failures)
+            )
         except (StatusError, UnavailableError) as error:
             log.warning("%s: %s", path, error)
             return False
@@ -226,6 +285,24 @@ class Manifests:
         )
         log.info("applied", extra={"manifest": path, "objects": len(manifests)})
         return True
+
+    async def _step(
+        self, name: str, data: bytes, record: _Record, named: frozenset[Identity]
+    ) -> tuple[Step, Version]:
+        """Decide whether this content of a file is applied; return the version to record."""
+        if self._masters is None:
+            return Step.APPLY, record.version
+        own, found = self._masters.own, self._comparison
+        contested = False
+        for other in found.files.keys() - {name}:
+            with contextlib.suppress(NotFoundError):
+                theirs = self._parse(await self._api.get(CONFIG_MAP, record_name(other), NAMESPACE))
+                if own not in theirs.version.masters and named & theirs.objects.keys():
+                    contested = True
+        digest = self._masters.digest(data)
+        applied = record.version if record.objects or record.version.digest else None
+        decided = step(name, digest, own, applied, found, contested=contested)
+        return decided, record.version.followed_by(digest, own)
 
     async def _apply(self, name: str, manifests: Sequence[Manifest], file: _File) -> list[str]:
         """Apply a file's objects that are not yet accepted, and return the refusals."""
@@ -262,14 +339,21 @@ class Manifests:
                 cause = f"{self._directory / min(unknown)} is empty, invalid or unreadable"
                 self._warn(name, "PruneDeferred", f"nothing is deleted while {cause}")
                 continue
-            recorded, _ = await self._record(name)
+            if not self._comparison.differs:
+                await self._compare(live=True)
+            if (found := self._comparison).differs:
+                why = f"nothing is deleted while {found.cause}; {found.remedy}"
+                self._warn(name, "PruneDeferred", why)
+                continue
+            record = await self._record(name)
+            recorded = record.objects
             named = {each: self._named_now(each) for each in self._files}
-            if _list(self._directory) != self._listing:
+            if list_files(self._directory) != self._listing:
                 return
             for of in recorded.keys() - frozenset[Identity]().union(*named.values()):
                 await self._delete(name, of, recorded[of])
             left = {of: uid for of, uid in recorded.items() if of in named[name]}
-            await self._write_record(name, left)
+            await self._write_record(name, left, record.version)
             file.applied = left
 
     def _named_now(self, name: str) -> set[Identity]:
@@ -290,20 +374,30 @@ class Manifests:
             await self._api.delete(kind, of.name, of.namespace, uid=uid, propagation="Background")
             log.info("pruned", extra={"manifest": self._directory / name, "object": str(of)})
 
-    async def _record(self, name: str) -> tuple[dict[Identity, str], Json]:
-        """Return the objects applied from a file, and the reference of the ConfigMap that lists them."""
+    async def _record(self, name: str) -> _Record:
+        """Return a file's record; create it if there is none."""
         try:
             raw = await self._api.get(CONFIG_MAP, record_name(name), NAMESPACE)
         except NotFoundError:
-            raw = await self._write_record(name, {})
-        objects = (orjson.loads(raw).get("data") or {}).get("objects", "")
-        return from_text(objects, self._custom), reference(CONFIG_MAP, _decode(raw).metadata)
+            raw = await self._write_record(name, {}, Version())
+        return self._parse(raw)
 
-    async def _write_record(self, name: str, applied: Mapping[Identity, str]) -> bytes:
+    def _parse(self, raw: bytes) -> _Record:
+        found = orjson.loads(raw)
+        return _Record(
+            from_text((found.get("data") or {}).get("objects", ""), self._custom),
+            parse_version((found["metadata"].get("annotations") or {}).get(ANNOTATION, "")),
+            reference(CONFIG_MAP, _decode(raw).metadata),
+        )
+
+    async def _write_record(
+        self, name: str, applied: Mapping[Identity, str], version: Version
+    ) -> bytes:
+        noted = {"annotations": {ANNOTATION: format_version(version)}} if version.digest else {}
         record = {
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": {"name": record_name(name)},
+            "metadata": {"name": record_name(name), **noted},
             "data": {"source": name, "objects": to_text(applied)},
         }
         body = orjson.dumps(record)
@@ -334,31 +428,3 @@ def _source(raw: bytes) -> str:
     name: str = data.get("source", "")
     is_record = data.keys() == {"source", "objects"}
     return name if is_record and _decode(raw).metadata.name == record_name(name) else ""
-
-
-def _list(directory: Path) -> _Listing:
-    """List all but hidden files; of links to directories only those in `directory` are followed."""
-    listing = _Listing()
-    folders = [Path()] if os.path.lexists(directory) else []
-    for folder in folders:
-        try:
-            names = {path.name for path in (directory / folder).iterdir()}
-        except OSError as error:
-            listing.unreadable[folder.as_posix()] = str(error.strerror)
-            continue
-        for name in names:
-            path = folder / name
-            try:
-                status = (directory / path).stat()
-            except OSError as error:  # a broken link may stand for a file or for a directory
-                if not name.startswith(".") and f"{name}.skip" not in names:
-                    listing.unreadable[path.as_posix()] = str(error.strerror)
-                continue
-            if stat.S_ISDIR(status.st_mode):
-                if folder == Path() or not (directory / path).is_symlink():
-                    folders.append(path)
-            elif f"{name}.skip" in names:
-                listing.skipped.add(path.as_posix())
-            elif stat.S_ISREG(status.st_mode) and name.endswith(_SUFFIXES) and name[0] != ".":
-                listing.files[path.as_posix()] = (status.st_mtime_ns, status.st_size)
-    return listing

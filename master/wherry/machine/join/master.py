@@ -1,7 +1,8 @@
 """`wherry join TOKEN --role master`: everything that a further master needs before its first start.
 
     1  cluster-info, read without trust; its authority must have the hash in the token
-    2  the token's Secret: the keys that masters share, encrypted under the token's last part
+    2  the token's Secret: the keys, flags and manifests that masters share, encrypted under the
+       token's last part
     3  DIR/join.unfinished, the keys, and certificates that this machine issues to itself
     4  the store's members: all must be up, and none have this name or address
     5  cluster.yaml, machine.yaml; DIR/join.unfinished is removed
@@ -36,7 +37,15 @@ from wherry.machine.certificates.pairs import Write
 from wherry.machine.init import PRIVATE, Cluster, initialise
 from wherry.machine.join.cluster_info import Server, cluster_info
 from wherry.machine.join.join_token import JoinToken, pinned
-from wherry.machine.join.master_files import CLUSTER, FIELD, PUBLIC, unseal
+from wherry.machine.join.master_files import (
+    CLUSTER,
+    FIELD,
+    MANIFESTS,
+    PUBLIC,
+    SHARED,
+    is_manifest,
+    unseal,
+)
 from wherry.machine.join.name_check import refuse_taken_name
 from wherry.machine.layout import Host
 from wherry.machine.machine_file import JoinedMachine, format_machine, parse_machine
@@ -46,6 +55,7 @@ from wherry.machine.masters.lists import UNFINISHED
 from wherry.machine.masters.membership import masters_of, why_not_join, why_unhealthy
 from wherry.machine.masters.stores import Stores
 from wherry.machine.ranges import SERVICE_CIDR
+from wherry.machine.shared.handover import parse_handover
 from wherry.pki.node import why_no_node_name
 from wherry.pki.tls import TlsFiles
 from wherry.process.files import atomic_write, sync_directory
@@ -110,10 +120,12 @@ class JoinMaster:
         if cluster is None:
             raise ConfigError(f"the token {self._token.ident} does not say where the masters are")
         host = Host(name, _own(address or self._server.local_address))
+        shared = parse_handover(files.pop(SHARED, b""))
         self._keep(files)
-        self._issue(host, cluster)
+        self._issue(host, cluster, shared.sans)
         masters = await self._admitted(host, cluster)
-        machine = JoinedMachine(host, (), tuple(roles), cluster.flags)
+        flags = {**cluster.flags, **shared.flags_in(self._directory)}
+        machine = JoinedMachine(host, (), tuple(roles), flags)
         remembered = ClusterFile(masters, cluster.flags)
         self._write(self._directory / cluster_file.FILE_NAME, format_cluster(remembered))
         self._write(self._directory / machine_file.FILE_NAME, format_machine(machine))
@@ -163,15 +175,22 @@ class JoinMaster:
         (self._directory / "pki").mkdir(parents=True, exist_ok=True, mode=0o700)
         self._write(self._directory / UNFINISHED, b"'wherry join' has not finished here.\n")
         for name, data in files.items():
-            if self._read(name) != data:
+            if is_manifest(name):
+                if (self._directory / name).exists():
+                    continue  # the owner's own; a difference is reported
+                (self._directory / MANIFESTS).mkdir(exist_ok=True, mode=0o700)
+                (self._directory / name).parent.mkdir(parents=True, exist_ok=True)
+                self._write(self._directory / name, data, mode=PRIVATE)
+            elif self._read(name) != data:
                 mode = 0o644 if name in PUBLIC else PRIVATE
                 self._write(self._directory / name, data, mode=mode)
 
-    def _issue(self, host: Host, cluster: ClusterFile) -> None:
+    def _issue(self, host: Host, cluster: ClusterFile, sans: tuple[str, ...]) -> None:
         """Issue this master's certificates, as `wherry up` does from then on."""
         cidr = str(cluster.flags.get("service-cidr", SERVICE_CIDR))
         port = cluster.ports["secure"]
-        initialise(Cluster(self._directory, (host,), (host,), cidr, port), now_s=self._clock.now())
+        own = Cluster(self._directory, (host,), (host,), cidr, port, sans=sans)
+        initialise(own, now_s=self._clock.now())
 
     async def _admitted(self, host: Host, cluster: ClusterFile) -> tuple[Host, ...]:
         """Return all masters, this one included, if this machine can become one."""

@@ -25,7 +25,11 @@ FIELD: Final = "master-files"
 KEY_BYTES: Final = 32
 NONCE_BYTES: Final = 12
 REQUIRED: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "tokens.csv", "join.token")
-OPTIONAL: Final = ("encryption.yaml",)
+ENCRYPTION_FILE: Final = "encryption.yaml"
+OPTIONAL: Final = (ENCRYPTION_FILE,)
+SHARED: Final = "shared.json"
+"""Flags and names (`wherry.machine.shared.handover`); it is not written as a file."""
+MANIFESTS: Final = "manifests"
 PUBLIC: Final = frozenset({"pki/ca.crt"})
 """All others are written for root alone."""
 CLUSTER: Final = "cluster.yaml"
@@ -62,5 +66,11 @@ def unseal(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
         ) from error
     if missing := [name for name in (*REQUIRED, CLUSTER) if name not in files]:
         raise ConfigError(f"the cluster's keys are not complete: {', '.join(missing)} is missing")
-    known = {*REQUIRED, *OPTIONAL, CLUSTER}
-    return {name: data for name, data in files.items() if name in known}
+    known = {*REQUIRED, *OPTIONAL, CLUSTER, SHARED}
+    return {name: data for name, data in files.items() if name in known or is_manifest(name)}
+
+
+def is_manifest(name: str) -> bool:
+    """Tell whether a name is that of a file below the directory of manifests."""
+    first, *below = name.split("/")
+    return first == MANIFESTS and bool(below) and not {"", ".", ".."} & set(below)

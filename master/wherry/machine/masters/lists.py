@@ -33,6 +33,9 @@ def write_lists(machine: Machine, learned: Sequence[str] = ()) -> None:
     """
     doors = tuple(dict.fromkeys((*learned, *machine.doors)))
     write_changed(machine.api_servers, format_endpoints(doors))
+    if "master" in machine.roles:
+        names = dict.fromkeys(each.name for each in (machine.host, *machine.masters))
+        write_changed(machine.masters_file, "".join(f"{name}\n" for name in names).encode())
     if "master" in machine.roles and not machine.ephemeral:
         write_changed(machine.stores_file, format_endpoints(machine.other_stores))
 

@@ -6,6 +6,7 @@ import logging
 import os
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from wherry.api.clock import Clock
@@ -15,6 +16,7 @@ from wherry.machine.backup import contents
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.watch import issue
+from wherry.machine.disk import when_writable
 from wherry.machine.init import Cluster, parse_host
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
@@ -32,6 +34,7 @@ from wherry.machine.plan import (
     Machine,
 )
 from wherry.machine.ranges import Ranges
+from wherry.machine.shared.start import refuse_harm
 from wherry.machine.up.api_address import check_api_address, check_certificate
 from wherry.machine.up.node import settle_certificates
 
@@ -56,12 +59,23 @@ def own_host(name: str, address: str) -> Host:
         raise ConfigError(f"{error}; choose another --name") from error
 
 
-def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster | None]:
-    """Check the machine and write the files that its processes need; may be repeated.
+async def prepared(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster | None]:
+    """Check the machine and write the files that its processes need; wait while its disk is full.
 
     Returns:
         The machine as it is to run, and the arguments of `initialise` if it issues certificates.
     """
+    machine = await when_writable(machine.directory, partial(_checked, machine, name))
+    await refuse_harm(machine)
+    return await when_writable(machine.directory, partial(_write_files, machine, clock))
+
+
+def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster | None]:
+    """Do the same without asking the other masters; may be repeated."""
+    return _write_files(_checked(machine, name), clock)
+
+
+def _checked(machine: Machine, name: str) -> Machine:
     if (machine.directory / UNFINISHED).exists():
         raise ConfigError(
             f"'wherry join' did not come to its end in {machine.directory}: run it again, or remove "
@@ -77,6 +91,10 @@ def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster
     check_api_address(machine)
     if "proxy" in machine.disabled:
         log.warning("--disable proxy: Services and NetworkPolicies need another implementation")
+    return machine
+
+
+def _write_files(machine: Machine, clock: Clock) -> tuple[Machine, Cluster | None]:
     cluster = None
     if "master" in machine.roles and machine.masters == (machine.host,):
         cluster = Cluster(
