@@ -30,6 +30,7 @@ from wherry.machine.join.master_files import (
 from wherry.machine.join.server import Address, RestServer
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
 from wherry.machine.rotation.files import RECORD
+from wherry.machine.shared.handover import collect
 
 
 def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, Address]:
@@ -44,6 +45,8 @@ def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, A
             "no master can join while 'wherry rotate' replaces the keys; 'wherry status "
             f"--data-dir {directory}' names the command that finishes it"
         )
+    if role == "master":
+        files |= collect(directory, cluster)
     key = secrets.token_bytes(KEY_BYTES) if role == "master" else b""
     token = JoinToken(
         secrets.token_hex(3), secrets.token_hex(8), ca_fingerprint(files["pki/ca.crt"]), key.hex()

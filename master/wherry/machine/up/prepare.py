@@ -59,7 +59,7 @@ def own_host(name: str, address: str) -> Host:
         raise ConfigError(f"{error}; choose another --name") from error
 
 
-async def prepared(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster | None]:
+async def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster | None]:
     """Check the machine and write the files that its processes need; wait while its disk is full.
 
     Returns:
@@ -68,11 +68,6 @@ async def prepared(machine: Machine, name: str, clock: Clock) -> tuple[Machine, 
     machine = await when_writable(machine.directory, partial(_checked, machine, name))
     await refuse_harm(machine)
     return await when_writable(machine.directory, partial(_write_files, machine, clock))
-
-
-def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster | None]:
-    """Do the same without asking the other masters; may be repeated."""
-    return _write_files(_checked(machine, name), clock)
 
 
 def _checked(machine: Machine, name: str) -> Machine:

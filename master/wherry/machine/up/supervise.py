@@ -10,7 +10,7 @@ from functools import partial
 
 from wherry.machine import preflight
 from wherry.machine.certificates.watch import Peers, keep_issued, why_not_valid
-from wherry.machine.disk import LatestWrite, is_accident, when_writable, why_unwritable
+from wherry.machine.disk import LatestWrite, is_accident, why_unwritable
 from wherry.machine.last_start import write_last_start
 from wherry.machine.layout import Host
 from wherry.machine.lock import Holder, Lock
@@ -24,6 +24,7 @@ from wherry.machine.plan import (
 from wherry.machine.problems import Problems
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.node import NodeRotation
+from wherry.machine.shared.keeper import Keeper
 from wherry.machine.up.api_address import ApiAddress
 from wherry.machine.up.node import connect_as_node, keep_node, why_not_certified
 from wherry.machine.up.prepare import prepare, remember_masters
@@ -57,9 +58,7 @@ async def supervise(
         during: Entered after the preparation, and left after the last process has ended.
         on_ready: Called once all processes have been ready.
     """
-    machine, cluster = await when_writable(
-        machine.directory, partial(prepare, machine, name, runtime.clock)
-    )
+    machine, cluster = await prepare(machine, name, runtime.clock)
     planned = plan(machine)
     children = [child_of(machine, each, lock) for each in planned]
     supervisor = Supervisor(children, rng=runtime.rng, spares=spares)
@@ -70,6 +69,7 @@ async def supervise(
     peers = Peers(machine, _tls(machine, identity), runtime.clock)
     floating = ApiAddress(machine, runtime.clock) if machine.api_address else None
     rotation = _rotation(machine, supervisor, runtime)
+    shared = Keeper(machine, lambda: supervisor.states()["apiserver"]) if stores else None
     ports = {each.name: each.health_port for each in planned}
     roles, host = sorted(machine.roles), machine.host
     holder = Holder("wherry up", os.getpid(), host.name, host.address, roles, ports)
@@ -85,6 +85,7 @@ async def supervise(
             "member": member.problem if member else None,
             "api-address": floating.problem if floating else None,
             "rotation": rotation.problem if rotation else None,
+            **(shared.problems if shared else {}),
             **supervisor.failures(),
         }
         standing = {name: why for name, why in found.items() if why}
@@ -103,16 +104,13 @@ async def supervise(
             group.create_task(supervisor.run())
             group.create_task(problems.run())
             group.create_task(peers.run())
-            if floating is not None:
-                group.create_task(floating.run())
             if cluster is not None:
                 group.create_task(keep_issued(cluster, runtime.clock))
             if machine.is_worker:
                 group.create_task(keep_node(machine, lists, runtime))
-            if rotation is not None:
-                group.create_task(rotation.run())
-            if member is not None:
-                group.create_task(member.run())
+            for part in (floating, rotation, shared, member):
+                if part is not None:
+                    group.create_task(part.run())
             await supervisor.ready(
                 unless_failing=[each.name for each in planned if each.dispensable]
             )
