@@ -197,3 +197,29 @@ def test_a_full_disk_neither_stops_a_child_nor_hides_its_message(tmp_path: Path)
     assert (
         asyncio.run(run_until_ended(one)).failures()["a"].startswith("a keeps failing: no room; ")
     )
+
+
+def test_a_restart_on_request_is_no_failure_unless_the_child_then_fails(tmp_path: Path) -> None:
+    broken = tmp_path / "broken"
+    program = f"import os, time; os.path.exists({str(broken)!r}) and exit(2); time.sleep(600)"
+
+    async def not_ready() -> str | None:
+        return "broken" if broken.exists() else None
+
+    async def main() -> None:
+        supervisor = Supervisor([child(tmp_path, "a", program, not_ready=not_ready)], rng=Random(1))
+        task = asyncio.ensure_future(supervisor.run())
+        first = await until(supervisor, "a", State.RUNNING)
+        async with asyncio.timeout(DEADLINE_S):
+            await supervisor.restart("a")
+            state, second, restarts = supervisor.states()["a"]
+            assert (state, restarts) == (State.RUNNING, 0)
+            assert alive(second)
+            assert not alive(first)
+            broken.touch()
+            with pytest.raises(ConfigError, match="a keeps failing"):
+                await supervisor.restart("a")
+        task.cancel()
+        await asyncio.wait([task], timeout=DEADLINE_S)
+
+    asyncio.run(main())

@@ -27,6 +27,15 @@ class Flags:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AbortFlags(Flags):
+    """A later step is aborted only on request."""
+
+    force: Annotated[
+        bool, "Also in a later step. The old and the new credential may then both work."
+    ] = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class TokenFlags(Flags):
     """Of every rotation."""
 
@@ -98,10 +107,10 @@ def ca(flags: KeyFlags) -> None:
 
 
 @command.command("abort")
-@with_flags(Flags)
-def abort(flags: Flags) -> None:
+@with_flags(AbortFlags)
+def abort(flags: AbortFlags) -> None:
     """End a rotation that still waits in its first step."""
-    _run(flags, Rotation.abort)
+    _run(flags, lambda rotation: rotation.abort(force=flags.force))
 
 
 def _seconds(flag: str, text: str) -> float:
@@ -124,4 +133,7 @@ def _run(flags: Flags, work: Callable[[Rotation], Awaitable[None]]) -> None:
         ) as rotation:
             await work(rotation)
 
-    asyncio.run(main())
+    try:
+        asyncio.run(main())
+    except KeyboardInterrupt:
+        raise ConfigError("interrupted; the same command continues the rotation") from None

@@ -74,7 +74,8 @@ class MasterRotation:
         self._pairs = Pairs(machine.pki)
         self._records = Records(store, self._pairs)
         self._file = machine.directory / RECORD
-        self._restarted = ""
+        self._changed = ""
+        self._restarted: set[str] = set()
         self.problem: str | None = None
 
     async def run(self) -> None:
@@ -128,13 +129,13 @@ class MasterRotation:
         secret = unseal(sealed, record.private_key) if record else None
         if record is None or secret is None:
             raise ConfigError(
-                f"it has joined after the rotation began, or lost {self._file}; remove it from the "
-                "masters, and let it join when the rotation has finished (docs/masters.md)"
+                f"it has joined after the rotation began, or lost {self._file}; run 'wherry rotate "
+                f"abort --force --data-dir {self._machine.directory}' there, then rotate again"
             )
-        if self._restarted != state.mark:  # a check that fails restarts nothing again
+        if self._changed != state.mark:
             change_master(self._machine.directory, state, secret, self._clock.now())
-            await restart_all(self._machine, state.work.restarts, self._restart, self._leave)
-            self._restarted = state.mark
+            self._changed, self._restarted = state.mark, set()
+        await restart_all(self._machine, state.work.restarts, self._restart_once)
         if state.step is Step.RETIRE:
             await self._check_refused(state.credential, record)
         return recipient_of(record.private_key)
@@ -158,6 +159,14 @@ class MasterRotation:
         record = _Record(state.id, create_private_key(), token, old.certificate, old.key)
         atomic_write(self._file, msgspec.json.encode(record), mode=PRIVATE)
         return record
+
+    async def _restart_once(self, name: str) -> None:
+        """Restart a process once in a step, however often another one makes the step fail."""
+        if name not in self._restarted:
+            if name == "apiserver":
+                await self._leave()
+            await self._restart(name)
+            self._restarted.add(name)
 
     async def _leave(self) -> None:
         """Have pods use the other API servers; this one enters the Service again when it starts."""

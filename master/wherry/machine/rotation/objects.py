@@ -20,6 +20,7 @@ from wherry.pki.certificates import public_key_of
 
 Object = dict[str, Any]
 _PAGE: Final = 200
+_PROBLEM_MOST: Final = 500
 _ACCOUNT_SECRETS: Final = "type=kubernetes.io/service-account-token"
 _AUTHENTICATION: Final = "extension-apiserver-authentication"
 
@@ -56,7 +57,7 @@ async def nodes(api: Api, masters: Sequence[Host], agent_port: int) -> list[Node
                 ready=conditions.get("Ready") == "True",
                 order=notes.get(ORDER, ""),
                 done=notes.get(DONE, ""),
-                problem=notes.get(PROBLEM, ""),
+                problem="".join(filter(str.isprintable, notes.get(PROBLEM, "")[:_PROBLEM_MOST])),
             )
         )
     return found

@@ -12,6 +12,7 @@ from wherry.machine.rotation.steps import Credential
 
 Restart = Callable[[str], Awaitable[None]]
 """`Supervisor.restart`."""
+_SERVERS: Final = ("store", "apiserver")
 _FILE_FLAGS: Final[Mapping[Credential, tuple[str, ...]]] = {
     Credential.TOKEN: ("token-auth-file",),
     Credential.SERVICE_ACCOUNT: (
@@ -47,31 +48,16 @@ def _split(word: str) -> list[str]:
     return word.split("=", 1) if word.startswith("--") else [word]
 
 
-async def restart_all(
-    machine: Machine,
-    names: Sequence[str],
-    restart: Restart,
-    leave_service: Callable[[], Awaitable[None]],
-) -> None:
-    """Restart those of the named processes that the machine has: servers first, then their clients.
-
-    Args:
-        machine: This one.
-        names: `Work.restarts`.
-        restart: Restarts one process.
-        leave_service: Takes the API server out of the Service `kubernetes`.
+async def restart_all(machine: Machine, names: Sequence[str], restart: Restart) -> None:
+    """Restart those of `Work.restarts` that the machine has: the servers, then their clients.
 
     Raises:
         ConfigError: one of them keeps failing.
     """
     chosen = [each for each in plan(machine) if each.name.startswith(tuple(names))]
-    present = [each.name for each in chosen]
-    if "store" in present:
-        await restart("store")
-    if "apiserver" in present:
-        await leave_service()
-        await restart("apiserver")
-    clients = [each for each in chosen if each.name not in ("store", "apiserver")]
+    for server in (each for each in chosen if each.name in _SERVERS):
+        await restart(server.name)
+    clients = [each for each in chosen if each.name not in _SERVERS]
     results = await asyncio.gather(*(restart(c.name) for c in clients), return_exceptions=True)
     for client, result in zip(clients, results, strict=True):
         if result is not None and not client.dispensable:

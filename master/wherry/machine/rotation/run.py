@@ -6,7 +6,6 @@ machines finish the step that they were given and then wait.
 """
 
 import asyncio
-import logging
 import os
 import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -22,15 +21,17 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, NotFoundError, WherryError
 from wherry.client.api import Api
 from wherry.client.grpc_api import GrpcApi
+from wherry.machine import lock
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.join.server import Address
 from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.masters.membership import masters_of
 from wherry.machine.masters.stores import RemoteStores
 from wherry.machine.rotation import objects
 from wherry.machine.rotation.afterwards import afterwards
-from wherry.machine.rotation.files import create_credential
+from wherry.machine.rotation.files import RECORD, create_credential
 from wherry.machine.rotation.master import ask
 from wherry.machine.rotation.node import DONE, ORDER, PROBLEM, annotate
 from wherry.machine.rotation.records import Found, Records
@@ -51,10 +52,10 @@ from wherry.pki.tls import TlsFiles
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 
-log = logging.getLogger(__name__)
 LOOK_S: Final = 0.5
 PATIENCE_S: Final = 8.0
 """A reason to wait is printed once it has lasted this long; machines look every 3 s."""
+_NOTICED_S: Final = 15.0
 Say = Callable[[str], None]
 
 
@@ -124,25 +125,38 @@ class Rotation:
             await asyncio.sleep(LOOK_S)
         raise ConfigError("another command has finished or aborted this rotation")
 
-    async def abort(self) -> None:
-        """End a rotation that has changed nothing yet, or that this master cannot verify.
+    async def abort(self, *, force: bool = False) -> None:
+        """End a rotation. The files stay as they are; the next rotation can begin from any step.
 
         Raises:
-            ConfigError: it has changed files.
+            ConfigError: it has changed files, and `force` is not given.
         """
         found = await self._records.read()
         if not found.revision:
             self._say("No rotation is under way.")
             return
-        if found.state is not None and found.state.step is not Step.PREPARE:
+        untouched = found.state is not None and found.state.step is Step.PREPARE
+        if found.state is not None and not (untouched or force):
             raise ConfigError(
-                "machines may have changed their files, so the rotation cannot be aborted: "
-                + found.state.unfinished(self._directory)
+                "machines may have changed their files, so the rotation cannot be aborted without "
+                f"--force; {found.state.unfinished(self._directory)}"
             )
         await self._release_nodes()
         if not await self._records.delete(found.revision):
             raise ConfigError("the rotation has moved on meanwhile: stop the command that leads it")
         self._say("The rotation is aborted.")
+        if not untouched:
+            self._say("The old and the new credential may both work now: rotate again.")
+        await self._until_noticed()
+
+    async def _until_noticed(self) -> None:
+        """Wait until `wherry status` on this master no longer names the rotation."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_NOTICED_S):
+                while (up := lock.holder(self._directory)) and (  # noqa: ASYNC110  # another process
+                    "rotation" in up.problems or (self._directory / RECORD).exists()
+                ):
+                    await asyncio.sleep(LOOK_S)
 
     async def _begin(self, credential: Credential, skipped: Sequence[str]) -> State:
         if unknown := skipped and set(skipped) - {n.name for n in await self._nodes()}:
@@ -266,6 +280,7 @@ class Rotation:
         if not await self._records.delete(found.revision):
             return Wait(())
         self._say(afterwards(state.credential, self._directory, behind, tokens))
+        await self._until_noticed()
         return None
 
     async def _release_nodes(self) -> None:
@@ -283,7 +298,8 @@ class Rotation:
 
     async def _down(self, masters: Sequence[Host]) -> set[str]:
         """Return the masters whose store does not answer, or whose API server is not ready."""
-        pairs, cluster = self._pairs, read_masters(self._directory)
+        pairs = self._pairs
+        cluster = ClusterFile(tuple(masters), read_masters(self._directory).flags)
         tls = TlsFiles(
             *(pairs.path("apiserver", e) for e in ("crt", "key")), pairs.path("ca", "crt")
         )

@@ -63,6 +63,7 @@ class Work:
     grace: bool = False
 
 
+_IF_LONG: Final = "if that lasts, see 'wherry status' there"
 _SIGNERS: Final = ("apiserver", "controller-manager")
 _SERVERS: Final = ("store", *_SIGNERS, ADDONS, "agent")
 STEPS: Final[Mapping[Credential, Mapping[Step, Work]]] = {
@@ -194,7 +195,7 @@ def next_for_masters(
     if problems:
         return Wait(tuple(problems))
     if state.turn in pending:
-        return Wait((f"master {state.turn} takes this step; if it is down, start it",))
+        return Wait((f"master {state.turn} takes this step; {_IF_LONG}",))
     if down:  # a restart beside a master that is down may cost the majority
         return Wait(tuple(_is_down(name) for name in masters if name in down))
     if not pending:
@@ -251,5 +252,5 @@ def next_for_nodes(state: State, nodes: Sequence[NodeProgress]) -> Wait | None:
                 f"'wherry rotate': start or upgrade it, {skip}"
             )
         else:
-            reasons.append(f"node {node.name} takes this step; if it is down, start it, {skip}")
+            reasons.append(f"node {node.name} takes this step; {_IF_LONG}, {skip}")
     return Wait(tuple(reasons)) if reasons else None

@@ -1,0 +1,272 @@
+"""The decisions of `wherry rotate`, its files, and what a leaked kubeconfig cannot do to it."""
+
+import asyncio
+import itertools
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from wherry.api.errors import ConfigError
+from wherry.apiserver.access.authentication.authenticator import read_token_file
+from wherry.apiserver.access.authentication.tokens import (
+    InvalidTokenError,
+    TokenConfig,
+    TokenIssuer,
+)
+from wherry.client.clock import SystemClock
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.join import token_files
+from wherry.machine.join.join_token import ca_fingerprint, parse_token
+from wherry.machine.layout import Host
+from wherry.machine.plan import PORTS, Machine
+from wherry.machine.rotation.files import RECORD, change_master, create_credential
+from wherry.machine.rotation.master import MasterRotation
+from wherry.machine.rotation.processes import check_flags
+from wherry.machine.rotation.records import STATE, Records
+from wherry.machine.rotation.sealing import (
+    create_private_key,
+    recipient_of,
+    seal,
+    sign,
+    unseal,
+    verified,
+)
+from wherry.machine.rotation.steps import (
+    STEPS,
+    Credential,
+    GiveTurn,
+    NodeProgress,
+    Report,
+    State,
+    Step,
+    Wait,
+    next_for_masters,
+    next_for_nodes,
+)
+from wherry.machine.up.prepare import prepare
+from wherry.pki.bundle import entries, issued_by, subject_of
+from wherry.pki.certificates import create_ca
+from wherry.store.kv import Put
+from wherry.store.memory import MemoryStore
+
+NOW = SystemClock().now()
+HOST = Host("m1", "127.0.0.1")
+MASTERS = ("a", "b", "c")
+TRUST = State(id="1", credential=Credential.CA, step=Step.TRUST)
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Machine:
+    initialise(Cluster(tmp_path, (HOST,), (HOST,)), now_s=NOW)
+    ports = dict.fromkeys(PORTS, 0)
+    return Machine(HOST, tmp_path, ports, frozenset({"master"}), masters=(HOST,))
+
+
+def reports(*done: str, **problems: str) -> dict[str, Report]:
+    return {
+        name: Report(
+            id="1",
+            name=name,
+            done=TRUST.mark if name in done else "1/prepare",
+            problem=problems.get(name, ""),
+        )
+        for name in MASTERS
+    }
+
+
+@pytest.mark.parametrize(
+    ("turn", "reported", "down", "expected"),
+    [
+        ("", reports(), "", GiveTurn("a")),
+        ("a", reports("a"), "", GiveTurn("b")),
+        ("removed", reports("a"), "", GiveTurn("b")),
+        ("c", reports("a", "b", "c"), "", None),
+        ("b", reports("a"), "", "master b takes this step"),
+        ("a", reports("a"), "c", "master c is down"),
+        ("b", reports("a"), "b", "master b takes this step"),
+        ("b", reports("a", b="the disk is full"), "", "master b: the disk is full"),
+    ],
+)
+def test_masters_take_a_step_one_at_a_time_and_not_beside_a_dead_one(
+    turn: str, reported: dict[str, Report], down: str, expected: object
+) -> None:
+    action = next_for_masters(msgspec.structs.replace(TRUST, turn=turn), MASTERS, reported, {*down})
+    if isinstance(expected, str):
+        assert isinstance(action, Wait)
+        assert [reason[: len(expected)] for reason in action.reasons] == [expected]
+    else:
+        assert action == expected
+
+
+def test_a_master_of_an_earlier_release_holds_up_the_first_step() -> None:
+    state = State(id="1", credential=Credential.TOKEN)
+    action = next_for_masters(state, ["a", "b"], {"a": reports()["a"]}, ())
+    assert isinstance(action, Wait)
+    [reason] = action.reasons
+    assert reason.startswith("master b has not answered")
+    assert "upgrade it" in reason
+
+
+def test_nodes_are_waited_for_unless_they_are_skipped() -> None:
+    nodes = [
+        NodeProgress("done", ready=False, done=TRUST.mark),
+        NodeProgress("off", ready=False),
+        NodeProgress("earlier", ready=True, done="0/trust"),
+    ]
+    wait = next_for_nodes(TRUST, nodes)
+    assert wait is not None
+    assert [reason.split()[-1] for reason in wait.reasons] == ["off", "earlier"]
+    assert next_for_nodes(msgspec.structs.replace(TRUST, skipped=("off", "earlier")), nodes) is None
+
+
+def steps_taken(machine: Machine, credential: Credential, *names: str) -> list[list[bytes]]:
+    """Take each step twice; return the named files before the first step and after each."""
+    new = create_credential(credential, NOW)
+    seen = [[(machine.directory / name).read_bytes() for name in names]]
+    for step in list(STEPS[credential])[1:]:
+        state = State(id="1", credential=credential, step=step, authority=new.certificate)
+        for _ in range(2):
+            change_master(machine.directory, state, new.key, NOW)
+        seen.append([(machine.directory / name).read_bytes() for name in names])
+    return seen
+
+
+def test_masters_one_step_apart_accept_each_others_certificates(machine: Machine) -> None:
+    before = {path.name: path.read_bytes() for path in machine.pki.glob("*.crt")}
+    seen = steps_taken(machine, Credential.CA, "pki/ca.crt", "pki/store-m1.crt")
+
+    def accepts(one: list[bytes], other: list[bytes]) -> bool:
+        return any(issued_by(other[1], authority) for authority in entries(one[0]))
+
+    for one, other in itertools.pairwise(seen):
+        assert accepts(one, other)
+        assert accepts(other, one)
+    assert not accepts(seen[-1], seen[0])
+    [new] = entries(seen[-1][0])
+    for name in before.keys() - {"ca.crt"}:
+        certificate = (machine.pki / name).read_bytes()
+        assert issued_by(certificate, new), name
+        assert subject_of(certificate) == subject_of(before[name])
+    token = parse_token((machine.directory / "join.token").read_text())
+    assert token.ca_hash == ca_fingerprint(new)
+    # The next start finds nothing to mend, so admin.kubeconfig has followed, too.
+    assert initialise(Cluster(machine.directory, (HOST,), (HOST,)), now_s=NOW) == []
+
+
+def test_masters_one_step_apart_accept_each_others_tokens(machine: Machine) -> None:
+    seen = steps_taken(machine, Credential.SERVICE_ACCOUNT, "pki/sa.key")
+    issuers = [TokenIssuer(TokenConfig(keys)) for [keys] in seen]
+
+    def token_of(issuer: TokenIssuer) -> str:
+        return issuer.issue("ns", "robot", "uid", now=NOW, lifetime_s=600, token_id="1")
+
+    for one, other in itertools.pairwise(issuers):
+        assert one.verify(token_of(other), now=NOW).name == "robot"
+        assert other.verify(token_of(one), now=NOW).name == "robot"
+    with pytest.raises(InvalidTokenError):
+        issuers[-1].verify(token_of(issuers[0]), now=NOW)
+    assert [len(issuer.keys()["keys"]) for issuer in issuers] == [1, 2, 2, 2, 1]
+
+
+@pytest.mark.parametrize("delimiter", [",", ";", "\t"])
+def test_a_new_join_token_replaces_all_others_and_no_user(delimiter: str) -> None:
+    rows = [
+        "# people",
+        "secret,ann,1",
+        'aaaaaa.aaaaaaaaaaaaaaaa,system:bootstrap:aaaaaa,2,"system:bootstrappers"',
+        '"bbbbbb.bbbbbbbbbbbbbbbb",renamed,3,"system:bootstrappers"',
+    ]
+    ca, tokens = create_ca("ca", now_s=NOW).certificate, "\r\n".join(rows).replace(",", delimiter)
+    new = token_files.replaced(tokens, f"bbbbbb.{'b' * 16}.hash\n", ca, f"cccccc.{'c' * 16}")
+    users = read_token_file(new["tokens.csv"]).values()
+    assert [user.name for user in users] == ["ann", "system:bootstrap:cccccc"]
+    assert parse_token(new["join.token"]).ident == "cccccc"
+
+
+def test_a_master_starts_after_a_crash_between_the_authoritys_two_files(machine: Machine) -> None:
+    new, pairs = create_ca("wherry-ca", now_s=NOW), Pairs(machine.pki)
+    pairs.path("ca", "crt.next").write_bytes(new.certificate + pairs.read("ca"))
+    pairs.path("ca", "key").write_bytes(new.key)
+    prepare(machine, "m1", SystemClock())
+    assert entries(pairs.read("ca"))[0] == new.certificate
+
+
+@pytest.mark.parametrize(
+    ("credential", "flag"),
+    [
+        (Credential.TOKEN, "--token-auth-file=/etc/own/tokens.csv"),
+        (Credential.SERVICE_ACCOUNT, "--service-account-signing-key-file=/etc/own/sa.key"),
+        (Credential.CA, "--client-ca-file=/etc/own/ca.crt"),
+    ],
+)
+def test_a_flag_that_names_another_file_holds_a_rotation_up(
+    machine: Machine, credential: Credential, flag: str
+) -> None:
+    check_flags(machine, credential)
+    with pytest.raises(ConfigError, match=flag.replace("=", " ")):
+        check_flags(replace(machine, apiserver_flags=(flag,)), credential)
+
+
+def test_only_its_recipient_opens_the_new_credential() -> None:
+    own, other = create_private_key(), create_private_key()
+    sealed = seal(b"the new key", recipient_of(own))
+    assert b"the new key" not in sealed
+    assert unseal(sealed, own) == b"the new key"
+    assert [unseal(sealed, other), unseal(sealed[:-1], own), unseal(b"", own)] == [None] * 3
+
+
+def test_only_what_an_authority_has_signed_is_followed() -> None:
+    ours, theirs = create_ca("wherry-ca", now_s=NOW), create_ca("wherry-ca", now_s=NOW)
+    signed = sign(TRUST, ours.key)
+    assert verified(signed, State, theirs.certificate + ours.certificate) == TRUST
+    for forged in (sign(TRUST, theirs.key), signed.replace(b"trust", b"retire"), b"", b"x y"):
+        assert verified(forged, State, ours.certificate) is None
+
+
+def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: Machine) -> None:
+    restarted: list[str] = []
+
+    async def restart(name: str) -> None:
+        if name == "controller-manager" and name not in restarted:
+            restarted.append(name)
+            raise ConfigError("controller-manager keeps failing")
+        restarted.append(name)
+
+    async def main() -> None:
+        store, pairs = MemoryStore(SystemClock()), Pairs(machine.pki)
+        master, records = (
+            MasterRotation(machine, store, restart, SystemClock()),
+            Records(store, pairs),
+        )
+        old, new = pairs.read("ca"), create_credential(Credential.CA, NOW)
+
+        async def tell(signed: bytes) -> Report | None:
+            await store.txn((), [Put(STATE, signed)])
+            await master.look()
+            return (await records.read()).reports.get("m1")
+
+        prepared = await tell(records.signed(State(id="1", credential=Credential.CA)))
+        assert prepared is not None
+        sealed = {"m1": seal(new.key, prepared.recipient)}
+        state = msgspec.structs.replace(TRUST, authority=new.certificate, sealed=sealed, turn="m1")
+        assert await tell(records.signed(msgspec.structs.replace(state, turn="m2"))) == prepared
+        assert await tell(sign(state, new.key)) is None
+        assert "has not signed" in str(master.problem)
+        assert (pairs.read("ca"), restarted) == (old, [])
+
+        lost = await tell(records.signed(msgspec.structs.replace(state, sealed={})))
+        assert "wherry rotate abort --force" in lost.problem
+        assert (await tell(records.signed(state))).problem == "controller-manager keeps failing"
+        assert (await tell(records.signed(state))).done == state.mark
+        assert restarted == ["store", "apiserver", "controller-manager", "controller-manager"]
+        assert pairs.read("ca") == old + new.certificate
+
+        assert await records.delete((await records.read()).revision)
+        await master.look()
+        assert master.problem is None
+        assert not (machine.directory / RECORD).exists()
+
+    asyncio.run(main())
