@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from wherry.machine import preflight
+from wherry.machine.certificates.sockets import RenewedSockets
 from wherry.machine.certificates.watch import Peers, keep_issued, why_not_valid
 from wherry.machine.disk import LatestWrite, is_accident, why_unwritable
 from wherry.machine.last_start import write_last_start
@@ -28,7 +29,7 @@ from wherry.machine.shared.keeper import Keeper
 from wherry.machine.up.api_address import ApiAddress
 from wherry.machine.up.node import connect_as_node, keep_node, why_not_certified
 from wherry.machine.up.prepare import prepare, remember_masters
-from wherry.pki.tls import TlsFiles, client_context
+from wherry.pki.tls import TlsFiles
 from wherry.process.health import not_ready
 from wherry.process.run import Runtime
 from wherry.process.spare import Spare
@@ -145,7 +146,7 @@ def _member(machine: Machine, lists: LatestWrite, runtime: Runtime) -> Member:
 
     def connect(masters: Sequence[Host]) -> StoreClient:
         others = replace(machine, masters=tuple(masters)).other_stores
-        network = Sockets(client_tls=client_context(tls))
+        network = RenewedSockets(tls)
         return StoreClient(
             [f"unix://{machine.directory}/store.sock", *others], network, runtime.rng
         )

@@ -1,0 +1,24 @@
+"""Connections to stores for a task that outlives its certificate, as those of `wherry up` do."""
+
+from wherry.api.errors import ConfigError
+from wherry.pki.tls import TlsFiles, client_context
+from wherry.store.rpc.net import Accept, Connection, Handler, Listener, Sockets, unix_path
+
+
+class RenewedSockets:
+    """A `Network` that reads the certificate and the authorities anew for each connection."""
+
+    def __init__(self, tls: TlsFiles) -> None:
+        self._tls = tls
+
+    async def dial(self, endpoint: str, handler: Handler) -> Connection:
+        """See `Network`."""
+        try:
+            context = None if unix_path(endpoint) else client_context(self._tls)
+        except ConfigError as error:
+            raise OSError(str(error)) from error
+        return await Sockets(client_tls=context).dial(endpoint, handler)
+
+    async def listen(self, endpoint: str, accept: Accept) -> Listener:
+        """See `Network`; only on Unix sockets."""
+        return await Sockets().listen(endpoint, accept)
