@@ -7,6 +7,7 @@ place, the state asserts these words before it does what they say. All states sh
 
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -16,6 +17,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
+from support import released
 from support.clients.manual import ROOT
 from support.clusters.hollow import until
 from support.clusters.master_hosts import machines
@@ -26,6 +28,7 @@ from wherry.pki.trust import read
 
 pytestmark = pytest.mark.netns
 Story = Generator[None, str, None]
+BEFORE_RECORDS = "1dd1378a15473c8f295bc0693d5a90e5c2c28b46"
 STATES: dict[str, Callable[[Owner], Story]] = {}
 BY_DEFAULT = ("m3's store cannot be reached by its peers", "m3's log is damaged")
 
@@ -213,6 +216,63 @@ def node_alone(o: Owner) -> Story:
     made.stop("m4")
     assert made.kubectl("m1", "delete", "node", "m4")
     shutil.rmtree(made.data("m4"))
+
+
+# -- shared settings
+
+
+def odd_flag(o: Owner, *flags: str) -> Story:
+    o.restart("m2", *flags)
+    name, flag = re.search(r"restart 'wherry up' on (m\d) with (\S+), or", (yield)).groups()
+    o.restart(name, *shlex.split(flag))
+
+
+STATES["only m2 has an add-on"] = lambda o: odd_flag(o, "--enable", "ingress")
+STATES["only m2 lacks a part"] = lambda o: odd_flag(o, "--disable", "servicelb")
+STATES["m2 has another service range"] = lambda o: odd_flag(o, "--service-cidr", "10.96.0.0/16")
+STATES["m2 lacks the `--api-address`"] = lambda o: odd_flag(o, "--api-address", "")
+
+
+@state("only m2's certificate has a name")
+def odd_name(o: Owner) -> Story:
+    o.restart("m2", "--tls-san", "k8s.example.org")
+    yield
+    for name in ("m1", "m3"):
+        line = o.line("m1", f"the certificate of {name} lacks")
+        o.made.shell(name, line.partition(f"run on {name}: ")[2])
+
+
+def odd_file(o: Owner, file: str, text: str) -> Story:
+    with (o.made.data("m2") / file).open("a") as opened:
+        opened.write(text)
+    copies = re.findall(r"copy m\d:(\S+) to (m\d:[^,; ]+(?: and m\d:[^,; ]+)*)", (yield))
+    assert copies
+    for source, targets in copies:
+        for target in re.findall(r"m\d:(\S+)", targets):
+            shutil.copy(source, target)
+
+
+STATES["only m2 has a static token"] = lambda o: odd_file(o, "tokens.csv", "secret,alice,1\n")
+STATES["only m2 has a manifest"] = lambda o: odd_file(
+    o, "manifests/shop.yaml", "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n"
+)
+
+
+@state("m3 runs an earlier release")
+def earlier_release(o: Owner) -> Story:
+    made = o.made
+    python = released.checkout(BEFORE_RECORDS, made.data("released"))
+    made.stop("m3")
+    own = ("--role=master", "--name=m3", f"--address={made.address('m3')}")
+    defaults = made.data("m3") / "machine.yaml"
+    if defaults.exists():
+        defaults.rename(made.data("m3.yaml"))  # has a flag that the release does not know
+    made.up("m3", *own, python=python)
+    line = yield
+    masters = {one["name"]: one for one in o.report("m1")["masters"]}
+    assert (masters["m3"]["storeAnswers"], masters["m3"]["apiServerReady"]) == (True, True)
+    assert "start m3 with this version" in line
+    o.restart("m3")
 
 
 # -- credentials

@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from support.clients.manual import ROOT
-from wherry.machine.status.masters import Endpoint, Master
+from wherry.machine.shared.compare import Difference
+from wherry.machine.status.masters import Comparison, Endpoint, Master
 from wherry.machine.status.report import (
     Certificate,
     Exit,
@@ -143,6 +144,14 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
         ({"api_address": Endpoint("a:1", "refused")}, 2, "a:1 does not serve: refused"),
         ({"api_servers": [Endpoint("a:1", "x"), Endpoint("b:1")]}, 0, "1 of 2 answer this node"),
         ({"api_servers": [Endpoint("a:1", "x")]}, 2, "0 of 1 answer this node: a:1: x"),
+        (
+            {"settings": Comparison((), {"m1": "1"}), "problems": {"settings/a": "old"}},
+            0,
+            "version 1",
+        ),
+        ({"settings": Comparison([Difference("enable", "differs", "mend")])}, 1, "differs; mend"),
+        ({"settings": Comparison([Difference("encryption", "a", "b", critical=True)])}, 2, "a; b"),
+        ({"settings": Comparison(failure="gone")}, 1, "not compared: gone"),
         ({"missing": ["sa.key"]}, 2, "/d/pki/sa.key is missing"),
         (STOPPED | {"last_exit": Exit("killed")}, 2, "lost power; run 'wherry up --name=m1'"),
         (STOPPED | {"last_exit": Exit("stopped", NOW)}, 2, "by a signal at 2027-01-15T08:00:00Z"),

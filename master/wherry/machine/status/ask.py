@@ -18,7 +18,9 @@ from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
 from wherry.machine.plan import at
-from wherry.machine.status.masters import Endpoint, Master
+from wherry.machine.shared import records
+from wherry.machine.shared.compare import differences
+from wherry.machine.status.masters import Comparison, Endpoint, Master
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.health import failed_checks
 from wherry.store.rpc.net import Sockets
@@ -126,6 +128,23 @@ class _Asking:
             self.stores[host.name] = found
         elif found is NotFound.OTHER_AUTHORITY:
             self._other_authority.add(host.name)
+
+
+async def ask_settings(
+    directory: Path, masters: Sequence[Master], cluster_id: str, port: int
+) -> Comparison | None:
+    """Compare the masters' records; None for a lone master, or if no API server is ready."""
+    ready = [one for one in masters if one.api_server == "" and one.cluster_id == cluster_id]
+    if len(masters) < 2 or not ready:
+        return None
+    try:
+        found = await records.ask(directory, at(ready[0].address, port), records.read)
+    except UnavailableError as error:
+        return Comparison(failure=str(error))
+    # A learner that has never been ready has no record, and a line of its own.
+    names = [one.name for one in masters if not one.learner or one.name in found.settings]
+    versions = {name: each.version for name, each in found.settings.items() if name in names}
+    return Comparison(differences(found, names), versions)
 
 
 async def ask_readiness(directory: Path, address: str) -> Endpoint:

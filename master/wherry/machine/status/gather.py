@@ -20,7 +20,7 @@ from wherry.machine.last_start import known_start, read_last_start
 from wherry.machine.masters import lists
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.plan import at
-from wherry.machine.status.ask import ask_as_node, ask_masters, ask_readiness, tls_of
+from wherry.machine.status.ask import ask_as_node, ask_masters, ask_readiness, ask_settings, tls_of
 from wherry.machine.status.masters import Endpoint, Master
 from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
 from wherry.process import health
@@ -77,6 +77,7 @@ async def gather(directory: Path, now_s: float) -> Facts:
         cluster_id=cluster_id,
         peer_port=cluster.ports["peer"],
         masters=masters,
+        settings=await ask_settings(directory, masters, cluster_id, cluster.ports["secure"]),
         api_address=api_address,
         api_servers=api_servers,
         backup=Saved(backup.file, backup.saved_at) if backup else None,

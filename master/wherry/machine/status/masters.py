@@ -5,9 +5,10 @@ and without a majority no API server is: none of them can be ready then.
 """
 
 import shlex
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 
+from wherry.machine.shared.compare import Difference
 from wherry.machine.status.rows import Level, Row
 
 
@@ -23,7 +24,6 @@ class Master:
         leader: Whom its store follows, "" for nobody; None if it did not say.
         lag: Entries that it has still not applied some seconds after they were committed.
         api_server: Why its API server is not ready, "" if it is; None if it was not asked.
-        version: Of Wherry; "" if it has recorded none.
     """
 
     name: str
@@ -36,7 +36,6 @@ class Master:
     leader: str | None = None
     lag: int = 0
     api_server: str | None = None
-    version: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +43,15 @@ class Endpoint:
     """An address of API servers; `failure` is "" if a request to it has succeeded."""
 
     address: str
+    failure: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """The masters' recorded settings, compared; `failure` says why they could not be read."""
+
+    differences: Sequence[Difference] = ()
+    versions: Mapping[str, str] = field(default_factory=dict)
     failure: str = ""
 
 
@@ -174,6 +182,21 @@ def _api_servers(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
         yield Row("API servers", level, f"not ready on {one.name}: {one.api_server}; {helps}")
     if asked and not failing:
         yield Row("API servers", Level.OK, f"ready on {', '.join(one.name for one in asked)}")
+
+
+def judge_settings(comparison: Comparison | None) -> Iterator[Row]:
+    """Yield the rows about the versions and the settings that all masters must share."""
+    if comparison is None:
+        return
+    if comparison.failure:
+        text = f"not compared: {comparison.failure}; ask again when an API server is ready"
+        yield Row("settings", Level.WARNING, text)
+    elif not comparison.differences:
+        versions = ", ".join(sorted(set(comparison.versions.values())))
+        yield Row("settings", Level.OK, f"the same on all masters; version {versions}")
+    for one in comparison.differences:
+        topic = "version" if one.setting == "version" else "settings"
+        yield Row(topic, Level.CRITICAL if one.critical else Level.WARNING, str(one))
 
 
 def judge_api_address(endpoint: Endpoint | None) -> Iterator[Row]:

@@ -11,12 +11,14 @@ from typing import Any, Final
 
 from wherry.api.times import format_time
 from wherry.machine.status.masters import (
+    Comparison,
     Endpoint,
     Master,
     Viewpoint,
     compare,
     judge_api_address,
     judge_node,
+    judge_settings,
 )
 from wherry.machine.status.rows import Level, Row
 from wherry.process.text_table import format_columns
@@ -81,6 +83,7 @@ class Facts:
         start_command: Starts it as it last ran; "" if that is not known.
         missing: Files of pki/ without which a master does not start.
         masters: Empty on a node.
+        settings: None if there is nothing to compare, or no API server is ready.
         api_address: That of `--api-address`.
         api_servers: Those that a running node knows.
         snapshot_interval_s: 0 if none are scheduled.
@@ -105,6 +108,7 @@ class Facts:
     cluster_id: str = ""
     peer_port: int = 2380
     masters: Sequence[Master] = ()
+    settings: Comparison | None = None
     api_address: Endpoint | None = None
     api_servers: Sequence[Endpoint] = ()
     backup: Saved | None = None
@@ -143,13 +147,14 @@ def _one_line(text: str) -> str:
 
 def as_json(directory: str, rows: Sequence[Row], facts: Facts | None = None) -> dict[str, Any]:
     """Return the report for programs; without `facts`, the directory could not be examined."""
+    versions = facts.settings.versions if facts and facts.settings else {}
     ended = facts.last_exit if facts else None
     return {
         "status": worst(rows).name,
         "exitCode": int(worst(rows)),
         "directory": directory,
         "checks": [{"topic": r.topic, "status": r.level.name, "message": r.text} for r in rows],
-        "masters": [_master_as_json(one) for one in (facts.masters if facts else ())],
+        "masters": [_master_as_json(one, versions) for one in (facts.masters if facts else ())],
         "lastExit": ended
         and {
             "reason": ended.reason,
@@ -159,7 +164,7 @@ def as_json(directory: str, rows: Sequence[Row], facts: Facts | None = None) -> 
     }
 
 
-def _master_as_json(master: Master) -> dict[str, Any]:
+def _master_as_json(master: Master, versions: Mapping[str, str]) -> dict[str, Any]:
     return {
         "name": master.name,
         "address": master.address or None,
@@ -170,7 +175,7 @@ def _master_as_json(master: Master) -> dict[str, Any]:
         "leader": master.leader or None,
         "lag": master.lag if master.answers else None,
         "apiServerReady": None if master.api_server is None else not master.api_server,
-        "version": master.version or None,
+        "version": versions.get(master.name),
     }
 
 
@@ -236,6 +241,8 @@ def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
     said: set[str] = set()
     for process in (Process("wherry up", problems=facts.problems), *facts.processes):
         for name, text in process.problems.items():
+            if name.startswith("settings/") and facts.settings and not facts.settings.failure:
+                continue  # compared anew
             if text not in said and not (name in told and name in _OWN_TOPICS):
                 said.add(text)
                 yield Row(process.name, Level.WARNING, text)
@@ -342,6 +349,7 @@ def _masters(facts: Facts) -> Iterator[Row]:
     )
     yield from compare(facts.masters, here)
     yield from judge_api_address(facts.api_address)
+    yield from judge_settings(facts.settings)
     yield from judge_node(facts.api_servers)
 
 
