@@ -270,7 +270,8 @@ def earlier_release(o: Owner) -> Story:
     made.up("m3", *own, python=python)
     line = yield
     masters = {one["name"]: one for one in o.report("m1")["masters"]}
-    assert (masters["m3"]["storeAnswers"], masters["m3"]["apiServerReady"]) == (True, True)
+    assert (masters["m3"]["apiServerReady"], masters["m3"]["version"]) == (True, None)
+    assert masters["m2"]["version"]
     assert "start m3 with this version" in line
     o.restart("m3")
 

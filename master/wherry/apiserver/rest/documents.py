@@ -1,9 +1,10 @@
 """Serves everything besides objects: discovery, OpenAPI, version, health, metrics, token keys."""
 
 import asyncio
+import importlib.metadata
 from collections.abc import Callable, Sequence
 from email.utils import formatdate
-from functools import partial
+from functools import cache, partial
 from typing import Final, TypeVar
 
 import orjson
@@ -36,6 +37,8 @@ VERSION: Final = {
 }
 """The Kubernetes version whose API this is. Clients choose what they send by it, and where
 Google's SDK is installed even which kubectl runs."""
+VERSION_HEADER: Final = "Wherry-Version"
+"""Of a verbose health check. `wherry status` knows an earlier release by the lack of it."""
 HEALTH: Final = frozenset({"healthz", "livez", "readyz"})
 PUBLIC: Final = frozenset((name,) for name in (*HEALTH, "version"))
 """Segments of the paths that need no identity (`system:public-info-viewer`); a single check needs one."""
@@ -119,7 +122,10 @@ class Documents:
         checks = {PING: "", **self._checks()}
         if rest:
             return single("/".join(rest), checks)
-        return health(name, checks, query, self._warning() or "")
+        response = health(name, checks, query, self._warning() or "")
+        if query.texts("verbose"):
+            response.headers = (*response.headers, (VERSION_HEADER, _wherry_version()))
+        return response
 
     def _issuer_document(self, path: str) -> Response:
         """Serve OpenID Connect discovery, by which other systems verify ServiceAccount tokens."""
@@ -226,3 +232,8 @@ def _metrics() -> bytes:
 
 def _nothing_here() -> NotFoundError:
     return NotFoundError("the server could not find the requested resource")
+
+
+@cache
+def _wherry_version() -> str:
+    return importlib.metadata.version("wherry")

@@ -14,6 +14,7 @@ from wherry.client.credentials import StaticCredentials
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
+from wherry.controllers.manifests.shared import SETTINGS, key_of
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
@@ -81,10 +82,12 @@ class _Asking:
         self._ports = cluster.ports
         self.stores: dict[str, Found] = {}
         self._other_authority: set[str] = set()
-        self._api_servers: dict[str, str] = {}
+        self._api_servers: dict[str, Endpoint] = {}
 
     def master(self, name: str, address: str) -> Master:
-        found = Master(name, answers=False, address=address, api_server=self._api_servers.get(name))
+        found = Master(name, answers=False, address=address)
+        if server := self._api_servers.get(name):
+            found = replace(found, api_server=server.failure, version=server.version)
         if name not in self.stores:
             return replace(found, other_authority=name in self._other_authority)
         status = self.stores[name].status
@@ -112,7 +115,7 @@ class _Asking:
 
     async def _ask_api_server(self, host: Host) -> None:
         server = at(host.address, self._ports["secure"])
-        self._api_servers[host.name] = (await ask_readiness(self._directory, server)).failure
+        self._api_servers[host.name] = await ask_readiness(self._directory, server)
 
     async def _ask_store(self, host: Host) -> None:
         try:
@@ -141,6 +144,9 @@ async def ask_settings(
         found = await records.ask(directory, at(ready[0].address, port), records.read)
     except UnavailableError as error:
         return Comparison(failure=str(error))
+    # A master that went back to an earlier release has left a record that it no longer keeps.
+    outdated = {key_of(one.name, SETTINGS) for one in ready if not one.version}
+    found = replace(found, data={k: text for k, text in found.data.items() if k not in outdated})
     # A learner that has never been ready has no record, and a line of its own.
     names = [one.name for one in masters if not one.learner or one.name in found.settings]
     versions = {name: each.version for name, each in found.settings.items() if name in names}
@@ -157,7 +163,7 @@ async def ask_readiness(directory: Path, address: str) -> Endpoint:
         async with (
             asyncio.timeout(ANSWER_S),
             RestApi(config) as api,
-            api.stream("GET", "/readyz", check=False) as response,
+            api.stream("GET", "/readyz?verbose", check=False) as response,
         ):
             body = (await response.read(1 << 16)).decode(errors="replace")
     except TimeoutError:
@@ -165,7 +171,7 @@ async def ask_readiness(directory: Path, address: str) -> Endpoint:
     except (UnavailableError, ConfigError) as error:
         return Endpoint(address, str(error))
     if response.status == 200:
-        return Endpoint(address)
+        return Endpoint(address, version=response.header("Wherry-Version"))
     return Endpoint(address, failed_checks(body) if "[-]" in body else f"HTTP {response.status}")
 
 

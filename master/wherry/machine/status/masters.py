@@ -24,6 +24,7 @@ class Master:
         leader: Whom its store follows, "" for nobody; None if it did not say.
         lag: Entries that it has still not applied some seconds after they were committed.
         api_server: Why its API server is not ready, "" if it is; None if it was not asked.
+        version: Of Wherry, as its API server says; an earlier release says none.
     """
 
     name: str
@@ -36,6 +37,7 @@ class Master:
     leader: str | None = None
     lag: int = 0
     api_server: str | None = None
+    version: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +46,7 @@ class Endpoint:
 
     address: str
     failure: str = ""
+    version: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -175,7 +175,7 @@ def _master_as_json(master: Master, versions: Mapping[str, str]) -> dict[str, An
         "leader": master.leader or None,
         "lag": master.lag if master.answers else None,
         "apiServerReady": None if master.api_server is None else not master.api_server,
-        "version": versions.get(master.name),
+        "version": master.version or versions.get(master.name),
     }
 
 
