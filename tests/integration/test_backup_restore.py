@@ -18,6 +18,7 @@ from click.testing import CliRunner
 
 from support.apiserver.encryption_files import IDENTITY, key, write_config
 from support.clusters.hollow import DOWN_S, READY, first_port, until
+from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 
 pytestmark = pytest.mark.integration
@@ -74,6 +75,12 @@ def test_a_running_master_is_saved_and_comes_back_on_an_empty_machine(tmp_path: 
         saved = ask(old, url, secret("saved"))
         code, said = run("backup", file, "--data-dir", old)
         assert (code, "warning" in said) == (0, False), said
+        with pytest.raises(ConfigError, match=r"still has a majority \(answers: m1\)"):
+            run("restore", file, "--data-dir", new)
+        assert not new.exists()
+        assert run("restore", file, "--data-dir", tmp_path / "drill", "--force")[0] == 0
+        ids = {(one / "store.sock.cluster").read_text() for one in (old, tmp_path / "drill")}
+        assert len(ids) == 2
         seen = ask(old, url, secret("lost"))["metadata"]["resourceVersion"]
         until(lambda: "runs store, apiserver, sch" in run("status", "--data-dir", old)[1], "status")
     code, said = run("status", "--data-dir", old)

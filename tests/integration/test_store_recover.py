@@ -97,6 +97,9 @@ def test_a_snapshot_of_a_busy_member_starts_a_new_cluster() -> None:
             assert file.stat().st_mode & 0o777 == 0o600
             status = json.loads(await wherry("snapshot", "status", file, "-w", "json"))
             assert status["totalKey"] >= len(before)
+            in_place = [*flags(processes, "m1", "new"), "--data-dir", processes.directory / "new"]
+            said = await wherry("snapshot", "restore", file, *in_place, code=2)
+            assert "may still have a majority" in said
             restored = Processes(3, flags=("--initial-cluster-token", "restored"))
             try:
                 for name in restored.names:
@@ -191,11 +194,13 @@ def test_a_cluster_comes_back_from_one_disk() -> None:
             )  # of what it lacks nobody could tell
             assert (await keys(caught_up))[0] == load.acknowledged
             await caught_up.close()
-            for name in processes.names:
-                processes.kill(name, signal.SIGKILL)
-            for name in lost:
-                shutil.rmtree(processes.directory / name)
             path = processes.directory / survivor
+            processes.kill(survivor, signal.SIGKILL)
+            said = await wherry("recover", "--data-dir", path, "--yes", code=2)
+            assert "may still have a majority" in said
+            for name in lost:
+                processes.kill(name, signal.SIGKILL)
+                shutil.rmtree(processes.directory / name)
             peers = flags(processes, survivor, "wherry")[5]
             report = json.loads(
                 await wherry("recover", "--inspect", "-o", "json", "--data-dir", path)
@@ -203,6 +208,8 @@ def test_a_cluster_comes_back_from_one_disk() -> None:
             assert report["keys"] == len(load.acknowledged)
             said = await wherry("recover", "--data-dir", path, "--initial-cluster", peers, "--yes")
             assert "nobody can say" in said
+            pin = (processes.directory / f"{survivor}.sock.cluster").read_text().strip()
+            assert f"of cluster {pin}, alone" in said
             processes.start(survivor)
             alone = processes.client(survivor, timeout_s=60)
             found, revision = await keys(alone)

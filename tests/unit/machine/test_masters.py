@@ -23,6 +23,7 @@ from wherry.machine.masters.membership import (
 from wherry.machine.plan import PORTS, ports_from
 from wherry.store.members.membership import (
     NOT_IN_SYNC,
+    TOO_MANY_LEARNERS,
     UNHEALTHY,
     AddMember,
     Change,
@@ -107,7 +108,10 @@ def test_names_and_addresses_of_masters_are_taken(host: Host, said: str) -> None
         ([ONE, TWO], {"m1"}, M2, "the masters have no majority: 1 of 2 answer"),
         ([ONE, TWO, THREE], {"m1", "m3"}, M2, ""),  # its own disk is the one that was lost
         ([ONE, TWO, THREE], {"m1", "m3"}, Host("m4", "10.0.0.4"), "m2 (10.0.0.2) does not answer"),
-        ([ONE, LEARNER], {"m1"}, M3, ""),
+        ([ONE, LEARNER], {"m1"}, M3, "m2 (10.0.0.2) does not answer"),
+        ([ONE, LEARNER], {"m1", "m2"}, M3, ""),
+        ([ONE, LEARNER], {"m1"}, M2, ""),
+        ([ONE, LEARNER, MemberInfo(3, "m3", THREE.peer, learner=True)], {"m1"}, M3, ""),
     ],
 )
 def test_all_masters_must_be_up(
@@ -193,6 +197,49 @@ def test_a_machine_becomes_a_learner_then_a_voter_and_hears_of_others() -> None:
         cluster.shown.append(THREE)
         await asyncio.sleep(10)
         assert told == [(M1, M2), (M1, M2, M3)]
+        task.cancel()
+        await asyncio.wait([task])
+
+    virtual_loop.run(main())
+
+
+def test_a_learner_votes_only_when_its_processes_are_ready() -> None:
+    async def main() -> None:
+        cluster, ready = Cluster(ONE), asyncio.Event()
+        own = Member(
+            M2,
+            2380,
+            (M1,),
+            connect=lambda _: cluster,
+            remember=lambda _: None,
+            new_disk=lambda: True,
+            rng=Random(1),
+            ready=ready.wait,
+        )
+        task, voter = asyncio.ensure_future(own.run()), asyncio.ensure_future(own.voter())
+        await asyncio.sleep(600)
+        assert (cluster.shown, voter.done()) == ([ONE, LEARNER], False)
+        ready.set()
+        await voter
+        assert cluster.shown == [ONE, TWO]
+        task.cancel()
+        await asyncio.wait([task])
+
+    virtual_loop.run(main())
+
+
+def test_a_machine_that_another_learner_keeps_out_names_it() -> None:
+    async def main() -> None:
+        cluster = Cluster(ONE, MemberInfo(0xAB, "m3", THREE.peer, learner=True))
+        cluster.refusals = [TOO_MANY_LEARNERS] * 1000
+        own = member(cluster, [])
+        task = asyncio.ensure_future(own.run())
+        await asyncio.sleep(60)
+        assert "m3 (10.0.0.3) is still a learner" in str(own.problem)
+        assert "wherry store member remove ab " in str(own.problem)
+        cluster.refusals.clear()
+        await own.voter()
+        assert own.problem is None
         task.cancel()
         await asyncio.wait([task])
 

@@ -43,6 +43,7 @@ from wherry.machine.join.master_files import (
     MANIFESTS,
     PUBLIC,
     SHARED,
+    STORE_ID,
     is_manifest,
     unseal,
 )
@@ -59,6 +60,8 @@ from wherry.machine.shared.handover import parse_handover
 from wherry.pki.node import why_no_node_name
 from wherry.pki.tls import TlsFiles
 from wherry.process.files import atomic_write, sync_directory
+from wherry.store.raft.record import identity
+from wherry.store.tools.files import ReadOnly
 
 OpenStores = Callable[[TlsFiles], Stores]
 
@@ -170,10 +173,13 @@ class JoinMaster:
         have = self._read("pki/ca.crt")
         if have and not self._is_pinned(have):
             raise ConfigError(
-                f"{self._directory} belongs to another cluster: remove it, or choose another --dir"
+                f"{self._directory} belongs to another cluster: move it aside, or choose another --dir"
             )
+        self._check_store(files.get(STORE_ID, b"").decode(errors="replace").strip())
         (self._directory / "pki").mkdir(parents=True, exist_ok=True, mode=0o700)
         self._write(self._directory / UNFINISHED, b"'wherry join' has not finished here.\n")
+        if STORE_ID not in files:  # the token of an earlier release: the first answer counts
+            (self._directory / STORE_ID).unlink(missing_ok=True)
         for name, data in files.items():
             if is_manifest(name):
                 if (self._directory / name).exists():
@@ -184,6 +190,17 @@ class JoinMaster:
             elif self._read(name) != data:
                 mode = 0o644 if name in PUBLIC else PRIVATE
                 self._write(self._directory / name, data, mode=mode)
+
+    def _check_store(self, cluster: str) -> None:
+        """Refuse a store that is not of `cluster`: it would start again as what it was."""
+        store = self._directory / "store"
+        meta = identity(ReadOnly(store)) if cluster and store.is_dir() else None
+        if meta is not None and meta.cluster != cluster:
+            raise ConfigError(
+                f"{store} belongs to cluster {meta.cluster}, and the token to {cluster}; it may "
+                f"hold writes that no other store has: move it aside, as to {store}.old-"
+                f"{meta.cluster}, and join again"
+            )
 
     def _issue(self, host: Host, cluster: ClusterFile, sans: tuple[str, ...]) -> None:
         """Issue this master's certificates, as `wherry up` does from then on."""

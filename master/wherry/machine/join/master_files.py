@@ -33,6 +33,8 @@ MANIFESTS: Final = "manifests"
 PUBLIC: Final = frozenset({"pki/ca.crt"})
 """All others are written for root alone."""
 CLUSTER: Final = "cluster.yaml"
+STORE_ID: Final = "store.sock.cluster"
+"""The store's cluster id (`wherry.store.rpc.pin`)."""
 
 
 def seal(files: Mapping[str, bytes], key: bytes, nonce: bytes, token_id: str) -> bytes:
@@ -66,7 +68,7 @@ def unseal(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
         ) from error
     if missing := [name for name in (*REQUIRED, CLUSTER) if name not in files]:
         raise ConfigError(f"the cluster's keys are not complete: {', '.join(missing)} is missing")
-    known = {*REQUIRED, *OPTIONAL, CLUSTER, SHARED}
+    known = {*REQUIRED, *OPTIONAL, CLUSTER, SHARED, STORE_ID}
     return {name: data for name, data in files.items() if name in known or is_manifest(name)}
 
 

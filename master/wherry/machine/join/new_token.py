@@ -25,10 +25,12 @@ from wherry.machine.join.master_files import (
     NONCE_BYTES,
     OPTIONAL,
     REQUIRED,
+    STORE_ID,
     seal,
 )
 from wherry.machine.join.server import Address, RestServer
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
+from wherry.machine.masters.stores import masters_to_ask
 from wherry.machine.rotation.files import RECORD
 from wherry.machine.shared.handover import collect
 
@@ -86,7 +88,7 @@ def _shared(directory: Path) -> tuple[dict[str, bytes], ClusterFile]:
         ConfigError: this machine is no master, or does not have the authority's key.
     """
     found = {}
-    for name in (*REQUIRED, *OPTIONAL, FILE_NAME):
+    for name in (*REQUIRED, *OPTIONAL, FILE_NAME, STORE_ID):
         try:
             found[name] = (directory / name).read_bytes()
         except FileNotFoundError:
@@ -107,20 +109,20 @@ def _shared(directory: Path) -> tuple[dict[str, bytes], ClusterFile]:
 
 
 async def _create(directory: Path, cluster: ClusterFile, secret: Mapping[str, Any]) -> Address:
-    """Create the Secret through any master; return where that one is reached."""
+    """Create the Secret through this master, or another; return where that one is reached."""
     pki, body = directory / "pki", orjson.dumps(secret)
-    port, lost = cluster.ports["secure"], ""
-    for master in cluster.masters:
+    port, lost = cluster.ports["secure"], []
+    async for master in masters_to_ask(directory, cluster):
         address = Address(master.address, port)
         api = RestServer(address).by_certificate(
             (pki / "ca.crt").read_bytes(), pki / "admin.crt", pki / "admin.key"
         )
         try:
             await api.create(SECRET, body, "kube-system")
-        except UnavailableError as error:
-            lost = str(error)
+        except (UnavailableError, ConfigError) as error:  # the latter: a foreign certificate
+            lost.append(str(error))
         except StatusError as error:
-            raise ConfigError(f"{address.url} does not store the token: {error}") from error
+            lost.append(f"{address.url} does not store the token: {error}")
         else:
             return address
-    raise ConfigError(f"no master takes the token: {lost}")
+    raise ConfigError(f"no master takes the token: {'; '.join(lost)}")

@@ -4,6 +4,7 @@ import asyncio
 import ipaddress
 import os
 from collections.abc import Coroutine
+from functools import partial
 from pathlib import Path
 from random import SystemRandom
 from typing import Any
@@ -97,19 +98,17 @@ def _join_master(
 ) -> str:
     # Here: a node need not pay for the store's client.
     from wherry.machine.join.master import JoinMaster
-    from wherry.machine.masters.stores import RemoteStores
+    from wherry.machine.masters.stores import stores_of
 
-    rng = SystemRandom()
-    master = JoinMaster(
-        directory, server, token, lambda tls: RemoteStores(tls, rng=rng), clock=SystemClock()
-    )
+    stores = partial(stores_of, directory, rng=SystemRandom())
+    master = JoinMaster(directory, server, token, stores, clock=SystemClock())
     if master.complete(roles, name, address):
         return f"{directory} is complete; nothing to do"
     _refuse_in_use(directory, name)
     host = _run(master.run(roles, name or _host_name(), address), directory).host
     return (
         f"{host.name} can be a master now; start it: wherry up --data-dir {directory}\n"
-        "its store gets everything first, and votes then"
+        "its store gets everything first, and votes when all its processes are ready"
     )
 
 

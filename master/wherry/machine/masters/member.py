@@ -1,22 +1,31 @@
-"""Keeps a master's store a member: adds it as a learner, then promotes it.
+"""Keeps a master's store a member: adds it as a learner, and promotes it when it can serve.
 
     look at the members -> `membership.next_step` -> change them, or remember them -> look again
 
 What is remembered goes into `cluster.yaml` and into the list of API servers that the processes of
 this machine follow. The local store is asked first, which costs nothing while nothing changes.
+
+A voter counts for the majority whether it runs or not. The second master of a cluster that ended
+for a wrong flag would stop the first one, so it stays a learner until all its processes are ready.
 """
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Final, Protocol
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.client.backoff import Backoff
 from wherry.machine.layout import Host
-from wherry.machine.masters.membership import Standing, masters_of, moved, next_step
-from wherry.store.members.membership import NOT_IN_SYNC, Change, MemberError, MemberInfo
+from wherry.machine.masters.membership import Standing, masters_of, moved, next_step, why_no_voter
+from wherry.store.members.membership import (
+    NOT_IN_SYNC,
+    Change,
+    MemberError,
+    MemberInfo,
+    PromoteMember,
+)
 
 log = logging.getLogger(__name__)
 LOOK_S: Final = 3.0
@@ -51,6 +60,7 @@ class Member:
         remember: Is told the masters whenever they have changed.
         new_disk: Tells whether the local store has never been a member.
         rng: Jitter.
+        ready: Returns when all processes of this machine have been ready.
     """
 
     def __init__(
@@ -63,6 +73,7 @@ class Member:
         remember: Callable[[Sequence[Host]], None],
         new_disk: Callable[[], bool],
         rng: Random,
+        ready: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._host = host
         self._peer_port = peer_port
@@ -73,7 +84,19 @@ class Member:
         self._backoff = Backoff(rng, first_s=0.3, most_s=LOOK_S)
         self._missing = 0
         self._said = ""
-        self.problem: str | None = None
+        self._ready = ready
+        self._votes = asyncio.Event()
+        self._moved: str | None = None
+        self._refused: str | None = None
+
+    @property
+    def problem(self) -> str | None:
+        """Return why the other masters do not reach this one, or do not let it vote."""
+        return self._moved or self._refused
+
+    async def voter(self) -> None:
+        """Wait until this master's store is a voter."""
+        await self._votes.wait()
 
     async def run(self) -> None:
         """Run until cancelled.
@@ -108,28 +131,41 @@ class Member:
             if isinstance(step, Standing):
                 self._check_removed()
                 return self._backoff.next_s()
+            if isinstance(step, PromoteMember) and not await self._becomes_ready():
+                return 0.0
             got = await store.change_members(step)
         except UnavailableError as error:
             self._say(f"the masters have no majority, or this one cannot reach them: {error}")
             return self._backoff.next_s()
+        self._refused = None
         if got == NOT_IN_SYNC:
             log.debug("%s", got)
         elif isinstance(got, MemberError):
-            self._say(f"{self._host.name} is not a voter yet: {got.message}")
+            self._refused = why_no_voter(members, self._host, got)
         else:
             self._backoff.reset()
             log.info("changed the masters", extra={"change": str(step)})
         return self._backoff.next_s()
 
+    async def _becomes_ready(self) -> bool:
+        """Tell whether the processes are ready before the members are to be read again."""
+        try:
+            async with asyncio.timeout(LOOK_S):
+                if self._ready is not None:
+                    await self._ready()
+        except TimeoutError:
+            return False
+        return True
+
     async def _follow_address(self, store: Store, members: Sequence[MemberInfo]) -> None:
         """Update a lone member's address; among several members the administrator has to."""
         change = moved(members, self._host, self._peer_port)
-        self.problem = None
+        self._moved = None
         if change is not None and len(members) == 1:
             await store.change_members(change)
         elif change is not None:
             was = next(member.peer for member in members if member.id == change.id)
-            self.problem = (
+            self._moved = (
                 f"the other masters look for {self._host.name} at {was}, but it listens at "
                 f"{change.peer}; start it with its former --address, or run on another master, "
                 "while a majority is up: "
@@ -147,14 +183,16 @@ class Member:
             log.info("the masters are %s", ", ".join(m.name for m in masters))
             self._masters = masters
             self._remember(masters)
-        self._missing, self._said = 0, ""
+        self._missing, self._said, self._refused = 0, "", None
+        self._votes.set()
         self._backoff.reset()
 
     def _check_removed(self) -> None:
         if self._missing >= _SURE:
             raise ConfigError(
-                f"{self._host.name} was removed from the masters; to bring it back remove its store "
-                "directory and start it again, to keep it away remove its data directory"
+                f"{self._host.name} was removed from the masters; to bring it back, move its store "
+                "directory aside and start it again; to keep it away, see 'Remove a master' in "
+                "docs/masters.md"
             )
 
     def _say(self, why: str) -> None:

@@ -14,7 +14,15 @@ from enum import Enum
 
 from wherry.machine.layout import Host
 from wherry.machine.plan import at
-from wherry.store.members.membership import AddMember, MemberInfo, PromoteMember, UpdateMember
+from wherry.store.members.membership import (
+    TOO_MANY_LEARNERS,
+    UNHEALTHY,
+    AddMember,
+    MemberError,
+    MemberInfo,
+    PromoteMember,
+    UpdateMember,
+)
 
 
 class Standing(Enum):
@@ -73,6 +81,23 @@ def next_step(
     return PromoteMember(own.id) if own.learner else Standing.VOTER
 
 
+def why_no_voter(members: Sequence[MemberInfo], host: Host, refusal: MemberError) -> str:
+    """Return cause and remedy for the store's refusal to add or promote this machine."""
+    why = refusal.message
+    learners = [m for m in members if m.learner and m.name != host.name]
+    if refusal == TOO_MANY_LEARNERS and learners:
+        why = (
+            f"{_names(learners)} is still a learner, and masters join one at a time; start it, or "
+            f"remove it for good: {_removal(learners)}"
+        )
+    elif refusal == UNHEALTHY:
+        why = (
+            "a master can only be added while all others are up; 'wherry status' on one of them "
+            "names the one that is down"
+        )
+    return f"{host.name} is not a voter yet: {why}"
+
+
 def moved(members: Sequence[MemberInfo], host: Host, peer_port: int) -> UpdateMember | None:
     """Return the change that gives this machine's member its present address, if it has another."""
     own = next((m for m in members if m.name == host.name), None)
@@ -95,12 +120,12 @@ def why_not_join(members: Sequence[MemberInfo], host: Host) -> str:
         if member.name == host.name and address != host.address:
             return (
                 f"{host.name} is a master already, at {address}: choose another --name, or remove "
-                f"that one first: wherry store member remove {member.id:x}"
+                f"that one first: {_removal([member])}"
             )
         if address == host.address and member.name not in ("", host.name):
             return (
                 f"{host.address} is the address of master {member.name}: give this machine's own "
-                f"--address, or remove that one first: wherry store member remove {member.id:x}"
+                f"--address, or remove that one first: {_removal([member])}"
             )
     return ""
 
@@ -109,7 +134,8 @@ def why_unhealthy(members: Sequence[MemberInfo], answering: Collection[str], hos
     """Say why no master can be added now, "" if one can.
 
     The store adds a member only while all its voters are up: a new one must not make a majority
-    harder to reach. Only the machine's own former store may be silent: it comes back.
+    harder to reach. Only the machine's own former store may be silent: it comes back. The store
+    has room for one new learner, so a silent one is in the way of a machine that has no place yet.
 
     Args:
         members: As the cluster, or one of its stores, knows them.
@@ -119,21 +145,31 @@ def why_unhealthy(members: Sequence[MemberInfo], answering: Collection[str], hos
     voters = [m for m in members if not m.learner]
     silent = [m for m in voters if m.name not in answering or m.name == host.name]
     up = len(voters) - len(silent)
-    names = ", ".join(f"{m.name or 'a member'} ({_host(m.peer)})" for m in silent)
     if up <= len(voters) // 2:
         return (
-            f"the masters have no majority: {up} of {len(voters)} answer, not {names}; start what is "
+            f"the masters have no majority: {up} of {len(voters)} answer, not {_names(silent)}; start what is "
             "down, or see 'The majority is lost for good' in docs/store.md"
         )
     others = [m for m in silent if m.name != host.name]
+    if not any(m.name == host.name or _host(m.peer) == host.address for m in members):
+        others += [m for m in members if m.learner and m.name not in answering]
     if not others:
         return ""
-    names = ", ".join(f"{m.name or 'a member'} ({_host(m.peer)})" for m in others)
-    removes = "; ".join(f"wherry store member remove {m.id:x}" for m in others)
     return (
-        f"{names} does not answer, and a master can only be added while all others are up: "
-        f"start it, or remove it for good: {removes}"
+        f"{_names(others)} does not answer, and a master can only be added while all others are "
+        f"up: start it, or remove it for good: {_removal(others)}"
     )
+
+
+def _names(members: Sequence[MemberInfo]) -> str:
+    return ", ".join(f"{m.name or 'a member'} ({_host(m.peer)})" for m in members)
+
+
+def _removal(members: Sequence[MemberInfo]) -> str:
+    commands = (
+        f"'wherry store member remove {m.id:x} --socket DATA-DIR/store.sock'" for m in members
+    )
+    return f"{' and '.join(commands)} on a master that is up"
 
 
 def _host(peer: str) -> str:

@@ -1,11 +1,14 @@
 """Requests to the stores of the other masters, with a master's certificate."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
 from random import Random
 from typing import Final, Protocol
 
 from wherry.api.errors import UnavailableError
+from wherry.machine.last_start import known_start
+from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
 from wherry.machine.plan import at
@@ -13,9 +16,9 @@ from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.pin import ClusterPin, pin_file, read_pin
+from wherry.store.rpc.probe import ANSWER_S, Found, probe
 
-ANSWER_S: Final = 3.0
-"""A running store answers within this time, even without a majority."""
 AGREE_S: Final = 10.0
 """A cluster with a majority elects a leader within this time."""
 
@@ -38,11 +41,13 @@ class RemoteStores:
     Args:
         tls: A certificate that opens stores.
         rng: Jitter.
+        cluster: The cluster's id; by default that of the first store that answers.
     """
 
-    def __init__(self, tls: TlsFiles, *, rng: Random) -> None:
+    def __init__(self, tls: TlsFiles, *, rng: Random, cluster: str = "") -> None:
         self._tls = tls
         self._rng = rng
+        self._pin = ClusterPin(cluster)
 
     async def members(self, cluster: ClusterFile) -> tuple[Sequence[MemberInfo], set[str]]:
         """See `Stores`; the list of a majority, or without one that of any store."""
@@ -59,22 +64,43 @@ class RemoteStores:
     async def _ask(
         self, endpoints: Sequence[str], timeout_s: float, *, agreed: bool
     ) -> tuple[MemberInfo, ...]:
-        client = self._client(endpoints, timeout_s)
+        client = StoreClient(
+            endpoints, self._network(), self._rng, timeout_s=timeout_s, pin=self._pin
+        )
         try:
             return await client.members(serializable=not agreed)
         finally:
             await client.close()
 
     async def _answers(self, endpoint: str) -> bool:
-        client = self._client([endpoint], ANSWER_S)
-        try:
-            await client.status()
-        except UnavailableError:
-            return False
-        finally:
-            await client.close()
-        return True
+        found = await probe(endpoint, self._network())
+        return isinstance(found, Found) and found.status.cluster == self._pin.cluster
 
-    def _client(self, endpoints: Sequence[str], timeout_s: float) -> StoreClient:
-        network = Sockets(client_tls=client_context(self._tls))
-        return StoreClient(endpoints, network, self._rng, timeout_s=timeout_s)
+    def _network(self) -> Sockets:
+        return Sockets(client_tls=client_context(self._tls))
+
+
+def _cluster_id(directory: Path) -> str:
+    return read_pin(pin_file(directory / "store.sock"))
+
+
+def stores_of(directory: Path, tls: TlsFiles, *, rng: Random) -> RemoteStores:
+    """Return the stores of the cluster that a master's data directory belongs to."""
+    return RemoteStores(tls, rng=rng, cluster=_cluster_id(directory))
+
+
+async def masters_to_ask(directory: Path, cluster: ClusterFile) -> AsyncIterator[Host]:
+    """Yield this master, and then the others but for those whose stores have another cluster id.
+
+    A restored master has the cluster's certificates, so its API server would accept a request.
+    """
+    name, own = known_start(directory).flags.get("name"), _cluster_id(directory)
+    pki = directory / "pki"
+    tls = TlsFiles(pki / "admin.crt", pki / "admin.key", pki / "ca.crt")
+    for master in sorted(cluster.masters, key=lambda master: master.name != name):
+        if own and master.name != name:
+            network = Sockets(client_tls=client_context(tls))
+            found = await probe(at(master.address, cluster.ports["store-rpc"]), network)
+            if isinstance(found, Found) and found.status.cluster != own:
+                continue
+        yield master

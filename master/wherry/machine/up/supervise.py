@@ -3,7 +3,7 @@
 import asyncio
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
@@ -15,6 +15,7 @@ from wherry.machine.disk import LatestWrite, is_accident, why_unwritable
 from wherry.machine.last_start import write_last_start
 from wherry.machine.layout import Host
 from wherry.machine.lock import Holder, Lock
+from wherry.machine.masters.fellows import fellows_of
 from wherry.machine.masters.member import Member
 from wherry.machine.plan import (
     Machine,
@@ -36,6 +37,7 @@ from wherry.process.spare import Spare
 from wherry.process.supervisor import Child, Supervisor
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.pin import ClusterPin, pin_file
 
 
 async def supervise(
@@ -57,7 +59,7 @@ async def supervise(
         name: The value of `--name`, "" if the flag was not given.
         spares: One for each process, or fewer.
         during: Entered after the preparation, and left after the last process has ended.
-        on_ready: Called once all processes have been ready.
+        on_ready: Called once all processes have been ready, and a master's store votes.
     """
     machine, cluster = await prepare(machine, name, runtime.clock)
     planned = plan(machine)
@@ -65,7 +67,9 @@ async def supervise(
     supervisor = Supervisor(children, rng=runtime.rng, spares=spares)
     lists = LatestWrite()
     stores = "master" in machine.roles and not machine.ephemeral
-    member = _member(machine, lists, runtime) if stores else None
+    ready = partial(supervisor.ready, unless_failing=[p.name for p in planned if p.dispensable])
+    member = _member(machine, lists, runtime, ready) if stores else None
+    fellows = fellows_of(machine, RenewedSockets(_tls(machine, "apiserver"))) if stores else None
     identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
     peers = Peers(machine, _tls(machine, identity), runtime.clock)
     floating = ApiAddress(machine, runtime.clock) if machine.api_address else None
@@ -87,6 +91,7 @@ async def supervise(
             "api-address": floating.problem if floating else None,
             "rotation": rotation.problem if rotation else None,
             **(shared.problems if shared else {}),
+            **(fellows.problems if fellows else {}),
             **supervisor.failures(),
         }
         standing = {name: why for name, why in found.items() if why}
@@ -109,12 +114,12 @@ async def supervise(
                 group.create_task(keep_issued(cluster, runtime.clock))
             if machine.is_worker:
                 group.create_task(keep_node(machine, lists, runtime))
-            for part in (floating, rotation, shared, member):
+            for part in (floating, rotation, shared, member, fellows):
                 if part is not None:
                     group.create_task(part.run())
-            await supervisor.ready(
-                unless_failing=[each.name for each in planned if each.dispensable]
-            )
+            await ready()
+            if member is not None:
+                await member.voter()
             if floating is not None:
                 await floating.placed()
             await problems.look()
@@ -140,16 +145,17 @@ def _tls(machine: Machine, identity: str) -> TlsFiles:
     return TlsFiles(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
 
 
-def _member(machine: Machine, lists: LatestWrite, runtime: Runtime) -> Member:
+def _member(
+    machine: Machine, lists: LatestWrite, runtime: Runtime, ready: Callable[[], Awaitable[None]]
+) -> Member:
     """Return the task that makes this machine's store a voter and learns of other masters."""
-    tls = _tls(machine, "apiserver")
+    tls, socket = _tls(machine, "apiserver"), machine.directory / "store.sock"
+    pin = ClusterPin(file=pin_file(socket))
 
     def connect(masters: Sequence[Host]) -> StoreClient:
         others = replace(machine, masters=tuple(masters)).other_stores
         network = RenewedSockets(tls)
-        return StoreClient(
-            [f"unix://{machine.directory}/store.sock", *others], network, runtime.rng
-        )
+        return StoreClient([f"unix://{socket}", *others], network, runtime.rng, pin=pin)
 
     return Member(
         machine.host,
@@ -159,6 +165,7 @@ def _member(machine: Machine, lists: LatestWrite, runtime: Runtime) -> Member:
         remember=lambda masters: lists.do(partial(remember_masters, machine, masters)),
         new_disk=lambda: not any((machine.directory / "store").glob("*.wal")),
         rng=runtime.rng,
+        ready=ready,
     )
 
 

@@ -1,0 +1,126 @@
+"""Asks the stores of the other masters whether they still belong to this master's cluster.
+
+A master that was restored, recovered or emptied runs a cluster of its own at the old address, and
+has no reason to think that anything is wrong. Only the masters that still list it can report it.
+They also report a learner that is down: it costs no majority, but no other master can join.
+"""
+
+import asyncio
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.layout import Host
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.plan import Machine, at
+from wherry.store.members.membership import MemberInfo
+from wherry.store.rpc.net import Network
+from wherry.store.rpc.pin import pin_file, read_pin
+from wherry.store.rpc.probe import Found, NotFound, probe
+
+LOOK_S: Final = 7.0
+_JOIN_AGAIN: Final = "docs/masters.md#a-master-runs-another-cluster"
+
+
+def judge(
+    master: Host, answer: Found | NotFound, cluster: str, member: MemberInfo | None, socket: Path
+) -> str:
+    """Return the problem of another master, with its remedy; "" if there is none to report.
+
+    Args:
+        master: The other master.
+        answer: Of its store.
+        cluster: The id of this master's cluster; "" if it is not known.
+        member: The other master among this cluster's members; None while the own store is down.
+        socket: Of the own store.
+    """
+    who, remove = f"{master.name} ({master.address})", ""
+    if member is not None:
+        command = f"wherry store member remove {member.id:x} --socket {shlex.quote(str(socket))}"
+        remove = f", or remove it for good: '{command}'"
+    keep = f"to keep this cluster, stop {master.name} and join it again ({_JOIN_AGAIN}){remove}"
+    if answer is NotFound.OTHER_AUTHORITY:
+        return (
+            f"{who} runs another cluster: its certificate is of another authority, as after a start "
+            f"with an empty data directory; {keep}"
+        )
+    if isinstance(answer, Found) and cluster not in ("", answer.status.cluster):
+        return (
+            f"{who} runs another cluster: its cluster id is {answer.status.cluster} and not "
+            f"{cluster}, as after a restore or a recovery on one of the two; {keep}"
+        )
+    if answer is NotFound.SILENT and member is not None and member.learner:
+        return (
+            f"{who} is a learner and does not answer, so no other master can join; start it{remove}"
+        )
+    return ""
+
+
+class Fellows:
+    """Keeps `problems` current. A problem counts when two rounds in a row have found it.
+
+    Args:
+        socket: Of this master's store.
+        port: Where the stores serve API servers.
+        others: Returns the other masters.
+        network: Shows this master's certificate, as its files are at the time.
+    """
+
+    def __init__(
+        self,
+        socket: Path,
+        port: int,
+        *,
+        others: Callable[[], Sequence[Host]],
+        network: Network,
+    ) -> None:
+        self._socket = socket
+        self._port = port
+        self._others = others
+        self._network = network
+        self.problems: Mapping[str, str] = {}
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        before: Mapping[str, str] = {}
+        while True:
+            try:
+                found = await self._look()
+            except (OSError, ConfigError):
+                found = before  # between two renames of a renewal
+            self.problems = {name: why for name, why in found.items() if name in before}
+            before = found
+            await asyncio.sleep(LOOK_S)
+
+    async def _look(self) -> Mapping[str, str]:
+        others = self._others()
+        if not others:
+            return {}
+        endpoints = [f"unix://{self._socket}", *(at(one.address, self._port) for one in others)]
+        own, *answers = await asyncio.gather(*(probe(one, self._network) for one in endpoints))
+        if isinstance(own, Found):
+            cluster, members = own.status.cluster, {one.name: one for one in own.members}
+        else:
+            cluster, members = read_pin(pin_file(self._socket)), {}
+        return {
+            f"master-{master.name}": why
+            for master, answer in zip(others, answers, strict=True)
+            if (why := judge(master, answer, cluster, members.get(master.name), self._socket))
+        }
+
+
+def fellows_of(machine: Machine, network: Network) -> Fellows:
+    """Return the task for a master, which follows its `cluster.yaml`."""
+
+    def others() -> list[Host]:
+        masters = read_masters(machine.directory).masters
+        return [master for master in masters if master.name != machine.host.name]
+
+    return Fellows(
+        machine.directory / "store.sock",
+        machine.ports["store-rpc"],
+        others=others,
+        network=network,
+    )
