@@ -96,6 +96,11 @@ class Flags:
         ),
         Flag(metavar="URL[,URL...]"),
     ]
+    store_cluster_id: Annotated[
+        str,
+        "Use only stores or etcd members with this cluster id, in hexadecimal.  [default: that of "
+        "the store at unix:///PATH, or of the first that answers]",
+    ] = ""
     service_cluster_ip_range: Annotated[str, Flag(metavar="CIDR[,CIDR]")] = "10.96.0.0/12"
     service_node_port_range: Annotated[str, Flag(metavar="FIRST-LAST")] = "30000-32767"
     cluster_cidr: Annotated[str, "Pod addresses.", Flag(metavar="CIDR[,CIDR]")] = "10.244.0.0/16"
@@ -270,7 +275,7 @@ async def assembled(
     clock, rng = runtime.clock, runtime.rng
     endpoints = [url for value in flags.store for url in value.split(",") if url]
     encryption = Encryption(flags.encryption_provider_config)
-    opened = open_store(endpoints, tls, clock=clock, rng=rng)
+    opened = open_store(endpoints, tls, clock=clock, rng=rng, cluster=flags.store_cluster_id)
     await opened.prepare()
     plain = TransformingStore(
         opened.store, encryption, skip_unreadable=flags.unsafe_skip_unreadable_objects

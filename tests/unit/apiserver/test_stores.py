@@ -9,6 +9,7 @@ from support.pki.certificates import TestPki
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.apiserver.serving.stores import open_store
+from wherry.client.clock import SystemClock
 from wherry.pki.tls import TlsFiles
 from wherry.process.reload import CertificateReload
 from wherry.store.etcd.client import EtcdStore
@@ -68,3 +69,15 @@ def test_refused(endpoints: list[str], message: str) -> None:
             open_store(endpoints, NO_FILES, clock=VirtualClock(), rng=random.Random(1))
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "cluster", "said"),
+    [
+        ("unix:///run/store.sock", "ab", "defines the id"),
+        ("etcd://127.0.0.1:2379", "14841639068965178418", "up to 16 hexadecimal digits"),
+    ],
+)
+def test_a_cluster_id_that_cannot_be_used(endpoint: str, cluster: str, said: str) -> None:
+    with pytest.raises(ConfigError, match=said):
+        open_store([endpoint], NO_FILES, clock=SystemClock(), rng=random.Random(1), cluster=cluster)

@@ -70,7 +70,7 @@ def open_store(
         for address in addresses:
             _host(address)
         local = all(_host(address) in _LOOPBACK for address in addresses)
-        return Opened(EtcdStore(addresses, rng, tls=None if local else tls))
+        return Opened(EtcdStore(addresses, rng, tls=None if local else tls, pin=pin))
     for endpoint in endpoints:
         scheme, found, _ = endpoint.partition("://")
         if found and scheme not in ("unix", "file"):

@@ -5,6 +5,7 @@ sent twice, and the caller is told by `UnavailableError`. To make that rare, a w
 member that has answered a linearizable read or another write within the last second; one that is
 frozen, cut off or without a leader is noticed by the read, and the write goes elsewhere. What
 surely was not proposed goes elsewhere, too. Reads, renewals and watches can be repeated, and are.
+A member that answers with another cluster id counts as one that does not answer.
 
     frozen or cut off     noticed by                          after
     at rest               the read before the next write      1.5 s
@@ -16,7 +17,7 @@ surely was not proposed goes elsewhere, too. Reads, renewals and watches can be 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from random import Random
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 import grpc
 
@@ -41,6 +42,7 @@ from wherry.store.kv import (
     WatchBatch,
 )
 from wherry.store.mvcc.entry import NOBODY, LeaseExistsError, transaction
+from wherry.store.rpc.pin import ClusterPin
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 _ATTEMPT_S: Final = 3.0  # of a read; the next one may take twice as long
@@ -56,8 +58,15 @@ _ELSEWHERE: Final = (
 _NOT_PROPOSED: Final = ("etcdserver: no leader", "etcdserver: too many requests")
 _CHECK: Final = rpc_pb2.RangeRequest(key=b"\0", count_only=True)  # a key that nobody has
 _BY_REQUEST: Final = -1  # the watch id of progress that was asked for
-Reply = TypeVar("Reply")
 Channel = grpc.aio.Channel
+
+
+class _HasHeader(Protocol):
+    @property
+    def header(self) -> rpc_pb2.ResponseHeader: ...
+
+
+Reply = TypeVar("Reply", bound=_HasHeader)
 
 
 class EtcdStore:
@@ -68,6 +77,7 @@ class EtcdStore:
         rng: Jitter of pauses.
         tls: Client certificate; None for plaintext.
         timeout_s: Deadline of every request; then `UnavailableError`.
+        pin: The cluster's id; by default it is learned from the members, and kept in memory.
     """
 
     def __init__(
@@ -77,13 +87,23 @@ class EtcdStore:
         *,
         tls: TlsFiles | None = None,
         timeout_s: float = 10.0,
+        pin: ClusterPin | None = None,
     ) -> None:
+        self._addresses = tuple(endpoints)
+        self._pin = pin or ClusterPin()
         self._endpoints = Endpoints(endpoints, tls)
         self._rng = rng
         self._timeout_s = timeout_s
         self._checking = asyncio.Lock()
 
     # ---- asking
+
+    def _check_cluster(self, endpoint: Endpoint, reply: _HasHeader) -> None:
+        """Raise `UnavailableError` for the reply of another cluster's member."""
+        number = reply.header.cluster_id  # 0 in a reply without a header
+        cluster = f"{number:016x}"
+        if number and not self._pin.admits(endpoint.address, cluster, self._addresses, own=False):
+            raise UnavailableError(f"{endpoint.address}: {self._pin.mismatch(cluster)}")
 
     async def _read(
         self,
@@ -111,6 +131,9 @@ class EtcdStore:
             try:
                 async with asyncio.timeout_at(min(deadline, now + patience_s)):
                     reply = await call(endpoint.channel)
+                self._check_cluster(endpoint, reply)
+            except UnavailableError as error:
+                why = str(error)
             except TimeoutError:
                 why, patience_s = f"{endpoint.address}: no answer", 2 * patience_s
             except grpc.aio.AioRpcError as error:
@@ -150,6 +173,7 @@ class EtcdStore:
                     raise _error(error) from error
                 await asyncio.sleep(backoff.next_s())
             else:
+                self._check_cluster(endpoint, reply)
                 endpoint.agreed(loop.time())
                 return reply
 
@@ -226,6 +250,7 @@ class EtcdStore:
                     response = await stream.next(progress_s)
                     events = []
                     if response is not None:
+                        self._check_cluster(endpoint, response)
                         backoff.reset()
                         _check_canceled(response)
                         position = max(position, _reached(response))
@@ -245,17 +270,17 @@ class EtcdStore:
         """See `Store.lease_grant`."""
         message = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease)
 
-        async def once(channel: Channel) -> int:
-            return int((await rpc_pb2_grpc.LeaseStub(channel).LeaseGrant(message)).ID)
+        async def once(channel: Channel) -> rpc_pb2.LeaseGrantResponse:
+            return await rpc_pb2_grpc.LeaseStub(channel).LeaseGrant(message)
 
         if lease:
-            return await self._write(once)
-        return await self._read(once, agreed=True)  # one that nobody knows of ends by itself
+            return (await self._write(once)).ID
+        return (await self._read(once, agreed=True)).ID  # one that nobody knows of ends by itself
 
     async def lease_keepalive(self, lease: int) -> int:
         """See `Store.lease_keepalive`."""
 
-        async def once(channel: Channel) -> int:
+        async def once(channel: Channel) -> rpc_pb2.LeaseKeepAliveResponse:
             call = open_stream(rpc_pb2_grpc.LeaseStub(channel).LeaseKeepAlive)
             try:
                 await call.write(rpc_pb2.LeaseKeepAliveRequest(ID=lease))
@@ -263,9 +288,9 @@ class EtcdStore:
                 reply = await call.read()
             finally:
                 call.cancel()
-            return int(reply.TTL) if reply is not EOF else 0
+            return reply if reply is not EOF else rpc_pb2.LeaseKeepAliveResponse()
 
-        ttl_s = await self._read(once)
+        ttl_s = (await self._read(once)).TTL
         if ttl_s <= 0:
             raise LeaseNotFoundError("etcdserver: requested lease not found")
         return ttl_s
