@@ -73,8 +73,8 @@ async def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, C
 def _checked(machine: Machine, name: str) -> Machine:
     if (machine.directory / UNFINISHED).exists():
         raise ConfigError(
-            f"'wherry join' did not come to its end in {machine.directory}: run it again, or remove "
-            "the directory"
+            f"'wherry join' did not come to its end in {machine.directory}: run it again, or move "
+            "the directory aside"
         )
     if (machine.directory / contents.UNFINISHED).exists():
         raise ConfigError(
