@@ -5,7 +5,8 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -21,7 +22,8 @@ from wherry.client.rest import RestApi
 from wherry.stack import parser
 from wherry.stack.convert import convert
 from wherry.stack.deploy import CLAIM, WORKLOADS, Deployer, find, rewrites_key
-from wherry.stack.model import Stack
+from wherry.stack.model import Project, Stack
+from wherry.stack.names import object_name, printable
 from wherry.stack.tables import stacks, tasks
 
 T = TypeVar("T")
@@ -83,6 +85,13 @@ _project: Final = _all(
         help="Allow reading this file or folder outside the project's folder.",
     ),
     click.option("--node", default="", help="Bind mounts are paths of this node."),
+    click.option(
+        "--node-path",
+        "node_paths",
+        type=click.Path(path_type=Path),
+        multiple=True,
+        help="With --node: only bind mounts of this path, and below it, are the node's.",
+    ),
     click.option("--volume-size", default="1Gi", help="What a new claim requests."),
     _name,
 )
@@ -97,21 +106,45 @@ def command() -> None:
 @_project
 @click.option("--dry-run", is_flag=True, help="Let the API server check it, and change nothing.")
 @click.option("-d", "--detach", is_flag=True, help="Wait only where depends_on asks for it.")
+@click.option("--pull", is_flag=True, help="Pull the images, and replace pods that run older ones.")
+@click.option(
+    "--change-storage",
+    multiple=True,
+    metavar="SERVICE",
+    help="Allow this service's mounts to get other storage. No data is copied.",
+)
 @_timeout
 @_cluster
 def deploy(
     dry_run: bool,
     detach: bool,
+    pull: bool,
+    change_storage: tuple[str, ...],
     timeout: float,
     kubeconfig: Path | None,
     context: str,
     **project: Any,
 ) -> None:
     """Create or update a stack, and prune what its files no longer have."""
-    stack = _converted(parser.Request(**project), _say)
+    parsed, first = _converted(parser.Request(**project), _say)
+    if unknown := [name for name in change_storage if name not in parsed.model["services"]]:
+        raise click.BadParameter(
+            f"there is no service {unknown[0]!r}", param_hint="--change-storage"
+        )
 
     async def run(api: RestApi) -> None:
-        await Deployer(api, stack.name, _say, timeout).deploy(stack, dry_run=dry_run, detach=detach)
+        claims = [claim["metadata"]["name"] for claim in await find(api, [CLAIM], first.name)]
+        stack = _accepted(convert(replace(parsed, claims=claims)))
+        for note in stack.notes:
+            if note not in first.notes:
+                _say(f"{note}, which exists already")
+        await Deployer(api, stack.name, _say, timeout).deploy(
+            stack,
+            dry_run=dry_run,
+            detach=detach,
+            pull=pull,
+            change_storage=[object_name(name) for name in change_storage],
+        )
         if not dry_run:
             click.echo(stacks(await find(api, _LISTED, stack.name)))
 
@@ -123,7 +156,8 @@ def deploy(
 def convert_(**project: Any) -> None:
     """Print a stack's manifests; decisions go to standard error."""
     say = partial(_say, err=True)
-    stack = _converted(parser.Request(**project), say)
+    _, stack = _converted(parser.Request(**project), say)
+    _refuse(stack.unfilled.values())
     if any(workload.needs for workload in stack.workloads):
         say("depends_on: manifests have no order; only `wherry stack deploy` waits")
     if stack.rewrites:  # as a manifest, `kubectl apply` would remove the ConfigMap's other keys
@@ -165,14 +199,25 @@ def rm(name: str, volumes: bool, timeout: float, kubeconfig: Path | None, contex
     )
 
 
-def _converted(request: parser.Request, say: Callable[[str], None]) -> Stack:
+def _converted(request: parser.Request, say: Callable[[str], None]) -> tuple[Project, Stack]:
+    if request.node_paths and not request.node:
+        raise click.UsageError("--node-path needs --node")
     project, notes = parser.load(request, os.environ)
-    stack = convert(project)
-    if stack.refusals:
-        raise ConfigError("\n  ".join(["the stack is refused:", *map(_printable, stack.refusals)]))
+    stack = _accepted(convert(project))
     for note in (*notes, *stack.notes):
         say(note)
+    return project, stack
+
+
+def _accepted(stack: Stack) -> Stack:
+    if stack.refusals:
+        _refuse([*stack.refusals, *stack.unfilled.values()])
     return stack
+
+
+def _refuse(reasons: Collection[str]) -> None:
+    if reasons:
+        raise ConfigError("\n  ".join(["the stack is refused:", *map(printable, reasons)]))
 
 
 def _with_api(kubeconfig: Path | None, context: str, use: Callable[[RestApi], Awaitable[T]]) -> T:
@@ -183,10 +228,5 @@ def _with_api(kubeconfig: Path | None, context: str, use: Callable[[RestApi], Aw
     return asyncio.run(run())
 
 
-def _printable(text: str) -> str:
-    """Escape control characters, with which a file's name could erase the lines above it."""
-    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
-
-
 def _say(text: str, *, err: bool = False) -> None:
-    click.echo(_printable(text), err=err)
+    click.echo(printable(text), err=err)

@@ -1,5 +1,6 @@
 """`wherry stack`: Compose files as Kubernetes objects (docs/compose.md, ADR 124).
 
 `parser.py` and `local.py` read the files, `convert.py` translates them, and `deploy.py` applies
-the result. Nothing runs in the cluster: a stack is the objects with its label.
+the result, after the checks of `storage.py` and `nodes.py`.
+Nothing runs in the cluster: a stack is the objects with its label.
 """

@@ -2,10 +2,13 @@
 
 import math
 import re
-from collections.abc import Iterable
+import shlex
+from collections.abc import Iterable, Sequence
 from typing import Final
 
+from wherry.agent.pod.isolation.sysctls import SAFE, dotted, parse_allowed
 from wherry.api.duration import parse_duration
+from wherry.api.errors import ConfigError
 from wherry.stack.model import Keys, Object, present
 from wherry.stack.names import is_label
 
@@ -15,6 +18,10 @@ _PULL_POLICIES: Final = {
     "missing": "IfNotPresent",
     "if_not_present": "IfNotPresent",
 }
+_LOW_PORTS: Final = "net.ipv4.ip_unprivileged_port_start"
+_HOSTNAME: Final = re.compile(
+    r"(?!.{65})[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*"
+)
 _REFUSED: Final = {
     "use_api_socket": "nodes run no Docker daemon",
     "provider": "providers are plugins of Docker's command line",
@@ -35,14 +42,11 @@ def container(service: Keys, name: str) -> Object:
     for key, reason in _REFUSED.items():
         if service.take(key):
             service.refuse(key, reason)
-    policy = _PULL_POLICIES.get(service.values.get("pull_policy", ""))
-    if policy:
-        service.take("pull_policy")
     variables = service.take("environment", {})
     return present(
         name=name,
         image=_image(service),
-        imagePullPolicy=policy,
+        imagePullPolicy=_pull_policy(service),
         **_command(service),
         workingDir=service.take("working_dir"),
         env=[{"name": k, "value": _literal(v)} for k, v in variables.items() if v is not None],
@@ -54,34 +58,76 @@ def container(service: Keys, name: str) -> Object:
     )
 
 
-def pod_settings(service: Keys) -> Object:
-    """Return the fields of the pod that concern its process."""
-    sysctls = [{"name": k, "value": str(v)} for k, v in service.take("sysctls", {}).items()]
-    if sysctls:
-        service.note("sysctls", "nodes reject unsafe ones without --allowed-unsafe-sysctls")
-    groups = [_number(service, "group_add", group) for group in service.take("group_add", ())]
+def pod_settings(service: Keys, guests: Sequence[Keys] = ()) -> Object:
+    """Return the fields of the pod that concern its processes; `guests` run in the same pod."""
+    # As in Docker, every user may listen on every port.
+    sysctls = {} if service.values.get("network_mode") == "host" else {_LOW_PORTS: "0"}
+    groups: list[int] = []
     shared = {}
-    for key, field in (("pid", "hostPID"), ("ipc", "hostIPC")):
-        if service.values.get(key) == "host":
-            service.note(key, "shared with the node")
-            shared[field] = True
-    if service.take("init") and "hostPID" not in shared:
+    members = [service, *guests]
+    for member in members:
+        sysctls |= _sysctls(member)
+        groups += [_number(member, "group_add", it, "group") for it in member.take("group_add", ())]
+        for key, field in (("pid", "hostPID"), ("ipc", "hostIPC")):
+            if member.values.get(key) == "host":
+                member.note(key, "shared with the node")
+                shared[field] = True
+    inits = [member.take("init") for member in members]
+    if any(inits) and "hostPID" not in shared:
         shared["shareProcessNamespace"] = True  # the sandbox's process then reaps orphans
-    hostname = service.values.get("hostname", "").lower()
-    if is_label(hostname):
-        service.take("hostname")
-    elif hostname:
-        service.note("hostname", "other services find this name, but a pod cannot have it")
     return present(
         # A container of Docker has no token, and variables such as REDIS_PORT=tcp://... break images.
         automountServiceAccountToken=False,
         enableServiceLinks=False,
-        hostname=hostname if is_label(hostname) else None,
+        **_hostname(service),
         runtimeClassName=None if service.take("runtime") == "runc" else service.take("runtime"),
-        terminationGracePeriodSeconds=seconds(service, "stop_grace_period", 10),
-        securityContext=present(sysctls=sysctls, supplementalGroups=groups),
+        terminationGracePeriodSeconds=max(seconds(it, "stop_grace_period", 10) for it in members),
+        securityContext=present(
+            sysctls=[{"name": name, "value": value} for name, value in sysctls.items()],
+            supplementalGroups=groups,
+        ),
         **shared,
     )
+
+
+def _sysctls(service: Keys) -> dict[str, str]:
+    found = {name: str(value) for name, value in service.take("sysctls", {}).items()}
+    for name in found:
+        try:
+            parse_allowed([name])
+        except ConfigError:
+            service.refuse("sysctls", f"{name} holds for a whole node; remove it, and set it there")
+    if unsafe := [name for name in found if dotted(name) not in SAFE]:
+        service.note("sysctls", f"nodes need --allowed-unsafe-sysctls for {', '.join(unsafe)}")
+    return found
+
+
+def _hostname(service: Keys) -> Object:
+    name = service.values.get("hostname", "").lower()
+    if not name:
+        return {}
+    if domain := service.take("domainname"):
+        name = f"{name}.{domain.lower()}"
+    if is_label(name):
+        service.take("hostname")
+        return {"hostname": name}
+    if _HOSTNAME.fullmatch(name) and service.values.get("network_mode") != "host":
+        service.take("hostname")
+        return {"hostnameOverride": name}
+    service.note("hostname", f"other services find this name, but the pod cannot be called {name}")
+    return {}
+
+
+def _pull_policy(service: Keys) -> str:
+    """Return the policy. Without one, the tag `latest` would be pulled at every restart."""
+    given = service.take("pull_policy", "missing")
+    if given == "always":
+        service.note(
+            "pull_policy", "restarts pull too; without this key, only `deploy --pull` does"
+        )
+    elif given not in _PULL_POLICIES:
+        service.note("pull_policy", f"{given} has no effect; `deploy --pull` updates the image")
+    return _PULL_POLICIES.get(given, "IfNotPresent")
 
 
 def _image(service: Keys) -> str:
@@ -91,7 +137,7 @@ def _image(service: Keys) -> str:
     elif not re.fullmatch(r"\w(\S*\w)?", image):
         service.refuse("image", f"{image!r} is no image name; is a variable not set?")
     elif service.take("build"):
-        service.note("build", f"no effect: the nodes pull {image}")
+        service.note("build", f"no effect: push {image}, or use `wherry image load`")
     return image
 
 
@@ -155,9 +201,15 @@ def _quantities(cpus: str | float | None, memory_bytes: str | int | None) -> dic
     return found
 
 
-def _number(service: Keys, key: str, name: str | int) -> int:
+def _number(service: Keys, key: str, name: str | int, database: str) -> int:
+    """Return the id of a user or group. Only the image's /etc/`database` knows other names."""
     if name != "root" and not re.fullmatch(r"[0-9]+", str(name)):
-        service.refuse(key, f"a pod needs a number for {name!r}; `id` in the image prints it")
+        run = ["kubectl", "run", "ids", "--rm", "--attach", "--quiet", "--restart=Never"]
+        run += [f"--image={service.values.get('image')}", "--command", "--"]
+        run += ["grep", f"^{name}:", f"/etc/{database}"]
+        service.refuse(
+            key, f"a pod needs a number for {name!r}; write the first one of: {shlex.join(run)}"
+        )
         return 0
     return 0 if name == "root" else int(name)
 
@@ -173,8 +225,8 @@ def _security(service: Keys) -> Object:
     if service.take("privileged"):
         service.note("privileged", "the container has all rights on its node")
     context = present(
-        runAsUser=_number(service, "user", user) if user else None,
-        runAsGroup=_number(service, "user", group) if group else None,
+        runAsUser=_number(service, "user", user, "passwd") if user else None,
+        runAsGroup=_number(service, "user", group, "group") if group else None,
         privileged=service.take("privileged"),
         readOnlyRootFilesystem=service.take("read_only"),
         capabilities=present(add=added, drop=dropped),

@@ -1,12 +1,17 @@
-"""Translates a Compose project into a stack: a workload for each service. Pure."""
+"""Translates a Compose project into a stack: a workload for each service. Pure.
 
-from graphlib import TopologicalSorter
+A service with `network_mode: service:HOST` is a guest: a further container in the pod of HOST.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from graphlib import CycleError, TopologicalSorter
+from pathlib import PurePosixPath
 from typing import Final
 
 from wherry.stack import network
 from wherry.stack.container import container, pod_settings, seconds
 from wherry.stack.model import (
-    COMPLETED,
     DIGEST,
     HEALTHY,
     ROLLBACK,
@@ -18,13 +23,41 @@ from wherry.stack.model import (
     Workload,
     present,
 )
-from wherry.stack.mounts import Mounts
+from wherry.stack.mounts import Mounts, volume_claims
 from wherry.stack.names import digest, object_name
 from wherry.stack.placement import placement
+from wherry.stack.restart import check_guest, job_policy, kind_of, must_complete, note_restarts
 
 _PROGRESS_DEADLINE_S: Final = 600
+_MONITOR_S: Final = 30
+"""How long a new pod must stay ready before an update that can be rolled back counts as good."""
 _REVISIONS: Final = 3
 """Each keeps its ConfigMaps and Secrets."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Pod:
+    """A service and its guests. `members` and `mounts` are by service, the host first."""
+
+    name: str
+    kind: str
+    replicas: int
+    members: Mapping[str, Keys]
+    mounts: Mapping[str, Mounts]
+    ports: list[Object]
+    """Those on its node."""
+
+    @property
+    def service(self) -> Keys:
+        return self.members[self.name]
+
+    @property
+    def claims(self) -> set[str]:
+        return {claim for mounts in self.mounts.values() for claim in mounts.claims}
+
+    @property
+    def host_network(self) -> bool:
+        return self.service.values.get("network_mode") == "host"
 
 
 def convert(project: Project) -> Stack:
@@ -35,22 +68,31 @@ def convert(project: Project) -> Stack:
     services = top.named("services")
     if not services:
         top.refuse("services", "there is none; do they all have a profile?")
-    _check_names(top, "services", {name: name for name in services})
-    volumes = project.model.get("volumes", {})
-    prefix = f"{project.name}_"
-    _check_names(
-        top, "volumes", {k: v.get("name", k).removeprefix(prefix) for k, v in volumes.items()}
-    )
-    order = {name: [*service.values.get("depends_on", {})] for name, service in services.items()}
-    mounts = {name: _mounts(project, top, name, stack) for name in services}
+    _check_names(project, top)
+    hosts = network.hosts(project, services)
+    owners = {name: service for name, service in services.items() if hosts[name] == name}
+    loopback = network.loopback_ports(project)
+    pods = {}
+    for name, service in owners.items():
+        members = {name: service} | {it: services[it] for it in services if hosts[it] == name}
+        kind, replicas = _shape(project, name, service)
+        single = replicas <= 1 and kind != "DaemonSet"
+        mounts = {it: Mounts(project, top, stack, single=single) for it in members}
+        for it, keys in members.items():
+            mounts[it].read(keys, it)
+        ports = network.publish(service, name, stack, loopback if single else ())
+        pods[name] = _Pod(name, kind, replicas, members, mounts, ports)
+    _check_mounts(project, [it for pod in pods.values() for it in pod.mounts.values()], stack)
     done: dict[str, Workload] = {}
-    for name in TopologicalSorter(order).static_order():  # the parser has refused cycles
-        if name in services:
-            done[name] = _workload(project, services[name], name, stack, mounts, done)
+    for name in _order(top, hosts):
+        needs, followed = _dependencies(pods[name], services, hosts, done)
+        made = _workload(project, pods[name], _neighbours(name, pods), stack, followed)
+        done[name] = Workload(made, needs, must_complete(project, name))
     stack.workloads = [*done.values()]
-    single = {name for name, workload in done.items() if _never_two(workload.object)}
-    network.add_names(project, services, stack, single)
-    network.add_policies(top, services, stack)
+    alone = {name for name, workload in done.items() if _never_two(workload.object)}
+    network.keep_ports_open(stack, alone)
+    network.add_names(project, owners, stack, alone)
+    network.add_policies(top, owners, stack)
     if unread := [*top.unread()]:
         stack.notes.append(f"no effect: {', '.join(unread)}")
     stack.notes = [*dict.fromkeys(stack.notes)]
@@ -58,139 +100,200 @@ def convert(project: Project) -> Stack:
     return stack
 
 
-def _check_names(top: Keys, key: str, names: dict[str, str]) -> None:
+def _check_names(project: Project, top: Keys) -> None:
+    """Refuse two services, or two of Docker's volumes, that would be one object."""
     first: dict[str, str] = {}
-    for entry, name in names.items():
+    for name in project.model["services"]:
         if (other := first.setdefault(object_name(name), name)) != name:
-            top.child(key).refuse(entry, f"{other} is also called {object_name(name)} here")
+            top.child("services").refuse(name, f"{other} is also called {object_name(name)} here")
+    first = {}
+    for key, claim in volume_claims(project).items():
+        given = project.model["volumes"][key].get("name", key)
+        if (other := first.setdefault(claim, given)) != given:
+            top.child("volumes").refuse(key, f"{other} is also called {claim} here; rename one")
+
+
+def _check_mounts(project: Project, mounts: Sequence[Mounts], stack: Stack) -> None:
+    filled = {claim for each in mounts for claim in each.filled}
+    for each in mounts:
+        stack.unfilled |= {name: why for name, why in each.unfilled.items() if name not in filled}
+    paths = [
+        it["hostPath"]["path"] for m in mounts for it in m.volumes.values() if "hostPath" in it
+    ]
+    for root in project.node_paths:
+        if not any(PurePosixPath(path).is_relative_to(root) for path in paths):
+            stack.refusals.append(f"--node-path: no service mounts {root} or a path below it")
+
+
+def _order(top: Keys, hosts: Mapping[str, str]) -> list[str]:
+    """Return the services that have a pod, each after those that its containers depend on."""
+    before: dict[str, list[str]] = {host: [] for host in hosts.values()}
+    for name, service in top.named("services").items():
+        needed = [hosts[it] for it in service.values.get("depends_on", {}) if it in hosts]
+        before[hosts[name]] += [it for it in needed if it != hosts[name]]
+    try:
+        return [*TopologicalSorter(before).static_order()]
+    except CycleError as error:  # the parser has refused cycles among the services themselves
+        cycle = " and ".join(sorted(set(error.args[1])))
+        top.refuse(
+            "services",
+            f"the pods of {cycle} wait for each other, as services that share a network start"
+            " together; remove one `depends_on`",
+        )
+        return []
 
 
 def _never_two(workload: Object) -> bool:
     spec = workload["spec"]
+    if workload["kind"] == "Job":
+        return bool(spec["completions"] == 1)
     return bool(spec.get("replicas") == 1 and spec["strategy"]["type"] == "Recreate")
 
 
 def _shape(project: Project, name: str, service: Keys) -> tuple[str, int]:
     """Return the kind of a service's workload, and its replicas."""
-    deploy = service.child("deploy")
-    kind = _kind(project, name, deploy)
+    kind, deploy = kind_of(project, name, service), service.child("deploy")
     return kind, 1 if kind == "DaemonSet" else deploy.take("replicas", service.take("scale", 1))
 
 
-def _mounts(project: Project, top: Keys, name: str, stack: Stack) -> Mounts:
-    service = top.child("services").child(name)
-    kind, replicas = _shape(project, name, service)
-    mounts = Mounts(project, top, stack, single=replicas <= 1 and kind != "DaemonSet")
-    mounts.read(service, name)
-    return mounts
-
-
-def _neighbours(name: str, mounts: dict[str, Mounts]) -> list[str]:
-    """Return the services that need the same node as this one, itself included.
+def _neighbours(name: str, pods: Mapping[str, _Pod]) -> list[_Pod]:
+    """Return the pods that need the same node as this one, itself included.
 
     If `c` mounts the claims of `a` and of `b`, those two must not start on different nodes.
     """
     group = [name]
     for member in group:  # the list grows
-        claims = mounts[member].claims
-        group += [other for other in mounts if other not in group and claims & mounts[other].claims]
-    return sorted(map(object_name, group))
+        group += [it for it in pods if it not in group and _need_one_node(pods[member], pods[it])]
+    return [pods[it] for it in sorted(group, key=object_name)]
+
+
+def _need_one_node(one: _Pod, other: _Pod) -> bool:
+    """Tell whether two pods share a claim, or one may reach the other at 127.0.0.1."""
+    if one.claims & other.claims:
+        return True
+    both = (one, other)
+    if any(pod.kind == "DaemonSet" or pod.replicas != 1 for pod in both):
+        return False
+    places = [pod.service.values.get("deploy", {}).get("placement") or {} for pod in both]
+    listening = all(pod.host_network or pod.ports for pod in both)
+    return listening and any(pod.host_network for pod in both) and places[0] == places[1]
 
 
 def _workload(
-    project: Project,
-    service: Keys,
-    name: str,
-    stack: Stack,
-    all_mounts: dict[str, Mounts],
-    done: dict[str, Workload],
-) -> Workload:
-    service.take("profiles")
-    deploy, mounts = service.child("deploy"), all_mounts[name]
-    kind, replicas = _shape(project, name, service)
-    volumes = [*mounts.volumes.values()]
-    if mounts.claims:
-        if kind == "DaemonSet":
+    project: Project, pod: _Pod, group: Sequence[_Pod], stack: Stack, followed: list[str]
+) -> Object:
+    service, deploy = pod.service, pod.service.child("deploy")
+    if pod.claims:
+        if pod.kind == "DaemonSet":
             deploy.refuse("mode", "global needs a volume on each node, and a claim is on one")
-        elif replicas > 1:
+        elif pod.replicas > 1:
             deploy.note("replicas", "all run on the node that has their claim")
-    labels = network.selector(stack, name)
-    main = container(service, object_name(name)) | present(
-        ports=network.publish(service, name, stack), volumeMounts=[*mounts.mounts.values()]
-    )
-    pod = {
-        **present(initContainers=[*mounts.init_containers.values()]),
-        "containers": [main],
-        **present(volumes=volumes),
-        **pod_settings(service),
+    together = [object_name(it.name) for it in group]
+    if pod.host_network and len(group) > 1:
+        service.note("network_mode", f"{', '.join(together)} run on one node")
+    labels = network.selector(stack, pod.name)
+    pinned = any(mounts.pinned for it in group for mounts in it.mounts.values())
+    guests = [keys for name, keys in pod.members.items() if name != pod.name]
+    spec = {
+        **_containers(project, pod),
+        **present(volumes=_volumes(pod, group)),
+        **pod_settings(service, guests),
         **network.pod_network(service),
-        **placement(
-            service, labels, project.node if mounts.pinned else "", _neighbours(name, all_mounts)
-        ),
+        **placement(service, labels, project.node if pinned else "", together),
     }
-    needs, followed = _dependencies(service, done)
-    annotations = {DIGEST: digest([pod, followed])}
-    template = {"metadata": {"labels": labels, "annotations": annotations}, "spec": pod}
-    spec: Object
-    if kind == "Job":
-        pod["restartPolicy"] = "Never"
-        spec = {"completions": replicas, "parallelism": replicas, "backoffLimit": _retries(service)}
-        made = stack.new("batch/v1", kind, object_name(name), spec=spec)
+    annotations = {DIGEST: digest([spec, followed])}
+    template = {"metadata": {"labels": labels, "annotations": annotations}, "spec": spec}
+    outer: Object
+    if pod.kind == "Job":
+        spec["restartPolicy"], retries = job_policy(project, pod.name, service)
+        outer = {"completions": pod.replicas, "parallelism": pod.replicas, "backoffLimit": retries}
+        made = stack.new("batch/v1", pod.kind, object_name(pod.name), spec=outer)
     else:
-        _always_restart(service)
-        spec = {"selector": {"matchLabels": labels}, "revisionHistoryLimit": _REVISIONS}
-        made = stack.new("apps/v1", kind, object_name(name), spec=spec)
+        note_restarts(service)
+        outer = {"selector": {"matchLabels": labels}, "revisionHistoryLimit": _REVISIONS}
+        made = stack.new("apps/v1", pod.kind, object_name(pod.name), spec=outer)
         # A second pod would write to the same files, or find the node's port taken.
-        exclusive = mounts.writes or "ports" in main or "hostNetwork" in pod
-        _updates(service, made, replicas, exclusive=exclusive)
+        writes = any(mounts.writes for mounts in pod.mounts.values())
+        exclusive = writes or bool(pod.ports) or pod.host_network
+        _updates(service, made, pod.replicas, exclusive=exclusive)
     made["spec"]["template"] = template
-    return Workload(made, needs)
+    return made
 
 
-def _kind(project: Project, name: str, deploy: Keys) -> str:
-    mode = deploy.take("mode", "replicated")
-    if mode not in ("replicated", "global", "replicated-job"):
-        deploy.refuse("mode", f"{mode} is not supported")
-    awaited = any(
-        service.get("depends_on", {}).get(name, {}).get("condition") == COMPLETED
-        for service in project.model["services"].values()
-    )
-    if awaited or mode == "replicated-job":
-        return "Job"
-    return "DaemonSet" if mode == "global" else "Deployment"
+def _volumes(pod: _Pod, group: Sequence[_Pod]) -> list[Object]:
+    volumes = {name: it for mounts in pod.mounts.values() for name, it in mounts.volumes.items()}
+    claims = sorted(claim for it in group for claim in it.claims)
+    if claims and not pod.claims:
+        # If this pod starts first, only a claim tells the scheduler which node the others need.
+        volumes["node"] = {"name": "node", "persistentVolumeClaim": {"claimName": claims[0]}}
+    return [*volumes.values()]
 
 
-def _dependencies(service: Keys, done: dict[str, Workload]) -> tuple[dict[str, str], list[str]]:
+def _containers(project: Project, pod: _Pod) -> Object:
+    """Return `containers` and `initContainers`.
+
+    A container whose health another one of the pod awaits becomes a sidecar with a startup probe,
+    so that a VPN's guest sends nothing before the tunnel is up.
+    """
+    first = [*{n: it for m in pod.mounts.values() for n, it in m.init_containers.items()}.values()]
+    needs = {name: keys.values.get("depends_on", {}) for name, keys in pod.members.items()}
+    awaited = {it for own in needs.values() for it in own if own[it].get("condition") == HEALTHY}
+    order = [pod.name, *(it for it in TopologicalSorter(needs).static_order() if it != pod.name)]
+    order = [name for name in order if name in pod.members]
+    # Sidecars start one after the other, so all before an awaited one are sidecars too.
+    sidecars = max((at + 1 for at, name in enumerate(order[:-1]) if name in awaited), default=0)
+    rest = []
+    for name in order:
+        service = pod.members[name]
+        service.take("profiles")
+        made = container(service, object_name(name)) | present(
+            ports=pod.ports if name == pod.name else None,
+            volumeMounts=[*pod.mounts[name].mounts.values()],
+        )
+        if name != pod.name:
+            service.take("container_name")
+            service.note("network_mode", f"{name} is a container in the pod of {pod.name}")
+            check_guest(project, name, service, pod.kind)
+        if name in awaited and "readinessProbe" in made:
+            patient = {"periodSeconds": 2, "failureThreshold": 2**31 - 1}
+            made["startupProbe"] = made["readinessProbe"] | patient
+        if name in order[:sidecars]:
+            first.append(made | {"restartPolicy": "Always"})
+        else:
+            rest.append(made)
+    return present(initContainers=first, containers=rest)
+
+
+def _dependencies(
+    pod: _Pod, services: Mapping[str, Keys], hosts: Mapping[str, str], done: dict[str, Workload]
+) -> tuple[dict[str, str], list[str]]:
     """Return the conditions to wait for, and the digests of the services to restart with."""
-    needs, followed = {}, []
-    for name, keys in service.named("depends_on").items():
+    needs: dict[str, str] = {}
+    followed = []
+    for name, keys in _depends_on(pod):
         condition, restart = keys.take("condition", STARTED), keys.take("restart")
-        if keys.take("required") is False and name in done:
+        if keys.take("required") is False and name in hosts:
             keys.note("required", "no effect: the deploy fails if this service does")
-        if name not in done:  # not required, and of another profile
+        if name not in hosts:  # not required, and of another profile
             continue
-        template = done[name].object["spec"]["template"]
-        if condition == HEALTHY and "readinessProbe" not in template["spec"]["containers"][0]:
+        check = services[name].values.get("healthcheck", {})
+        if condition == HEALTHY and (
+            check.get("disable") or check.get("test", ["NONE"]) == ["NONE"]
+        ):
             keys.note("condition", f"waits only for the start: {name} has no `healthcheck.test`")
-        needs[done[name].name] = condition
+        if hosts[name] == pod.name:
+            continue
+        workload = done[hosts[name]]
+        if needs.get(workload.name, STARTED) == STARTED:
+            needs[workload.name] = condition
         if restart:
-            followed.append(template["metadata"]["annotations"][DIGEST])
+            followed.append(workload.object["spec"]["template"]["metadata"]["annotations"][DIGEST])
     return needs, followed
 
 
-def _retries(service: Keys) -> int:
-    policy = service.child("deploy").child("restart_policy")
-    condition, _, times = service.take("restart", "no").partition(":")
-    if policy.take("condition", "any" if policy.values else condition) in ("no", "none"):
-        return 0
-    return int(policy.take("max_attempts", times if times.isdecimal() else 6))
-
-
-def _always_restart(service: Keys) -> None:
-    policy = service.child("deploy").child("restart_policy")
-    for keys, key in ((service, "restart"), (policy, "condition")):
-        if keys.take(key, "any") not in ("any", "always", "unless-stopped"):
-            keys.note(key, "no effect: the container is restarted whenever it ends")
+def _depends_on(pod: _Pod) -> Iterator[tuple[str, Keys]]:
+    for member in pod.members.values():
+        yield from member.named("depends_on").items()
 
 
 def _updates(service: Keys, workload: Object, replicas: int, *, exclusive: bool) -> None:
@@ -204,7 +307,9 @@ def _updates(service: Keys, workload: Object, replicas: int, *, exclusive: bool)
     surge, unavailable = (at_once, 0) if start_first else (0, at_once)
     steps = {"maxSurge": surge, "maxUnavailable": unavailable}
     rolling = {"type": "RollingUpdate", "rollingUpdate": steps}
-    ready_s = max(seconds(update, "delay"), seconds(update, "monitor"))
+    action = update.values.get("failure_action", "pause")
+    monitor_s = seconds(update, "monitor", _MONITOR_S if action == "rollback" else 0)
+    ready_s = max(seconds(update, "delay"), monitor_s)
     spec |= present(minReadySeconds=ready_s or None)
     if workload["kind"] == "DaemonSet":
         spec["updateStrategy"] = rolling
@@ -219,7 +324,7 @@ def _updates(service: Keys, workload: Object, replicas: int, *, exclusive: bool)
         "strategy": {"type": "Recreate"} if recreate else rolling,
         "progressDeadlineSeconds": _PROGRESS_DEADLINE_S + start_s + ready_s,
     }
-    action = update.take("failure_action", "pause")
+    update.take("failure_action")
     if action == "rollback":
         workload["metadata"]["annotations"] = {ROLLBACK: "true"}
     elif action != "pause":

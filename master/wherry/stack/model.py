@@ -1,6 +1,6 @@
 """What goes into the translation and what comes out. Pure."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Any, Final
@@ -11,6 +11,9 @@ STACK: Final = "wherry.io/stack"
 SERVICE: Final = "wherry.io/stack-service"
 DIGEST: Final = "wherry.io/stack-digest"
 """On a pod template: tells the pods of this deploy from earlier ones."""
+
+PULLED: Final = "wherry.io/stack-pulled"
+"""On a pod template: changes when `--pull` has found another image."""
 
 ROLLBACK: Final = "wherry.io/rollback-on-failure"
 
@@ -66,6 +69,8 @@ class Project:
         variables: The values of the variables that secrets and configs name.
         node: Bind mounts are paths of this node.
         volume_size: What a new claim requests.
+        node_paths: If there are any, only these paths and those below them are the node's.
+        claims: The names of the stack's claims that exist.
     """
 
     name: str
@@ -75,6 +80,14 @@ class Project:
     variables: Mapping[str, str] = field(default_factory=dict)
     node: str = ""
     volume_size: str = "1Gi"
+    node_paths: Sequence[str] = ()
+    claims: Collection[str] = ()
+
+    def of_node(self, path: str) -> bool:
+        """Tell whether `--node` makes a bind mount a path of that node."""
+        return bool(self.node) and any(
+            PurePosixPath(path).is_relative_to(root) for root in self.node_paths or ["/"]
+        )
 
     def shown(self, path: str) -> str:
         """Return `./data` for a path in the project's folder, any other as it is."""
@@ -85,15 +98,33 @@ class Project:
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """A service's Deployment, DaemonSet or Job, and the condition it needs of other workloads."""
+    """A service's Deployment, DaemonSet or Job.
+
+    Attributes:
+        object: Its manifest.
+        needs: The condition that it needs of other workloads, by their names.
+        awaited: It is a Job, and the deploy waits for its end.
+    """
 
     object: Object
     needs: Mapping[str, str]
+    awaited: bool = False
+
+    @property
+    def is_job(self) -> bool:
+        """Tell whether its pods may end for good."""
+        return bool(self.object["kind"] == "Job")
 
     @property
     def name(self) -> str:
         """Return the object's name."""
         return str(self.object["metadata"]["name"])
+
+    @property
+    def pod(self) -> Object:
+        """Return the `spec` of its pods."""
+        spec: Object = self.object["spec"]["template"]["spec"]
+        return spec
 
 
 @dataclass(slots=True)
@@ -108,6 +139,9 @@ class Stack:
         rewrites: Lines for the cluster's DNS, for names that no Service can have.
         notes: Decisions that the user should know, as `KEY: TEXT`.
         refusals: Why it cannot be deployed, in the same form.
+        unfilled: Why it cannot be deployed unless a claim exists already, by the claim's name.
+        earlier: For a claim's name, those of the claims that held the same folders or volume
+            with other versions of the file.
     """
 
     name: str
@@ -117,6 +151,8 @@ class Stack:
     rewrites: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     refusals: list[str] = field(default_factory=list)
+    unfilled: dict[str, str] = field(default_factory=dict)
+    earlier: dict[str, set[str]] = field(default_factory=dict)
 
     def new(self, api_version: str, kind: str, name: str, **fields: Any) -> Object:
         """Return an object with the stack's namespace and label."""
@@ -189,6 +225,12 @@ class Keys:
 
     def _at(self, key: str) -> str:
         return ".".join(part for part in (self.path, key) if part)
+
+
+def containers(pod: Object) -> list[Object]:
+    """Return the containers of a pod's `spec` that are services; each has its service's name."""
+    sidecars = [it for it in pod.get("initContainers", ()) if "restartPolicy" in it]
+    return [*sidecars, *pod["containers"]]
 
 
 def present(**fields: Any) -> Object:

@@ -4,7 +4,7 @@ Compose runs on one machine, so a bind mount may be a configuration, a place for
 of the operating system. The path and what lies there decide; the first row that fits counts:
 
     Docker's socket                                     refused
-    any path, with --node                               that node's path
+    any path with --node, or those of --node-path       that node's path
     /dev, /var/log and such; a file outside the project the path of the pod's node
     a missing file of the project                       refused
     a file of the project, or a read-only folder        a ConfigMap
@@ -16,6 +16,7 @@ the pods, and a rollback finds the earlier content.
 
 import base64
 import re
+import shlex
 from collections.abc import Mapping
 from pathlib import PurePosixPath
 from typing import Final
@@ -51,7 +52,33 @@ _FILE_NAME: Final = re.compile(
     r"|html|pem|crt|key|db|sqlite3?|log|sock)|.*/[A-Z][a-z]+file"
 )
 _UNITS: Final = {"": 1, "k": 2**10, "m": 2**20, "g": 2**30}
+_NO_DOCKER: Final = "remove the mount, or the service if it only manages containers"
 _UPLOAD: Final = "is not in the project's folder; --upload PATH allows reading it"
+
+
+def is_of_system(path: str) -> bool:
+    """Tell whether a path belongs to the operating system, so that every node has its own."""
+    return _SYSTEM.fullmatch(path) is not None
+
+
+def volume_claims(project: Project) -> dict[str, str]:
+    """Return the name of a claim for each key of `volumes`.
+
+    In the stack `blog`, Docker calls the volume of the key `db` `blog_db`. Another key with
+    `name: blog_db` is the same volume, so both are the claim `db`. Earlier releases called the
+    second one `blog-db`; such a claim stays in use if it exists.
+    """
+    prefix = f"{project.name}_"
+    volumes = project.model.get("volumes", {})
+    given = {key: volume.get("name", prefix + key) for key, volume in volumes.items()}
+    long = {key: object_name(key if it == prefix + key else it) for key, it in given.items()}
+    claims = {}
+    for key, name in given.items():
+        short = object_name(name.removeprefix(prefix))
+        taken = any(long[other] == short and given[other] != name for other in given)
+        keep = taken or volumes[key].get("external") or long[key] in project.claims
+        claims[key] = long[key] if keep else short
+    return claims
 
 
 class Mounts:
@@ -59,6 +86,8 @@ class Mounts:
 
     Attributes:
         claims: The names of its claims that the stack creates.
+        filled: Those of them that it writes to, or fills with files of the project.
+        unfilled: For the others, the key that mounts it and what to do if nobody writes to it.
         writes: The pod writes to storage that outlives it.
         pinned: It needs the node of `--node`.
     """
@@ -68,6 +97,8 @@ class Mounts:
         self.mounts: dict[str, Object] = {}
         self.init_containers: dict[str, Object] = {}
         self.claims: set[str] = set()
+        self.filled: set[str] = set()
+        self.unfilled: dict[str, str] = {}
         self.writes = self.pinned = False
         self._project, self._top, self._stack, self._single = project, top, stack, single
 
@@ -130,8 +161,15 @@ class Mounts:
         if others := [option for option in others if not (size and option.startswith("size="))]:
             service.note("tmpfs", f"{','.join(others)} of {target} has no effect")
 
-    def _claim(self, name: str) -> Object:
+    def _claim(self, entry: Keys, name: str, remedy: str) -> Object:
         self.claims.add(name)
+        if entry.take("read_only"):
+            self.unfilled[name] = (
+                f"{entry.path}: {entry.take('target')} would stay empty, because it is a new"
+                f" claim that no service can write to; {remedy}"
+            )
+        else:
+            self.filled.add(name)
         requests = {"storage": self._project.volume_size}
         spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": requests}}
         self._stack.add("v1", "PersistentVolumeClaim", name, spec=spec)
@@ -150,11 +188,11 @@ class Mounts:
         if not source:
             name = hashed_name(f"{service}{target}", [service, target])
             entry.note("", f"{target} is the claim {name}")
-            self._store(entry, self._claim(name))
+            self._store(entry, self._claim(entry, name, "remove the mount"))
             return
         volume = self._top.child("volumes").child(source)
         given, options = volume.take("name", source), volume.take("driver_opts", {})
-        name = object_name(source if given == f"{self._project.name}_{source}" else given)
+        name = volume_claims(self._project)[source]
         flags = dict(flag.partition("=")[::2] for flag in options.get("o", "").split(","))
         if volume.take("external"):
             self._stack.external.add(("PersistentVolumeClaim", name))
@@ -164,7 +202,11 @@ class Mounts:
             volume.refuse("driver", "create a claim of that storage, and set `external: true`")
         elif not options:
             entry.note("", f"{source} is the claim {name}")
-            self._store(entry, self._claim(name), sub_path)
+            remedy = (
+                f"create and fill the claim {name}, and set `external: true` and `name: {name}`"
+            )
+            self._store(entry, self._claim(entry, name, remedy), sub_path)
+            self._stack.earlier.setdefault(name, set()).add(object_name(given))
         elif "bind" in flags and "device" in options:
             self._host_path(entry, str(PurePosixPath(options["device"], sub_path)))
         elif options.get("type") in ("nfs", "nfs4") and "device" in options:
@@ -180,8 +222,10 @@ class Mounts:
 
     def _host_path(self, entry: Keys, path: str, kind: str = "") -> None:
         if PurePosixPath(path).name in _SOCKETS:
-            entry.refuse("", f"{path} is Docker's socket, and nodes run no Docker daemon")
-        node = self._project.node
+            entry.refuse(
+                "", f"{path} is Docker's socket, and nodes run no Docker daemon; {_NO_DOCKER}"
+            )
+        node = self._project.node if self._project.of_node(path) else ""
         self.pinned |= bool(node)
         how = "read" if entry.take("read_only") else "read and write"
         where = f"the node {node}" if node else "its node"
@@ -200,22 +244,26 @@ class Mounts:
             self._host_path(entry, path)
         elif isinstance(local, Outside) and _FILE_NAME.fullmatch(path):
             self._host_path(entry, path, "Socket" if path.endswith(".sock") else "File")
-        elif project.node:
+        elif project.of_node(path):
             self._host_path(entry, path)
         elif isinstance(local, Unusable):
-            entry.refuse("", f"{project.shown(path)} {local.reason}; --node NAME mounts it there")
+            entry.refuse("", f"{project.shown(path)} {local.reason}; {self._from_node(path)}")
         elif isinstance(local, Missing) and _FILE_NAME.fullmatch(path):
-            entry.refuse("", f"the file {project.shown(path)} does not exist")
+            entry.refuse("", f"the file {project.shown(path)} does not exist; create it")
         elif isinstance(local, File) or (_files(local) and not self._shared_root(path)):
             self._copy(entry, path, local)
         else:
             self._folder(entry, path)
 
+    def _from_node(self, path: str) -> str:
+        flags = f"--node NODE --node-path {shlex.quote(self._project.shown(path))}"
+        return f"`{flags}` mounts {path} of a node"
+
     def _outside(self, path: str) -> bool:
         return isinstance(self._project.local.get(path, Outside()), Outside)
 
     def _of_system(self, path: str) -> bool:
-        return self._outside(path) and _SYSTEM.fullmatch(path) is not None
+        return self._outside(path) and is_of_system(path)
 
     def _shared_root(self, path: str) -> str:
         """Return the outermost mounted folder that holds data and `path`; "" if there is none.
@@ -234,6 +282,7 @@ class Mounts:
             for mount in binds
             if self._outside(source := mount["source"]) == self._outside(path)
             and not self._of_system(source)
+            and not self._project.of_node(source)
             and not (mount.get("read_only") and _files(self._project.local.get(source, Outside())))
         ]
         return min(roots, key=len, default="")
@@ -252,12 +301,15 @@ class Mounts:
         """Mount a claim. Its name does not depend on where the project's folder is."""
         root = self._shared_root(path) or path
         shown, local = self._project.shown(root), self._project.local.get(root, Outside())
-        name = hashed_name("-".join(PurePosixPath(shown).parts[-2:]), shown)
-        claim = self._claim(name)
+        name = self._folder_claim(root)
+        claim = self._claim(entry, name, f"remove the mount, or {self._from_node(path)}")
+        around = [path, *map(str, PurePosixPath(path).parents)]
+        self._stack.earlier.setdefault(name, set()).update(map(self._folder_claim, around))
         inner = "" if path == root else str(PurePosixPath(path).relative_to(root))
         text = f"{self._project.shown(path)} is {f'{inner} in ' if inner else ''}the claim {name}"
         if files := _files(local):
             source = self._upload("ConfigMap", PurePosixPath(root).name, files)
+            self.filled.add(name)
             self.init_containers[name] = {
                 "name": f"fill-{name}",
                 "image": COPY_IMAGE,
@@ -276,6 +328,10 @@ class Mounts:
             text += ", which starts empty"
         entry.note("", text)
         self._store(entry, claim, inner)
+
+    def _folder_claim(self, path: str) -> str:
+        shown = self._project.shown(path)
+        return hashed_name("-".join(PurePosixPath(shown).parts[-2:]), shown)
 
     def _granted(self, entry: Keys, section: str, kind: str, folder: str) -> None:
         """Mount a secret or config."""

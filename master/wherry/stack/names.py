@@ -31,5 +31,10 @@ def hashed_name(name: str, content: Any) -> str:
     return f"{_words(name)[: _LONGEST - 9].rstrip('-') or 'x'}-{digest(content)}"
 
 
+def printable(text: str) -> str:
+    """Escape control characters, with which a file's name could erase the lines above it."""
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+
+
 def _words(name: str) -> str:
     return "-".join(re.findall(r"[a-z0-9]+", name.lower()))

@@ -7,7 +7,7 @@ cluster's DNS, which holds only below the stack's namespace.
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from wherry.stack.model import SERVICE, STACK, File, Folder, Keys, Object, Project, Stack, present
@@ -47,6 +47,41 @@ def add_names(
             old, new = (f"{label}.{stack.name}.svc." for label in (alias, object_name(name)))
             stack.rewrites.append(f"rewrite stop name prefix {old} {new}")
             services[name].note("", f"the name {alias} is a rewrite in kube-system/coredns-custom")
+
+
+def keep_ports_open(stack: Stack, single: set[str]) -> None:
+    """As in Docker, let a published port lead to an unhealthy container, if it has no replica."""
+    for name in single:
+        for suffix in ("published", "random"):
+            if service := stack.objects.get(("Service", f"{object_name(name)}-{suffix}")):
+                service["spec"]["publishNotReadyAddresses"] = True
+
+
+def hosts(project: Project, services: Mapping[str, Keys]) -> dict[str, str]:
+    """Return for each service the one whose network it uses; most use their own."""
+    names = {f"service:{name}": name for name in services}
+    for name, service in services.items():
+        container = service.values.get("container_name", f"{project.name}-{name}-1")
+        names[f"container:{container}"] = name
+    found = {}
+    for name in services:
+        chain = [name]
+        while (mode := services[chain[-1]].values.get("network_mode")) in names:
+            if names[mode] in chain:
+                chain = [name]  # `pod_network` refuses it
+                break
+            chain.append(names[mode])
+        found[name] = chain[-1]
+    return found
+
+
+def loopback_ports(project: Project) -> set[int]:
+    """Return the ports of 127.0.0.1 that services in the host's network may connect to."""
+    services = project.model["services"].values()
+    if all(service.get("network_mode") != "host" for service in services):
+        return set()
+    found = re.findall(r"(?:localhost|127\.0\.0\.1):([0-9]{1,5})", _all_text(project))
+    return set(map(int, found))
 
 
 def _names(project: Project, services: Mapping[str, Keys]) -> Iterator[tuple[str, Keys, str, str]]:
@@ -93,19 +128,22 @@ def pod_network(service: Keys) -> Object:
     if mode == "host":
         service.note("network_mode", "the container uses its node's network")
     elif mode not in ("bridge", "default", "none"):
-        service.refuse("network_mode", f"{mode}: each service is a pod with a network of its own")
-    hosts: dict[str, list[str]] = {}
+        service.refuse(
+            "network_mode",
+            f"{mode} is not in this stack; add its service to the file, and write service:NAME",
+        )
+    aliases: dict[str, list[str]] = {}
     for entry in service.take("extra_hosts", ()):
         name, address = re.split("[=:]", entry, maxsplit=1)
         if address == "host-gateway":
             service.note("extra_hosts", f"{entry} has no effect: write a node's address")
         else:
-            hosts.setdefault(address.strip("[]"), []).append(name.lower())
+            aliases.setdefault(address.strip("[]"), []).append(name.lower())
     options = [option.partition(":") for option in service.take("dns_opt", ())]
     return present(
         hostNetwork=mode == "host" or None,
         dnsPolicy="ClusterFirstWithHostNet" if mode == "host" else None,
-        hostAliases=[{"ip": address, "hostnames": names} for address, names in hosts.items()],
+        hostAliases=[{"ip": address, "hostnames": names} for address, names in aliases.items()],
         dnsConfig=present(
             searches=service.take("dns_search"),
             options=[present(name=name, value=value) for name, _, value in options],
@@ -113,8 +151,11 @@ def pod_network(service: Keys) -> Object:
     )
 
 
-def publish(service: Keys, name: str, stack: Stack) -> list[Object]:
-    """Add the Services for `ports`; return the container's ports on its node."""
+def publish(service: Keys, name: str, stack: Stack, loopback: Collection[int] = ()) -> list[Object]:
+    """Add the Services for `ports`; return the container's ports on its node.
+
+    A load balancer does not answer on 127.0.0.1, so the ports of `loopback` are host ports too.
+    """
     service.take("expose")  # every port is open to the other services
     if service.values.get("network_mode") in ("host", "none"):
         return []
@@ -150,14 +191,24 @@ def publish(service: Keys, name: str, stack: Stack) -> list[Object]:
                 protocol=protocol,
                 appProtocol=port.take("app_protocol"),
             )
+            if number in loopback:
+                local = {"containerPort": target, "protocol": protocol, "hostPort": number}
+                on_node.setdefault((target, protocol), local | {"hostIP": "127.0.0.1"})
+    _add_published(name, stack, balanced, random)
+    return [*on_node.values()]
+
+
+def _add_published(
+    name: str, stack: Stack, balanced: Mapping[str, Object], random: Mapping[str, Object]
+) -> None:
     for suffix, kind, ports in (
         ("published", "LoadBalancer", balanced),
         ("random", "NodePort", random),
     ):
         if ports:
             spec = {"type": kind, "selector": selector(stack, name), "ports": [*ports.values()]}
+            spec["externalTrafficPolicy"] = "Local"  # the container sees its clients' addresses
             stack.add("v1", "Service", f"{object_name(name)}-{suffix}", spec=spec)
-    return [*on_node.values()]
 
 
 def add_policies(top: Keys, services: Mapping[str, Keys], stack: Stack) -> None:

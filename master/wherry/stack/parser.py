@@ -10,7 +10,8 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +24,10 @@ from wherry.system.text import read_text
 
 _TIMEOUT_S: Final = 120
 _MOST_FILES: Final = 1000
+_DEFAULT_NAME: Final = re.compile(r"(docker-)?compose\.ya?ml")
+_OVERRIDES: Final = [
+    f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yaml", "yml")
+]
 _INSTALL: Final = (
     "a stack needs Docker Compose to read its files, but no Docker daemon: "
     "install a `docker compose` or `docker-compose` that has `config --no-env-resolution`"
@@ -40,6 +45,7 @@ class Request:
     uploads: Sequence[Path] = ()
     node: str = ""
     volume_size: str = "1Gi"
+    node_paths: Sequence[Path] = ()
 
 
 def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, list[str]]:
@@ -59,6 +65,8 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
     command += [f"--file={file}" for file in files]
     # Always named, so that no COMPOSE_ENV_FILES makes the parser read a file that is not reported.
     env_files = own[len(files) :] or list(default) or [Path(os.devnull)]
+    for file in env_files:
+        _check_encoding(file)
     command += [f"--env-file={file}" for file in env_files]
     command += [f"--profile={profile}" for profile in request.profiles]
     unresolved, _ = _model([*command, "config", "--no-env-resolution"], environment)
@@ -66,34 +74,61 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
         for entry in service.get("env_file", ()):
             path = Path(entry["path"] if isinstance(entry, dict) else entry)
             read |= _admit(f"services.{name}.env_file", path, readable)
+            _check_encoding(path)
     model, warnings = _model([*command, "config"], environment)
     model.setdefault("services", {})
 
+    project = Project(
+        request.name,
+        model,
+        str(directory),
+        node=request.node,
+        volume_size=request.volume_size,
+        # Relative to the project's folder, as in the file.
+        node_paths=[os.path.normpath(directory / path) for path in request.node_paths],
+    )
     granted = [it for key in ("secrets", "configs") for it in model.get(key, {}).values()]
     paths = [it["file"] for it in granted if "file" in it]
     mounts = [m for service in model["services"].values() for m in service.get("volumes", ())]
     for mount in mounts:
         if mount["type"] == "bind":
             mount["source"] = os.path.normpath(mount["source"])  # /data/ is /data
-            paths += [] if request.node else [mount["source"]]
+            paths += [] if project.of_node(mount["source"]) else [mount["source"]]
     wanted = {it["environment"] for it in granted if "environment" in it}
     variables = dict(environment)
     if wanted - variables.keys():  # they may stand in .env
         lines = _run([*command, "config", "--environment"], environment).stdout.splitlines()
         variables = dict(line.partition("=")[::2] for line in lines) | variables
-    project = Project(
-        request.name,
-        model,
-        str(directory),
-        {path: readable.read(Path(path)) for path in paths},
-        {name: variables[name] for name in wanted if name in variables},
-        request.node,
-        request.volume_size,
+    project = replace(
+        project,
+        local={path: readable.read(Path(path)) for path in paths},
+        variables={name: variables[name] for name in wanted if name in variables},
     )
     notes = [f"{key}: uses values of {project.shown(str(path))}" for path, key in read.items()]
     if used := _variables_used(model, [*own, *read], environment):
         notes.append(f"uses variables of your shell: {', '.join(used)}")
+    notes += [
+        f"{project.shown(str(path))} is left out; `docker compose up` reads it, and so does -c {path}"
+        for path in _overrides(files)
+    ]
     return project, notes + warnings
+
+
+def _overrides(files: Sequence[Path]) -> list[Path]:
+    """Return the override files that Compose would add by itself, and that are not among `files`."""
+    folders = {file.parent for file in files if _DEFAULT_NAME.fullmatch(file.name)}
+    found = [folder / name for folder in sorted(folders) for name in _OVERRIDES]
+    return [path for path in found if path not in files and os.path.isfile(path)]  # noqa: PTH113
+
+
+def _check_encoding(path: Path) -> None:
+    """Refuse a file of variables in UTF-16, whose raw bytes the parser would quote."""
+    with suppress(OSError):  # the parser reports that
+        if path.is_file():
+            with path.open("rb") as file:
+                encoding = json.detect_encoding(file.read(4))[:6].rstrip("-").upper()
+            if encoding != "UTF-8":
+                raise ConfigError(f"cannot read {path}: it is {encoding}; save the file as UTF-8")
 
 
 def _absolute(path: Path) -> Path:
@@ -117,6 +152,8 @@ def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str
             file, base, nested=file not in files or file in read
         ):
             read |= _admit(key, path, readable)
+            if its_base is None:
+                _check_encoding(path)
             if its_base and path in read and (path, its_base) not in pending:
                 pending.append((path, its_base))
             if len(pending) > _MOST_FILES:

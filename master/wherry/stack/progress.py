@@ -1,8 +1,23 @@
 """How far a workload has come, and what a second deploy changes. Pure."""
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
-from wherry.stack.model import COMPLETED, DIGEST, HEALTHY, ROLLBACK, STARTED, Object, Stack
+from wherry.api.load_balancer import METALLB_PREFIXES, METALLB_SHARING
+from wherry.stack.model import (
+    COMPLETED,
+    DIGEST,
+    HEALTHY,
+    PULLED,
+    ROLLBACK,
+    SERVICE,
+    STARTED,
+    Object,
+    Stack,
+)
+
+_LAST_COMPLETE: Final = "wherry.io/last-complete"
+_BACKING_OFF: Final = ("CrashLoopBackOff", "ImagePullBackOff", "ErrImagePull", "ErrImageNeverPull")
 
 
 def key(obj: Object) -> tuple[str, str]:
@@ -14,11 +29,76 @@ def _digest(template: Object) -> str:
     return str(template["metadata"].get("annotations", {}).get(DIGEST, ""))
 
 
+def shown(obj: Object) -> str:
+    """Return `deployment/web`."""
+    return f"{obj['kind'].lower()}/{obj['metadata']['name']}"
+
+
+def statuses(pod: Object) -> list[Object]:
+    """Return the statuses of all containers of a pod."""
+    status = pod.get("status", {})
+    return [*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())]
+
+
+def pods_of(workload: Object, pods: Iterable[Object]) -> list[Object]:
+    """Return the pods of a workload's newest template that are not being deleted."""
+
+    def version(template: Object) -> tuple[object, ...]:
+        labels, annotations = (template["metadata"].get(it, {}) for it in ("labels", "annotations"))
+        return labels.get(SERVICE), annotations.get(DIGEST), annotations.get(PULLED)
+
+    newest = version(workload["spec"]["template"])
+    return [p for p in pods if version(p) == newest and "deletionTimestamp" not in p["metadata"]]
+
+
+def given_up(workload: Object, pods: Iterable[Object]) -> list[Object]:
+    """Return the workload's pods that have failed, or sit out a back-off of up to five minutes."""
+    return [
+        pod
+        for pod in pods_of(workload, pods)
+        if pod.get("status", {}).get("phase") == "Failed"
+        or any(it["state"].get("waiting", {}).get("reason") in _BACKING_OFF for it in statuses(pod))
+    ]
+
+
+def runs_on(desired: Object, actual: Object, pods: Iterable[Object]) -> bool:
+    """Tell whether a Job is left alone: as `docker compose up` does, while it runs unchanged."""
+    old, new = actual["spec"], desired["spec"]
+    return (
+        "deletionTimestamp" not in actual["metadata"]
+        and not failure(desired, actual)
+        and PULLED not in new["template"]["metadata"]["annotations"]
+        and all(old.get(it) == new[it] for it in ("completions", "parallelism", "backoffLimit"))
+        and old["template"]["spec"]["restartPolicy"] == new["template"]["spec"]["restartPolicy"]
+        and any("running" in it["state"] for pod in pods_of(actual, pods) for it in statuses(pod))
+    )
+
+
+def can_roll_back(deployment: Object, replica_sets: Iterable[Object]) -> bool:
+    """Tell whether the Deployment's last complete revision is another than its newest."""
+    return any(
+        _LAST_COMPLETE in it["metadata"].get("annotations", {})
+        and it["metadata"]["labels"].get(SERVICE) == key(deployment)[1]
+        and not pods_of(deployment, [it["spec"]["template"]])
+        for it in replica_sets
+    )
+
+
+def keep_shared_addresses(stack: Stack, actual: Iterable[Object]) -> None:
+    """Keep the traffic policy of the Services that share an address: `Local` would end that."""
+    for old in actual:
+        spec = stack.objects.get(key(old), {}).get("spec", {})
+        annotations = old["metadata"].get("annotations", {})
+        shared = any(prefix + METALLB_SHARING in annotations for prefix in METALLB_PREFIXES)
+        if shared and "externalTrafficPolicy" in spec:
+            spec["externalTrafficPolicy"] = old["spec"].get("externalTrafficPolicy")
+
+
 def counts(workload: Object) -> tuple[int, int]:
-    """Return how many pods are available or have succeeded, and how many should."""
+    """Return how many pods are available, or have succeeded, and how many should."""
     spec, status = workload["spec"], workload.get("status", {})
     if workload["kind"] == "Job":
-        return status.get("succeeded", 0), spec.get("completions", 1)
+        return status.get("succeeded", 0) + status.get("ready", 0), spec.get("completions", 1)
     if workload["kind"] == "DaemonSet":
         return status.get("numberAvailable", 0), status.get("desiredNumberScheduled", 0)
     return status.get("availableReplicas", 0), spec.get("replicas", 1)
@@ -29,8 +109,10 @@ def reached(workload: Object, pods: Iterable[Object]) -> set[str]:
     status = workload.get("status", {})
     have, wanted = counts(workload)
     if workload["kind"] == "Job":
-        if have >= wanted:
+        if status.get("succeeded", 0) >= wanted:
             return {STARTED, HEALTHY, COMPLETED}
+        if have >= wanted:
+            return {STARTED, HEALTHY}
     elif status.get("observedGeneration", 0) >= workload["metadata"]["generation"]:
         updated = status.get("updatedReplicas", status.get("updatedNumberScheduled", 0))
         total = status.get("replicas", status.get("currentNumberScheduled", 0))
@@ -38,8 +120,7 @@ def reached(workload: Object, pods: Iterable[Object]) -> set[str]:
             return {STARTED, HEALTHY}
     started = any(
         "running" in container.get("state", {}) or container.get("lastState")
-        for pod in pods
-        if _digest(pod) == _digest(workload["spec"]["template"])
+        for pod in pods_of(workload, pods)
         for container in pod.get("status", {}).get("containerStatuses", ())
     )
     return {STARTED} if started else set()

@@ -4,51 +4,16 @@ import base64
 
 import pytest
 
+from support.compose_model import bind, named, pod, stack_of, workload
 from wherry.controllers.deployment.rollback import ON_FAILURE
-from wherry.stack.convert import convert
 from wherry.stack.model import (
     COMPLETED,
     DIGEST,
     HEALTHY,
     STARTED,
-    File,
-    Folder,
     Missing,
-    Project,
-    Unusable,
 )
 from wherry.stack.progress import failure, reached, to_prune
-
-LOCAL = {
-    "/p/app.conf": File(b"a=1"),
-    "/p/conf": Folder({"sub/run me.sh": File(b"\xff", executable=True)}),
-    "/p/empty": Folder({}),
-    "/p/data": Missing(),
-    "/p/data/db": Missing(),
-    "/p/gone.yaml": Missing(),
-    "/p/big": Unusable("is too large"),
-}
-
-
-def stack_of(services, *, node="", local=LOCAL, directory="/p", **top):
-    model = {"services": {name: {"image": "x", **keys} for name, keys in services.items()}, **top}
-    return convert(Project("s", model, directory, {} if node else local, {"V": "v"}, node))
-
-
-def workload(stack, name="a"):
-    return next(each.object for each in stack.workloads if each.name == name)
-
-
-def pod(stack, name="a"):
-    return workload(stack, name)["spec"]["template"]["spec"]
-
-
-def bind(source, **more):
-    return {"volumes": [{"type": "bind", "source": source, "target": "/t", **more}]}
-
-
-def named(stack, kind):
-    return {name: obj for (its_kind, name), obj in stack.objects.items() if its_kind == kind}
 
 
 @pytest.mark.parametrize(
@@ -349,3 +314,158 @@ def test_pruning_spares_claims_and_what_a_rollback_needs():
         ("Service", "s"),
         ("Deployment", "b"),
     ]
+
+
+def restart_policy(condition, **more):
+    return {"deploy": {"restart_policy": {"condition": condition, **more}}}
+
+
+PORT = {"ports": [{"target": 80, "published": "8080"}]}
+CHECK = {"healthcheck": {"test": ["CMD", "true"]}}
+
+
+@pytest.mark.parametrize(
+    ("keys", "kind", "policy", "retries"),
+    [
+        ({}, "Deployment", None, None),
+        ({"restart": "unless-stopped"}, "Deployment", None, None),
+        ({"restart": "no"}, "Job", "Never", 0),
+        ({"restart": "no", **PORT}, "Job", "Never", 0),
+        ({"restart": "always", **restart_policy("none")}, "Job", "Never", 0),
+        ({"restart": "on-failure"}, "Job", "OnFailure", 2**31 - 1),
+        ({"restart": "on-failure:3"}, "Job", "Never", 3),
+        (restart_policy("on-failure", max_attempts=2), "Job", "Never", 2),
+        ({"restart": "on-failure", **PORT}, "Deployment", None, None),
+        ({"restart": "on-failure", **CHECK}, "Deployment", None, None),
+        ({"restart": "on-failure", "scale": 2}, "Deployment", None, None),
+    ],
+)
+def test_restart_decides_the_kind(keys, kind, policy, retries):
+    stack = stack_of({"a": keys})
+    made = workload(stack)
+    assert made["kind"] == kind
+    assert (pod(stack).get("restartPolicy"), made["spec"].get("backoffLimit")) == (policy, retries)
+    told = any("taken for a server" in note for note in stack.notes)
+    assert told == (kind == "Deployment" and keys.get("restart") == "on-failure")
+
+
+@pytest.mark.parametrize(
+    ("given", "policy"),
+    [(None, "IfNotPresent"), ("daily", "IfNotPresent"), ("always", "Always"), ("never", "Never")],
+)
+def test_a_restart_pulls_only_if_the_file_asks(given, policy):
+    stack = stack_of({"a": {"pull_policy": given} if given else {}})
+    assert pod(stack)["containers"][0]["imagePullPolicy"] == policy
+
+
+@pytest.mark.parametrize(("replicas", "stays_open"), [(1, True), (2, None)])
+def test_published_ports_show_the_client_and_ignore_the_health_check(replicas, stays_open):
+    ports = [*PORT["ports"], {"target": 81}]
+    services = named(stack_of({"a": {"ports": ports, "scale": replicas, **CHECK}}), "Service")
+    for name in ("a-published", "a-random"):
+        assert services[name]["spec"]["externalTrafficPolicy"] == "Local"
+        assert services[name]["spec"].get("publishNotReadyAddresses") == stays_open
+
+
+@pytest.mark.parametrize(
+    ("keys", "values"),
+    [
+        ({}, ["0"]),
+        ({"sysctls": {"net.ipv4.ip_unprivileged_port_start": "80"}}, ["80"]),
+        ({"network_mode": "host"}, []),
+    ],
+)
+def test_every_user_may_listen_on_low_ports(keys, values):
+    sysctls = pod(stack_of({"a": keys})).get("securityContext", {}).get("sysctls", ())
+    assert [each["value"] for each in sysctls] == values
+
+
+def test_a_sysctl_of_the_whole_node_is_refused():
+    (only,) = stack_of({"a": {"sysctls": {"vm.max_map_count": "1"}}}).refusals
+    assert "vm.max_map_count holds for a whole node" in only
+
+
+@pytest.mark.parametrize(
+    ("keys", "fields"),
+    [
+        ({"hostname": "mail"}, {"hostname": "mail"}),
+        ({"hostname": "Mail.example.com"}, {"hostnameOverride": "mail.example.com"}),
+        ({"hostname": "mail", "domainname": "a.test"}, {"hostnameOverride": "mail.a.test"}),
+        ({"hostname": "a_b"}, {}),
+        ({"hostname": "a.b", "network_mode": "host"}, {}),
+    ],
+)
+def test_host_names(keys, fields):
+    spec = pod(stack_of({"a": keys}))
+    assert {key: value for key, value in spec.items() if key.startswith("hostname")} == fields
+
+
+@pytest.mark.parametrize(
+    ("update", "ready_s"),
+    [
+        ({"failure_action": "rollback"}, 30),
+        ({"failure_action": "rollback", "monitor": "2s"}, 2),
+        ({}, None),
+    ],
+)
+def test_an_update_that_can_be_rolled_back_is_monitored(update, ready_s):
+    stack = stack_of({"a": {"deploy": {"update_config": update}}})
+    assert workload(stack)["spec"].get("minReadySeconds") == ready_s
+
+
+def test_a_service_in_the_hosts_network_runs_beside_loopback_ports():
+    loopback = {"ports": [{"target": 80, "published": "81", "host_ip": "127.0.0.1"}]}
+    proxy = {"network_mode": "host", "command": ["--to=localhost:8080"]}
+    elsewhere = {"deploy": {"placement": {"constraints": ["node.hostname==n2"]}}}
+    stack = stack_of(
+        {"a": proxy, "b": loopback | bind("/p/data"), "c": PORT, "d": {}, "e": loopback | elsewhere}
+    )
+    assert "'values': ['a', 'b', 'c']" in str(pod(stack)["affinity"]["podAffinity"])
+    assert pod(stack, "c")["containers"][0]["ports"][0]["hostIP"] == "127.0.0.1"
+    assert "affinity" not in pod(stack, "d")
+    # Whichever starts first goes to the node that has the data.
+    claims = [[v["persistentVolumeClaim"] for v in pod(stack, it)["volumes"]] for it in "abc"]
+    assert claims[0] == claims[1] == claims[2]
+
+
+@pytest.mark.parametrize("mode", ["service:vpn", "container:tunnel"])
+@pytest.mark.parametrize("condition", [STARTED, HEALTHY])
+def test_a_service_in_anothers_network_is_a_container_of_its_pod(mode, condition):
+    guest = {"network_mode": mode, "depends_on": {"vpn": {"condition": condition}, "db": {}}}
+    stack = stack_of(
+        {
+            "guest": guest | bind("/p/data"),
+            "vpn": {"container_name": "tunnel", **CHECK},
+            "db": {},
+            "last": {"depends_on": {"guest": {}}},
+        }
+    )
+    assert stack.refusals == []
+    needs = {each.name: each.needs for each in stack.workloads}
+    assert needs == {"db": {}, "vpn": {"db": STARTED}, "last": {"vpn": STARTED}}
+    spec = pod(stack, "vpn")
+    sidecars = spec.get("initContainers", [])
+    assert [each["name"] for each in sidecars + spec["containers"]] == ["vpn", "guest"]
+    assert ["startupProbe" in each for each in sidecars] == ([True] if condition == HEALTHY else [])
+    assert spec["containers"][-1]["volumeMounts"][0]["name"] == spec["volumes"][0]["name"]
+
+
+@pytest.mark.parametrize(
+    ("services", "reason"),
+    [
+        ({"a": {"network_mode": "container:other"}}, "add its service to the file"),
+        ({"a": {"network_mode": "service:b", "restart": "no"}, "b": {}}, "a pod of its own"),
+        ({"a": {"network_mode": "service:b"}, "b": {"restart": "no"}}, "restart: always"),
+        (
+            {
+                "a": {"network_mode": "service:b", "depends_on": {"c": {}}},
+                "b": {},
+                "c": {"depends_on": {"b": {}}},
+            },
+            "wait for each other",
+        ),
+    ],
+)
+def test_a_network_that_cannot_be_shared(services, reason):
+    (only,) = stack_of(services).refusals
+    assert reason in only

@@ -29,6 +29,7 @@ async def configz(agent: Agent, resources: ResourceSettings | None) -> Json:
         "cgroupsPerQOS": True,
         "seccompDefault": pods.seccomp_default == "RuntimeDefault",
         "singleProcessOOMKill": not pods.oom_group,
+        "allowedUnsafeSysctls": pods.allowed_unsafe_sysctls,
         "authentication": {
             "anonymous": {"enabled": False},
             "webhook": {"enabled": True, "cacheTTL": f"{AUTHENTICATED_S}s"},

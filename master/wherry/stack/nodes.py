@@ -1,0 +1,174 @@
+"""Compares a stack with the cluster's nodes, before anything is changed. Pure.
+
+What is not known, because the user may not read it or an agent does not tell, is no obstacle here.
+The deploy then stops at the first pod that fails.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from typing import Final
+
+import msgspec
+
+from wherry.agent.pod.isolation.sysctls import SAFE, dotted
+from wherry.api.objects import ObjectMeta
+from wherry.api.objects.pod import NodeSelector
+from wherry.api.objects.storage import SELECTED_NODE
+from wherry.stack.model import SERVICE, Object, Stack, Workload, containers
+from wherry.stack.progress import counts, key, shown
+from wherry.stack.storage import REQUIRED, has_data_on_node, pinned_node
+
+_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
+_LISTED_IMAGES: Final = 50
+"""A Node's status lists only so many."""
+
+
+def candidates(pod: Object, nodes: Iterable[Object]) -> list[Object]:
+    """Return the nodes that a pod's affinity and the nodes' taints allow."""
+    required = pod.get("affinity", {}).get("nodeAffinity", {}).get(REQUIRED)
+    selector = msgspec.convert(required, NodeSelector) if required else None
+    return [
+        node
+        for node in nodes
+        if selector is None or selector.matches(_meta(node))
+        if all(it["effect"] == "PreferNoSchedule" for it in node["spec"].get("taints", ()))
+    ]
+
+
+def stay(stack: Stack, actual: Iterable[Object], pods: Sequence[Object]) -> None:
+    """Let the next pods of a service prefer its present nodes, if its files or ports are theirs.
+
+    It is a preference, because the path may be a network file system that all nodes have. It changes
+    only together with the rest of the template, so it never causes a restart.
+    """
+    templates = {key(obj): obj["spec"]["template"] for obj in actual if obj["kind"] == "Deployment"}
+    for workload in stack.workloads:
+        if not _needs_its_node(workload, stack):
+            continue
+        old = templates.get(key(workload.object))
+        marks = workload.object["spec"]["template"]["metadata"]["annotations"]
+        if old and marks.items() <= old["metadata"].get("annotations", {}).items():
+            terms = old["spec"].get("affinity", {}).get("nodeAffinity", {}).get(_PREFERRED)
+        else:
+            own = [it for it in pods if it["metadata"]["labels"].get(SERVICE) == workload.name]
+            names = sorted({name for it in own if (name := it["spec"].get("nodeName"))})
+            fields = [{"key": "metadata.name", "operator": "In", "values": [it]} for it in names]
+            terms = [{"weight": 100, "preference": {"matchFields": [it]}} for it in fields]
+        if terms:
+            workload.pod.setdefault("affinity", {}).setdefault("nodeAffinity", {})[_PREFERRED] = (
+                terms
+            )
+
+
+def _needs_its_node(workload: Workload, stack: Stack) -> bool:
+    pod = workload.pod
+    if workload.object["kind"] == "DaemonSet" or pinned_node(pod):
+        return False
+    ports = (
+        any(("Service", f"{workload.name}-{it}") in stack.objects for it in ("published", "random"))
+        or any("ports" in it for it in containers(pod))
+        or "hostNetwork" in pod
+    )
+    return has_data_on_node(pod) or (ports and counts(workload.object)[1] == 1)
+
+
+def _meta(node: Object) -> ObjectMeta:
+    return ObjectMeta(name=node["metadata"]["name"], labels=node["metadata"].get("labels", {}))
+
+
+def unsafe_sysctls(workload: Workload) -> list[str]:
+    """Return the sysctls that a node must allow."""
+    sysctls = workload.pod.get("securityContext", {}).get("sysctls", ())
+    return [name for it in sysctls if (name := dotted(it["name"])) not in SAFE]
+
+
+def refused_sysctls(
+    stack: Stack, nodes: Sequence[Object], allowed: Mapping[str, Sequence[str]]
+) -> Iterator[str]:
+    """Name the nodes that would reject a pod; `allowed` has the patterns of those that told."""
+    for workload in stack.workloads:
+        needed = unsafe_sysctls(workload)
+        names = [node["metadata"]["name"] for node in candidates(workload.pod, nodes)]
+        refusing = [
+            name
+            for name in names
+            if name in allowed
+            and not all(any(fnmatchcase(it, rule) for rule in allowed[name]) for it in needed)
+        ]
+        if refusing:
+            yield (
+                f"{shown(workload.object)}: its sysctls are not allowed on {', '.join(refusing)}."
+                f" Start these nodes with `--kubelet-arg allowed-unsafe-sysctls={','.join(needed)}`,"
+                " or choose others with deploy.placement.constraints"
+            )
+
+
+def unknown_nodes(stack: Stack, nodes: Sequence[Object]) -> Iterator[str]:
+    """Name the workloads that are pinned to a node that does not exist."""
+    names = [node["metadata"]["name"] for node in nodes]
+    known = {*names, *(_meta(node).labels.get("kubernetes.io/hostname") for node in nodes)}
+    for workload in stack.workloads:
+        if (name := pinned_node(workload.pod)) and name not in known:
+            yield f"{shown(workload.object)}: there is no node {name}, only {', '.join(names)}"
+
+
+def missing_images(stack: Stack, nodes: Sequence[Object]) -> list[str]:
+    """Name the images with `pull_policy: never` that no node has."""
+    lists = [node.get("status", {}).get("images", ()) for node in nodes]
+    if any(len(images) >= _LISTED_IMAGES for images in lists):
+        return []
+    have = {_plain(name) for images in lists for image in images for name in image["names"]}
+    wanted = {
+        it["image"]: None
+        for workload in stack.workloads
+        for it in containers(workload.pod)
+        if it["imagePullPolicy"] == "Never"
+    }
+    return [
+        f"no node has the image {image}, and its pull_policy is never. Build or pull it, and run"
+        f" `docker save -o image.tar {image}` and `wherry image load image.tar`"
+        for image in wanted
+        if _plain(image) not in have
+    ]
+
+
+def _plain(image: str) -> str:
+    """Return `nginx:latest` for `nginx` and for `docker.io/library/nginx:latest`."""
+    if "@" in image:
+        return image.partition("@")[2]
+    name = image.removeprefix("docker.io/").removeprefix("library/")
+    return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
+
+
+def split_claims(stack: Stack, claims: Iterable[Object]) -> list[str]:
+    """Name the services that need one node, while their data lies on several."""
+    homes = {
+        claim["metadata"]["name"]: node
+        for claim in claims
+        if claim["spec"].get("storageClassName") == "local-path"
+        if (node := claim["metadata"].get("annotations", {}).get(SELECTED_NODE))
+    }
+    groups: dict[tuple[str, ...], dict[str, str]] = {}
+    for workload in stack.workloads:
+        places = groups.setdefault(_group(workload), {})
+        for volume in workload.pod.get("volumes", ()):
+            if (name := volume.get("persistentVolumeClaim", {}).get("claimName")) in homes:
+                places[f"the claim {name} is"] = homes[name]
+        if node := pinned_node(workload.pod):
+            places[f"{workload.name} must run"] = node
+    return [
+        f"{', '.join(group)} must run on one node, but "
+        + ", and ".join(f"{what} on {node}" for what, node in places.items())
+        + ". Give each service the claims of one node, and name that node in --node or"
+        " deploy.placement.constraints"
+        for group, places in groups.items()
+        if len(set(places.values())) > 1
+    ]
+
+
+def _group(workload: Workload) -> tuple[str, ...]:
+    for term in workload.pod.get("affinity", {}).get("podAffinity", {}).get(REQUIRED, ()):
+        for it in term["labelSelector"]["matchExpressions"]:
+            if it["key"] == SERVICE:
+                return tuple(it["values"])
+    return (workload.name,)

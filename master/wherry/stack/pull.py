@@ -1,0 +1,144 @@
+"""`wherry stack deploy --pull`: has the nodes pull the images once, before any service stops.
+
+Kubernetes pulls only for a pod, and `imagePullPolicy: Always` would do so at every restart too.
+A Job for each image and node therefore does the pull. Its command does not exist, so nothing of
+the image runs, and the cluster removes the Job even if the deploy is interrupted.
+"""
+
+import asyncio
+import json
+import math
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from wherry.api import kinds
+from wherry.api.errors import ConfigError, NotFoundError
+from wherry.client.rest import RestApi
+from wherry.stack.model import PULLED, SERVICE, Object, Stack, Workload, containers
+from wherry.stack.names import digest, printable
+from wherry.stack.nodes import candidates
+from wherry.stack.progress import statuses
+from wherry.stack.waiting import pull_failure
+
+_PULL: Final = "wherry.io/stack-pull"
+_POLL_S: Final = 1.0
+_KEEP_S: Final = 300
+
+_Pull = tuple[str, str]
+"""Image and node."""
+
+
+async def pull(
+    api: RestApi,
+    stack: Stack,
+    nodes: Sequence[Object],
+    pods: Sequence[Object],
+    *,
+    say: Callable[[str], None],
+    timeout_s: float,
+) -> None:
+    """Pull the images, and mark the workloads whose pods run others, so that they are replaced.
+
+    Raises:
+        ConfigError: a node cannot pull an image.
+    """
+    wanted = {it: None for workload in stack.workloads for it in _pulls(workload, nodes, pods)}
+    jobs: dict[str, _Pull] = {}
+    try:
+        for image, node in wanted:
+            body = json.dumps(_job(image, node, timeout_s)).encode()
+            made = json.loads(await api.create(kinds.JOB, body, stack.name))
+            jobs[made["metadata"]["name"]] = image, node
+        ids = await _image_ids(api, stack.name, jobs, say, timeout_s)
+    finally:
+        for name in jobs:
+            with suppress(NotFoundError):
+                await api.delete(kinds.JOB, name, stack.name, propagation="Background")
+    for workload in stack.workloads:
+        if stale := _stale(workload, pods, ids):
+            workload.object["spec"]["template"]["metadata"]["annotations"][PULLED] = digest(stale)
+
+
+def _own(workload: Workload, pods: Sequence[Object]) -> list[Object]:
+    return [pod for pod in pods if pod["metadata"]["labels"].get(SERVICE) == workload.name]
+
+
+def _pulls(workload: Workload, nodes: Sequence[Object], pods: Sequence[Object]) -> list[_Pull]:
+    """Return the pulls for every node that the workload's next pod may run on."""
+    names = [node["metadata"]["name"] for node in candidates(workload.pod, nodes)]
+    if any("persistentVolumeClaim" in it for it in workload.pod.get("volumes", ())):
+        here = {pod["spec"].get("nodeName") for pod in _own(workload, pods)}
+        names = [name for name in names if name in here] or names
+    images = [it["image"] for it in containers(workload.pod) if it["imagePullPolicy"] != "Never"]
+    return [(image, name) for image in images if "@" not in image for name in names]
+
+
+def _stale(workload: Workload, pods: Sequence[Object], ids: Mapping[_Pull, str]) -> list[list[str]]:
+    """Return pod, running image and pulled image of each container for which these differ."""
+    images = {it["name"]: it["image"] for it in containers(workload.pod)}
+    return [
+        [pod["metadata"]["name"], status["imageID"], new]
+        for pod in _own(workload, pods)
+        for status in statuses(pod)
+        if (new := ids.get((images.get(status["name"], ""), pod["spec"].get("nodeName", ""))))
+        and status.get("imageID", "") not in ("", new)
+    ]
+
+
+def _job(image: str, node: str, timeout_s: float) -> Object:
+    container = {
+        "name": "pull",
+        "image": image,
+        "imagePullPolicy": "Always",
+        "command": ["/wherry-only-pulls-this-image"],
+    }
+    pod = {
+        "nodeName": node,
+        "restartPolicy": "Never",
+        "automountServiceAccountToken": False,
+        "terminationGracePeriodSeconds": 0,
+        "containers": [container],
+    }
+    spec = {
+        "backoffLimit": 0,
+        "activeDeadlineSeconds": math.ceil(min(timeout_s, 86400)) + _KEEP_S,
+        "ttlSecondsAfterFinished": _KEEP_S,
+        "template": {"metadata": {"labels": {_PULL: "true"}}, "spec": pod},
+    }
+    return {"metadata": {"generateName": "pull-"}, "spec": spec}
+
+
+async def _image_ids(
+    api: RestApi,
+    namespace: str,
+    jobs: Mapping[str, _Pull],
+    say: Callable[[str], None],
+    timeout_s: float,
+) -> dict[_Pull, str]:
+    ids: dict[_Pull, str] = {}
+    deadline = asyncio.get_running_loop().time() + timeout_s
+    while missing := [it for it in jobs.values() if it not in ids]:
+        if asyncio.get_running_loop().time() > deadline:
+            raise _failed(missing[0], f"not done after {timeout_s:g} s")
+        await asyncio.sleep(_POLL_S)
+        pods = map(json.loads, (await api.list(kinds.POD, namespace, labels=_PULL)).items)
+        events = [json.loads(it) for it in (await api.list(kinds.EVENT, namespace)).items]
+        for pod in pods:
+            which = jobs.get(pod["metadata"]["labels"].get("batch.kubernetes.io/job-name", ""))
+            if which not in missing or which is None:
+                continue
+            if found := next((it["imageID"] for it in statuses(pod) if it.get("imageID")), ""):
+                ids[which] = found
+                say(f"{which[0]} pulled on {which[1]}")
+            elif why := pull_failure(pod, events):
+                raise _failed(which, why)
+    return ids
+
+
+def _failed(which: _Pull, why: str) -> ConfigError:
+    image, node = which
+    return ConfigError(
+        printable(f"the stack was not deployed: {node} did not pull {image}: {why}")
+        + "\n--pull leaves out the services with `pull_policy: never`"
+    )

@@ -1,0 +1,100 @@
+"""Which kind of workload a service's `restart` policy asks for. Pure.
+
+A Deployment restarts a container whenever it ends, so a service that may end for good is a Job:
+
+    awaited with service_completed_successfully; replicated-job     a Job
+    restart: "no"                                                   a Job
+    restart: on-failure                                             a Job, unless it is a server
+    any other, or no such key                                       a Deployment
+
+Many files give `on-failure` to all their services. One with ports, a health check, replicas or
+`update_config` is taken for a server. It stays a Deployment, because a Job has no rolling update,
+and would not bring it back after it has shut down cleanly with its node.
+"""
+
+from typing import Final
+
+from wherry.stack.model import COMPLETED, Keys, Project
+
+_UNLIMITED: Final = 2**31 - 1
+_AWAITED_RETRIES: Final = 6
+
+
+def kind_of(project: Project, name: str, service: Keys) -> str:
+    """Return `Job`, `Deployment` or `DaemonSet`."""
+    deploy = service.child("deploy")
+    mode = deploy.take("mode", "replicated")
+    if mode not in ("replicated", "global", "replicated-job"):
+        deploy.refuse("mode", f"{mode} is not supported")
+    if must_complete(project, name):
+        return "Job"
+    if mode == "global":
+        return "DaemonSet"
+    condition, _ = _policy(service)
+    ends = condition == "no" or (condition == "on-failure" and not _is_server(service))
+    return "Job" if ends else "Deployment"
+
+
+def must_complete(project: Project, name: str) -> bool:
+    """Tell whether a deploy waits for the service's end."""
+    services = project.model["services"]
+    return services[name].get("deploy", {}).get("mode") == "replicated-job" or any(
+        service.get("depends_on", {}).get(name, {}).get("condition") == COMPLETED
+        for service in services.values()
+    )
+
+
+def job_policy(project: Project, name: str, service: Keys) -> tuple[str, int]:
+    """Return the `restartPolicy` and the `backoffLimit` of a service's Job."""
+    condition, times = _policy(service)
+    if not must_complete(project, name):
+        _note(service, "a Job, which may end for good; give a server `restart: unless-stopped`")
+    if condition in ("no", ""):
+        return "Never", 0
+    times = service.child("deploy").child("restart_policy").take("max_attempts", times)
+    if str(times).isdecimal():  # with OnFailure, the last attempt would be stopped at its start
+        return "Never", int(times)
+    if must_complete(project, name):
+        return "Never", _AWAITED_RETRIES
+    return "OnFailure", _UNLIMITED
+
+
+def note_restarts(service: Keys) -> None:
+    """Say so if the container of a Deployment or DaemonSet has a policy that it cannot follow."""
+    condition, _ = _policy(service)
+    if condition in ("no", "on-failure"):
+        _note(service, "taken for a server, and restarted whenever it ends")
+
+
+def check_guest(project: Project, name: str, service: Keys, kind: str) -> None:
+    """Refuse a service whose end cannot be told from that of the pod that it runs in."""
+    if kind == "Job":
+        service.refuse("network_mode", "the other service may end; give it `restart: always`")
+    elif must_complete(project, name) or _policy(service)[0] == "no":
+        service.refuse(
+            "network_mode",
+            "a one-time service needs a pod of its own; remove the key, and use the other's name",
+        )
+    else:
+        note_restarts(service)
+
+
+def _note(service: Keys, text: str) -> None:
+    policy = service.child("deploy").child("restart_policy")
+    keys, key = (policy, "condition") if policy.values else (service, "restart")
+    keys.note(key, text)
+
+
+def _policy(service: Keys) -> tuple[str, str]:
+    """Return the condition, "" if there is none, and what follows `on-failure:`."""
+    policy = service.child("deploy").child("restart_policy")
+    condition, _, times = service.take("restart", "").partition(":")
+    condition = policy.take("condition", "any" if policy.values else condition)
+    return "no" if condition == "none" else condition, times
+
+
+def _is_server(service: Keys) -> bool:
+    deploy, check = service.values.get("deploy", {}), service.values.get("healthcheck", {})
+    checked = not check.get("disable") and check.get("test", ["NONE"]) != ["NONE"]
+    several = deploy.get("replicas", service.values.get("scale", 1)) > 1
+    return bool(checked or several or service.values.get("ports") or deploy.get("update_config"))

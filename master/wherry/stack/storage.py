@@ -1,0 +1,152 @@
+"""Finds the mounts that a deploy would give other storage. Pure.
+
+A claim's name follows from the whole file, so an edit in one service can change another's:
+
+    db: ./data/db                       the claim of ./data/db
+    db: ./data/db, backup: ./data       the folder db in the claim of ./data, which is empty
+
+A forgotten `--node` or `-c` does the same. Instead of listing such causes, the deploy compares what
+each container finds at each path, before and after.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from pathlib import PurePosixPath
+from typing import Final
+
+from wherry.stack.model import Object, Stack, containers
+from wherry.stack.mounts import is_of_system
+
+REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+_NODE_KEYS: Final = ("metadata.name", "kubernetes.io/hostname")
+REMEDY: Final = (
+    "A forgotten -c or --node does this, and so does a mount of a folder above another one: mount"
+    " the inner folders instead. `--change-storage SERVICE` allows it, and copies no data."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Storage:
+    """What a mount shows: the path `inner` of `source`. Only a durable one holds users' data."""
+
+    source: str
+    inner: PurePosixPath = PurePosixPath()  # noqa: RUF009 - immutable
+    durable: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.inner} in {self.source}" if self.inner.parts else self.source
+
+
+_Mounts = Mapping[PurePosixPath, _Storage]
+
+
+def changes(
+    stack: Stack, actual: Iterable[Object], claims: Collection[str], allowed: Collection[str]
+) -> list[str]:
+    """Return a line for each mount whose storage would change, except in the services `allowed`.
+
+    Args:
+        stack: What is to be deployed.
+        actual: The stack's workloads in the cluster.
+        claims: The names of the stack's claims in the cluster.
+        allowed: Names of containers.
+    """
+    before = dict(it for obj in actual for it in _by_container(obj["spec"]["template"]["spec"]))
+    after = dict(it for workload in stack.workloads for it in _by_container(workload.pod))
+    lines: list[str] = []
+    for name, mounts in after.items():
+        if name not in allowed:
+            found = _compare(before[name], mounts) if name in before else ()
+            lines += [f"service {name}: {line}" for line in found]
+    return lines or [*_abandoned(stack, claims, allowed)]
+
+
+def has_data_on_node(pod: Object) -> bool:
+    """Tell whether a pod mounts a path of its node that is no part of the system."""
+    paths = [it["hostPath"]["path"] for it in pod.get("volumes", ()) if "hostPath" in it]
+    return not all(map(is_of_system, paths))
+
+
+def _abandoned(stack: Stack, claims: Collection[str], allowed: Collection[str]) -> Iterator[str]:
+    """Find a new claim for data that an unused one holds, as after `wherry stack rm` and an edit."""
+    unused = {name for name in claims if ("PersistentVolumeClaim", name) not in stack.objects}
+    mounts = dict(it for workload in stack.workloads for it in _by_container(workload.pod))
+    for claim, earlier in stack.earlier.items():
+        users = [
+            (name, path)
+            for name, own in mounts.items()
+            for path, found in own.items()
+            if found.source == _claim(claim)
+        ]
+        old = ", ".join(sorted(unused & earlier))
+        if old and claim not in claims and not any(name in allowed for name, _ in users):
+            for name, path in users:
+                yield f"service {name}: {path} would be in the new claim {claim}, and not in {old}"
+
+
+def _claim(name: str) -> str:
+    return f"the claim {name}"
+
+
+def _compare(before: _Mounts, after: _Mounts) -> Iterator[str]:
+    for path in sorted({*before, *after}):
+        old, new = _at(before, path), _at(after, path)
+        if old is None or old == new:
+            continue
+        if path not in after:  # the same storage may be mounted at another path instead
+            moved = old in (after[it] for it in after if it not in before)
+            changed = old.durable and not moved
+        elif path not in before:  # it hides a part of an outer mount
+            changed = old.durable and after[path].durable
+        else:
+            changed = True
+        if changed:
+            yield f"{path} is {old}, and would be {new or 'a folder of the image'}"
+
+
+def _at(mounts: _Mounts, path: PurePosixPath) -> _Storage | None:
+    for target in (path, *path.parents):
+        if found := mounts.get(target):
+            return replace(found, inner=found.inner / path.relative_to(target))
+    return None
+
+
+def _by_container(pod: Object) -> Iterator[tuple[str, _Mounts]]:
+    volumes = {volume["name"]: volume for volume in pod.get("volumes", ())}
+    for container in containers(pod):
+        yield (
+            container["name"],
+            {
+                PurePosixPath(it["mountPath"]): _storage(
+                    volumes[it["name"]], it.get("subPath", ""), pod
+                )
+                for it in container.get("volumeMounts", ())
+            },
+        )
+
+
+def _storage(volume: Object, sub_path: str, pod: Object) -> _Storage:
+    inner = PurePosixPath(sub_path)
+    match volume:
+        case {"persistentVolumeClaim": {"claimName": name}}:
+            return _Storage(_claim(name), inner, durable=True)
+        case {"nfs": {"server": server, "path": path}}:
+            return _Storage(f"the NFS server {server}", path / inner, durable=True)
+        case {"hostPath": {"path": path}} if is_of_system(path):
+            return _Storage("its node", path / inner)
+        case {"hostPath": {"path": path}}:
+            node = pinned_node(pod)
+            return _Storage(f"the node {node}" if node else "its node", path / inner, durable=True)
+        case {"emptyDir": _}:
+            return _Storage("a temporary folder")
+    return _Storage("a copy of files")
+
+
+def pinned_node(pod: Object) -> str:
+    """Return the one node that a pod's affinity names; "" if there is none."""
+    required = pod.get("affinity", {}).get("nodeAffinity", {}).get(REQUIRED, {})
+    for term in required.get("nodeSelectorTerms", ()):
+        for it in (*term.get("matchFields", ()), *term.get("matchExpressions", ())):
+            if it["key"] in _NODE_KEYS and it["operator"] == "In":
+                return str(it["values"][0])
+    return ""

@@ -1,0 +1,310 @@
+"""Decides when a deploy has succeeded, and when further waiting is useless. Pure.
+
+It has succeeded when all services have run for `SETTLE_S` without a restart, and all published
+ports have addresses. A container without a health check is ready as soon as it starts, so one look
+would not notice that it crashes three seconds later.
+
+Some troubles never pass, such as an image that the registry does not have. Others usually pass at
+once, such as a pod that no node takes while its predecessor ends. Each `_Trouble` says for how long
+it is borne. Crashes are counted instead: many programs exit until their database answers.
+"""
+
+import math
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from wherry.api.load_balancer import CONDITION
+from wherry.stack.model import COMPLETED, HEALTHY, SERVICE, Object, Workload
+from wherry.stack.progress import failure, key, pods_of, reached, shown, statuses
+
+SETTLE_S: Final = 10.0
+_BRIEF_S: Final = 15.0
+"""Enough for a controller to notice this deploy's changes."""
+_LONG_S: Final = 60.0
+_PULL_S: Final = 180.0
+"""A pod shows the last failure while the next attempt downloads."""
+_FOR_EVER: Final = math.inf
+"""Only `--timeout` ends the wait."""
+_BEGUN: Final = ("Pulling", "Pulled")
+"""A pod with one of these Events has its volumes and its sandbox."""
+_RESTARTS: Final = 4
+"""The fifth crash comes after 70 s of back-off."""
+_NO_IMAGE: Final = re.compile(r"not found|denied|unauthorized|does not exist", re.IGNORECASE)
+_LOAD: Final = "correct the name, push the image, or give it to the nodes with `wherry image load`"
+_POOL: Final = (
+    "publish another port, or give the load balancer a pool: kubectl -n kube-system create"
+    " configmap wherry-load-balancer --from-literal=addresses=FIRST-LAST"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """One look at the stack: its workloads and Services by kind and name, pods, and Events."""
+
+    objects: Mapping[tuple[str, str], Object]
+    pods: Sequence[Object] = ()
+    events: Sequence[Object] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """The object that ends the deploy, and why. `rejected`: nodes refuse its pods at once."""
+
+    object: Object
+    why: str
+    rejected: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Trouble:
+    text: str
+    patience_s: float
+    rejected: bool = False
+
+
+@dataclass(slots=True)
+class Wait:
+    """The state of one deploy's waiting.
+
+    Attributes:
+        conditions: Those of `depends_on` that each workload has fulfilled at some time.
+        late: What was not ready at the last look, and what is known about the cause.
+        failure: Set when the deploy must stop.
+        settled: All is ready, and has been so for long enough.
+    """
+
+    conditions: dict[str, set[str]] = field(default_factory=dict)
+    late: list[Failure] = field(default_factory=list)
+    failure: Failure | None = None
+    settled: bool = False
+    _since: dict[tuple[str, str], float] = field(default_factory=dict)
+    _excused: dict[tuple[str, str], int] = field(default_factory=dict)
+    _old_deadlines: dict[tuple[str, str], list[Object]] = field(default_factory=dict)
+    _calm: tuple[object, float] | None = None
+
+    def fulfils(self, needs: Mapping[str, str]) -> bool:
+        """Tell whether these workloads have reached these conditions."""
+        return all(need in self.conditions.get(name, ()) for name, need in needs.items())
+
+    def look(
+        self, now: float, applied: Sequence[Workload], services: Sequence[Object], seen: Seen
+    ) -> list[str]:
+        """Judge the workloads that were applied, and the load balancers; return lines to print."""
+        lines: list[str] = []
+        self.late = []
+        own: dict[str, list[Object]] = {}
+        ended, starting = set(), False
+        for workload in applied:
+            actual = self._current(seen.objects.get(key(workload.object)))
+            if actual is None or failure(workload.object, actual):
+                self.failure = _lost(workload, actual, seen)
+                return lines
+            own[workload.name] = pods = pods_of(actual, seen.pods)
+            now_true = reached(actual, pods)
+            so_far = self.conditions.setdefault(workload.name, set())
+            lines += _news(workload, now_true - so_far)
+            so_far |= now_true
+            ready = (COMPLETED if workload.awaited else HEALTHY) in now_true
+            crashed = any(_last_end(it) for pod in pods for it in statuses(pod))
+            if COMPLETED in now_true:
+                ended.add(workload.name)
+            elif not crashed and (not ready or actual["kind"] == "Job"):
+                starting = True
+            if ready:
+                self._since.pop(key(actual), None)
+            else:
+                self._bear(now, actual, [*_troubles(actual, pods, seen.events)])
+        for workload in applied:
+            if workload.name not in ended:
+                self._count_crashes(workload, own[workload.name], excused=starting)
+        running = not self.late
+        for service in services:
+            name = service["spec"]["selector"][SERVICE]
+            idle = name in ended or (running and not own[name])  # no node would be listed
+            trouble = _unpublished(seen.objects.get(key(service)), running=running)
+            if trouble and not idle:
+                self._bear(now, service, [trouble])
+        self._settle(now, [pod for name in own.keys() - ended for pod in own[name]])
+        return lines
+
+    def _current(self, workload: Object | None) -> Object | None:
+        """Leave out a progress deadline that had passed before this deploy; its cause may be gone."""
+        if workload is None or "status" not in workload:
+            return workload
+        conditions = workload["status"].get("conditions", ())
+        passed = [it for it in conditions if it.get("reason") == "ProgressDeadlineExceeded"]
+        old = self._old_deadlines.setdefault(key(workload), passed)
+        conditions = [it for it in conditions if it not in old]
+        return workload | {"status": workload["status"] | {"conditions": conditions}}
+
+    def _bear(self, now: float, obj: Object, troubles: Sequence[_Trouble]) -> None:
+        worst = min(troubles, key=lambda it: it.patience_s, default=_Trouble("", _FOR_EVER))
+        found = Failure(obj, worst.text, worst.rejected)
+        self.late.append(found)
+        if worst.patience_s == _FOR_EVER:
+            self._since.pop(key(obj), None)
+        elif now - self._since.setdefault(key(obj), now) >= worst.patience_s:
+            self.failure = self.failure or found
+
+    def _count_crashes(self, workload: Workload, pods: Sequence[Object], *, excused: bool) -> None:
+        """Fail on a container that keeps ending; `excused` while it may wait for another service."""
+        for pod in pods:
+            for status in statuses(pod):
+                at, count = (pod["metadata"]["name"], status["name"]), status.get("restartCount", 0)
+                if excused or at not in self._excused:
+                    self._excused[at] = count
+                end = _last_end(status)
+                if not end or "running" in status["state"] or _has_succeeded(pod, status):
+                    continue
+                hopeless = end["exitCode"] == 0 or end.get("reason") == "StartError"
+                if count >= (2 if hopeless else _RESTARTS) and count > self._excused[at]:
+                    self.failure = self.failure or Failure(workload.object, _crash(pod, status))
+
+    def _settle(self, now: float, pods: Sequence[Object]) -> None:
+        runs = {
+            (pod["metadata"]["name"], it["name"], it.get("restartCount", 0))
+            for pod in pods
+            for it in statuses(pod)
+        }
+        if self.late:
+            self._calm = None
+        elif self._calm is None or self._calm[0] != runs:
+            self._calm = runs, now
+        self.settled = self._calm is not None and (not runs or now - self._calm[1] >= SETTLE_S)
+
+
+def _news(workload: Workload, conditions: set[str]) -> list[str]:
+    if COMPLETED in conditions:
+        return [f"{shown(workload.object)} is complete"]
+    if HEALTHY in conditions and not workload.awaited:
+        return [f"{shown(workload.object)} is {'running' if workload.is_job else 'ready'}"]
+    return []
+
+
+def _lost(workload: Workload, actual: Object | None, seen: Seen) -> Failure:
+    """Return the failure of a workload that has failed for good, with what its pods say."""
+    why = failure(workload.object, actual)
+    pods = pods_of(workload.object, seen.pods)
+    causes = [it.text for it in _troubles(workload.object, pods, seen.events)]
+    return Failure(workload.object, ": ".join([why.rstrip("."), *causes[-1:]]))
+
+
+def _last_end(status: Object) -> Object | None:
+    """Return how a container that is meant to run last ended."""
+    end: Object | None = status.get("state", {}).get("terminated")
+    if end and end["exitCode"] == 0 and not status.get("restartCount"):
+        return None  # an init container, or a Job's
+    return end or status.get("lastState", {}).get("terminated")
+
+
+def _has_succeeded(pod: Object, status: Object) -> bool:
+    restarted = pod["spec"].get("restartPolicy", "Always") == "Always"
+    return not restarted and status["state"].get("terminated", {}).get("exitCode") == 0
+
+
+def _crash(pod: Object, status: Object) -> str:
+    end, name = _last_end(status) or {}, pod["metadata"]["name"]
+    text = f"container {status['name']} ended with exit code {end['exitCode']}"
+    if end["exitCode"] == 0:
+        return f'{text}, and was started again; if it is to run once, give it restart: "no"'
+    said = [it for it in (end.get("reason"), end.get("message")) if it and it != "Error"]
+    text += f" ({': '.join(said)})" if said else ""
+    where = f"-n {pod['metadata']['namespace']} {name} -c {status['name']}"
+    return f"{text}; its output: kubectl logs {where}"
+
+
+def _troubles(
+    workload: Object, pods: Sequence[Object], events: Sequence[Object]
+) -> Iterator[_Trouble]:
+    for condition in workload.get("status", {}).get("conditions", ()):
+        if (condition["type"], condition["status"]) == ("ReplicaFailure", "True"):
+            yield _Trouble(condition.get("message", ""), _BRIEF_S)
+    if workload["kind"] != "Deployment" and not pods:  # the others report it only in an Event
+        for event in _events_of(workload, events):
+            if event.get("reason") == "FailedCreate":
+                yield _Trouble(event.get("message", ""), _BRIEF_S)
+    for pod in pods:
+        yield from _pod_troubles(pod, events)
+
+
+def _events_of(obj: Object, events: Sequence[Object]) -> list[Object]:
+    uid = obj["metadata"].get("uid")
+    own = [event for event in events if event["involvedObject"].get("uid") == uid]
+    return sorted(own, key=lambda event: event.get("lastTimestamp") or "")
+
+
+def _pod_troubles(pod: Object, events: Sequence[Object]) -> Iterator[_Trouble]:
+    status, own = pod.get("status", {}), _events_of(pod, events)
+    if status.get("phase") == "Failed" and status.get("reason"):
+        text = f"{status['reason']} on node {pod['spec'].get('nodeName')}: {status.get('message')}"
+        if status["reason"] == "SysctlForbidden":
+            remedy = "start the node with --kubelet-arg allowed-unsafe-sysctls=NAME"
+            yield _Trouble(f"{text}; {remedy}", 0, rejected=True)
+        else:  # such as an eviction: the next pod may fare better
+            yield _Trouble(text, _FOR_EVER)
+        return
+    for condition in status.get("conditions", ()):
+        if (condition["type"], condition.get("reason")) == ("PodScheduled", "Unschedulable"):
+            yield _Trouble(f"no node takes its pod: {condition.get('message')}", _LONG_S)
+    if status.get("phase") == "Pending" and not any(e.get("reason") in _BEGUN for e in own):
+        for event in reversed(own):
+            if event.get("reason") in ("FailedMount", "FailedCreatePodSandBox"):
+                yield _Trouble(event.get("message", ""), _LONG_S)
+    yield from _container_troubles(pod, own)
+
+
+def _container_troubles(pod: Object, own: Sequence[Object]) -> Iterator[_Trouble]:
+    """`own` are the pod's Events."""
+    for container in statuses(pod):
+        waiting = container.get("state", {}).get("waiting", {})
+        reason, message = waiting.get("reason", ""), waiting.get("message", "")
+        if reason in ("InvalidImageName", "ErrImageNeverPull"):
+            yield _Trouble(f"{message}; {_LOAD}", 0)
+        elif reason in ("ErrImagePull", "ImagePullBackOff"):
+            prefix = f'Failed to pull image "{container["image"]}"'  # the back-off hides the cause
+            said = [e["message"] for e in own if e.get("message", "").startswith(prefix)]
+            text = said[-1] if said else message
+            final = _NO_IMAGE.search(text.replace(container["image"], ""))
+            yield _Trouble(f"{text}; {_LOAD}", 0) if final else _Trouble(text, _PULL_S)
+        elif reason.endswith("Error"):
+            yield _Trouble(f"container {container['name']}: {reason}: {message}", _BRIEF_S)
+        elif _last_end(container) and not _has_succeeded(pod, container):
+            yield _Trouble(_crash(pod, container), _FOR_EVER)
+        elif "running" in container.get("state", {}) and not container.get("ready"):
+            yield _Trouble(f"container {container['name']} fails its health check", _FOR_EVER)
+
+
+def pull_failure(pod: Object, events: Sequence[Object]) -> str:
+    """Return why a pod that only pulls an image has failed to do so; "" if it has not."""
+    return next((it.text for it in _pod_troubles(pod, events) if it.patience_s != _LONG_S), "")
+
+
+def _unpublished(service: Object | None, *, running: bool) -> _Trouble | None:
+    """Return why a LoadBalancer Service has no address for one of its ports."""
+    if service is None:
+        return _Trouble("it was deleted", 0)
+    status = service.get("status", {})
+    addresses = status.get("loadBalancer", {}).get("ingress") or ()
+    if addresses:
+        return _unserved(service["spec"]["ports"], addresses[0].get("ports", ()))
+    condition = next((it for it in status.get("conditions", ()) if it["type"] == CONDITION), None)
+    if condition is None:  # another controller's matter
+        return _Trouble("no load balancer has given it an address", _FOR_EVER)
+    text = f"it has no address: {condition['message']}"
+    if condition["reason"] == "NoNode":  # until its pod runs
+        return _Trouble(text, _LONG_S if running else _FOR_EVER)
+    return _Trouble(f"{text}; {_POOL}" if condition["reason"] == "PortConflict" else text, _BRIEF_S)
+
+
+def _unserved(ports: Sequence[Object], listed: Sequence[Object]) -> _Trouble | None:
+    """Compare a Service's ports with those of its address, which other controllers do not list."""
+    errors = {(it["port"], it["protocol"]): it.get("error") for it in listed}
+    for port in ports if listed else ():
+        at, name = (port["port"], port["protocol"]), f"port {port['port']}/{port['protocol']}"
+        if at not in errors:
+            return _Trouble(f"{name} has no address", _FOR_EVER)
+        if errors[at]:
+            return _Trouble(f"{name} is taken or reserved; {_POOL}", _BRIEF_S)
+    return None

@@ -1,0 +1,36 @@
+"""Stacks from the parser's normal form, for tests that need no parser."""
+
+from wherry.stack.convert import convert
+from wherry.stack.model import File, Folder, Missing, Project, Unusable
+
+LOCAL = {
+    "/p/app.conf": File(b"a=1"),
+    "/p/conf": Folder({"sub/run me.sh": File(b"\xff", executable=True)}),
+    "/p/empty": Folder({}),
+    "/p/data": Missing(),
+    "/p/data/db": Missing(),
+    "/p/gone.yaml": Missing(),
+    "/p/big": Unusable("is too large"),
+}
+
+
+def stack_of(services, *, node="", local=LOCAL, directory="/p", more=None, **top):
+    model = {"services": {name: {"image": "x", **keys} for name, keys in services.items()}, **top}
+    local = {} if node and not more else local
+    return convert(Project("s", model, directory, local, {"V": "v"}, node, **(more or {})))
+
+
+def workload(stack, name="a"):
+    return next(each.object for each in stack.workloads if each.name == name)
+
+
+def pod(stack, name="a"):
+    return workload(stack, name)["spec"]["template"]["spec"]
+
+
+def bind(source, **more):
+    return {"volumes": [{"type": "bind", "source": source, "target": "/t", **more}]}
+
+
+def named(stack, kind):
+    return {name: obj for (its_kind, name), obj in stack.objects.items() if its_kind == kind}
