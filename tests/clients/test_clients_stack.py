@@ -1,16 +1,23 @@
 """`wherry stack` with Docker Compose's parser, against a hollow cluster."""
 
+import os
+import subprocess
+import sys
+
 import pytest
 import yaml
 from click.testing import CliRunner
 
+from support import released
 from support.clients.stack import path_with_compose, write
-from support.clusters.hollow import until
+from support.clusters.hollow import hollow_cluster, until
 from wherry.api.errors import ConfigError
 from wherry.cli.stack import command
 
 pytestmark = pytest.mark.integration
 
+BEFORE_STORAGE_CHECK = "1dd1378a"
+SOURCES_OF_STACK = ("master/wherry/stack", "master/wherry/cli/stack.py")
 FIRST = """
 services:
   my_db:
@@ -189,3 +196,182 @@ def test_convert_names_what_it_read(stack):
     (container,) = deployment["spec"]["template"]["spec"]["containers"]
     assert container["args"] == ["y", "1e3", "$$A"]
     assert container["env"] == [{"name": "A", "value": "t0ken"}]
+
+
+DATABASE = "services:\n  db: {image: db, volumes: [./data/db:/db]}\n"
+BACKUP = "  backup: {image: x, volumes: ['./data:/backup:ro']}\n"
+
+
+@pytest.fixture
+def deploy(stack, hollow, namespace):
+    """Deploy one file to the shared cluster."""
+
+    def run(text, *flags):
+        here = ("--kubeconfig", hollow.kubeconfig, namespace)
+        return stack("deploy", *flags, *here, files={"compose.yaml": text}).output
+
+    return run
+
+
+def items(cluster, namespace, plural):
+    groups = {"deployments": "apis/apps/v1", "jobs": "apis/batch/v1"}
+    path = f"/{groups.get(plural, 'api/v1')}/namespaces/{namespace}/{plural}"
+    return cluster.ask(path)[1]["items"]
+
+
+def volumes(cluster, namespace):
+    """Return the volumes of each Deployment."""
+    return {
+        it["metadata"]["name"]: it["spec"]["template"]["spec"].get("volumes")
+        for it in items(cluster, namespace, "deployments")
+    }
+
+
+def test_a_new_service_does_not_move_the_database(deploy, stack, hollow, namespace):
+    deploy(DATABASE, "-d")
+    before = volumes(hollow, namespace)
+    for flags in ([], ["--dry-run"], ["--change-storage=backup"]):
+        with pytest.raises(ConfigError, match=r"service db: /db is the claim data-db-\w+, and"):
+            deploy(DATABASE + BACKUP, "-d", *flags)
+    assert volumes(hollow, namespace) == before
+    assert len(items(hollow, namespace, "persistentvolumeclaims")) == 1
+
+    deploy(DATABASE + BACKUP.replace("./data:/backup", "./data/db:/backup/db"), "-d")
+    assert volumes(hollow, namespace) == {"db": before["db"], "backup": before["db"]}
+
+    stack("rm", "--kubeconfig", hollow.kubeconfig, namespace)
+    with pytest.raises(ConfigError, match=r"service db: /db would be in the new claim"):
+        deploy(DATABASE + BACKUP, "-d")
+    deploy(DATABASE + BACKUP, "-d", "--change-storage=db")
+    assert volumes(hollow, namespace)["db"] != before["db"]
+
+
+def test_a_read_only_mount_of_an_empty_claim_is_refused(deploy, stack, hollow, namespace):
+    text = service("volumes: ['/mnt/media:/media:ro', './a.conf:/a', 'shows:/shows:ro']")
+    text += "volumes: {shows: }"
+    with pytest.raises(ConfigError, match="/media would stay empty"):
+        stack("convert", "s", files={"compose.yaml": text, "a.conf": "a"})
+    with pytest.raises(ConfigError, match=r"(?s)--node-path /mnt/media.*the claim shows, and set"):
+        deploy(text, "-d")
+    assert volumes(hollow, namespace) == {}
+
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim = {"metadata": {"name": "shows"}, "spec": spec}
+    hollow.ask(f"/api/v1/namespaces/{namespace}/persistentvolumeclaims", method="POST", body=claim)
+    text = text.replace("{shows: }", "{shows: {external: true, name: shows}}")
+    node = hollow.ask("/api/v1/nodes")[1]["items"][0]["metadata"]["name"]
+    with pytest.raises(ConfigError, match="there is no node typo"):
+        deploy(text, "-d", "--node=typo", "--node-path=/mnt/media")
+    with pytest.raises(ConfigError, match="no service mounts /mnt/typo"):
+        deploy(text, "-d", f"--node={node}", "--node-path=/mnt/typo")
+    deploy(text, "-d", f"--node={node}", "--node-path=/mnt/media")
+    kinds = [key for it in volumes(hollow, namespace)["a"] for key in it if key != "name"]
+    assert kinds == ["hostPath", "configMap", "persistentVolumeClaim"]
+
+
+def test_claims_of_the_last_release_keep_their_names(deploy, hollow, namespace, tmp_path):
+    text = service("restart: 'no', volumes: [./data:/a, plain:/b, renamed:/c, /d, '/media:/e:ro']")
+    text += f"volumes: {{plain: , renamed: {{name: {namespace}_db_data}}}}"
+    write(tmp_path, {"p/compose.yaml": text})
+    write(tmp_path / "old", released.texts(BEFORE_STORAGE_CHECK, *SOURCES_OF_STACK))
+    paths = [tmp_path / "old/master", tmp_path / "old/master/wherry/cli"]
+    subprocess.run(
+        [
+            *(sys.executable, "-c", "import stack; stack.command()", "deploy", "--detach"),
+            *("-c", tmp_path / "p/compose.yaml", "--kubeconfig", hollow.kubeconfig, namespace),
+        ],
+        env={"PATH": path_with_compose(), "PYTHONPATH": os.pathsep.join(map(str, paths))},
+        check=True,
+    )
+    before = volumes(hollow, namespace)["a"]
+    assert before[2]["persistentVolumeClaim"]["claimName"] == f"{namespace}-db-data"
+    deploy(text, "-d")
+    (job,) = items(hollow, namespace, "jobs")
+    assert job["spec"]["template"]["spec"]["volumes"] == before
+    assert len(items(hollow, namespace, "persistentvolumeclaims")) == 5
+
+
+def test_a_job_that_still_runs_is_left_alone(deploy, hollow, namespace):
+    text = service("restart: on-failure")
+    deploy(text, "-d")
+    until(lambda: items(hollow, namespace, "jobs")[0]["status"].get("ready"), "its pod")
+    assert "job/a unchanged" in deploy(text, "-d")
+    assert "job/a created" in deploy(text.replace("image: x", "image: y"), "-d")
+
+
+def test_pull_asks_the_nodes_before_it_changes_anything(deploy, hollow, namespace):
+    assert deploy(service("restart: always"), "-d", "--pull").count("x pulled on") == 3
+    with pytest.raises(ConfigError, match=r"did not pull does-not-exist/x: .*not found"):
+        deploy("services: {b: {image: does-not-exist/x}}", "--pull")
+    assert [*volumes(hollow, namespace)] == ["a"]
+    assert items(hollow, namespace, "jobs") == []
+
+
+@pytest.mark.parametrize(
+    ("keys", "reason"),
+    [
+        ("sysctls: [net.ipv4.ip_forward=1]", "allowed-unsafe-sysctls=net.ipv4.ip_forward`"),
+        ("build: ., pull_policy: never", "no node has the image x-local"),
+    ],
+)
+def test_what_the_nodes_cannot_do_is_refused_first(deploy, hollow, namespace, keys, reason):
+    with pytest.raises(ConfigError, match=reason):
+        deploy(service(keys).replace("image: x", "image: x-local"), "--timeout=0")
+    assert volumes(hollow, namespace) == {}
+
+
+@pytest.mark.release
+def test_nodes_that_allow_a_sysctl_run_its_service(stack, tmp_path):
+    files = {"compose.yaml": service("sysctls: [net.ipv4.ip_forward=1, net.core.somaxconn=9]")}
+    flag = "allowed-unsafe-sysctls=net.core.somaxconn,net.ipv4.ip_forward"
+    with hollow_cluster(tmp_path, "--kubelet-arg", flag) as cluster:
+        done = stack("deploy", "--kubeconfig", cluster.kubeconfig, "s", files=files)
+    assert "deployment/a is ready" in done.output
+
+
+def test_a_missing_image_ends_the_deploy(deploy):
+    with pytest.raises(ConfigError, match=r"given up: .*does-not-exist/x.* not found"):
+        deploy("services: {a: {image: does-not-exist/x}}", "--timeout=120")
+
+
+def test_a_port_without_an_address_ends_the_deploy(deploy):
+    with pytest.raises(ConfigError, match=r"service/a-published: .*port 22/TCP is reserved"):
+        deploy(service("ports: ['22:22', '3000:3000']"))
+
+
+def test_an_override_file_that_is_left_out_is_named(stack, tmp_path):
+    files = {"compose.yaml": service("init: true"), "compose.override.yaml": service("tty: true")}
+    assert "./compose.override.yaml is left out" in stack("convert", "s", files=files).stderr
+    both = stack("convert", "-c", tmp_path / "p/compose.override.yaml", "s", files={})
+    assert not both.stderr
+    assert "tty: true" in both.stdout
+
+
+@pytest.mark.parametrize("name", [".env", "a.env", "sub/.env"])
+def test_variables_in_utf_16_are_refused_in_words(stack, tmp_path, name):
+    files = {"compose.yaml": "include: [sub/b.yaml]\n" + service("env_file: a.env"), "a.env": ""}
+    write(tmp_path / "p", files | {"sub/b.yaml": "services: {b: {image: x}}"})
+    (tmp_path / "p" / name).write_text("A=1\r\n", encoding="utf-16")
+    with pytest.raises(ConfigError, match=f"{name}: it is UTF-16; save the file as UTF-8"):
+        stack("convert", "s", files={})
+
+
+def test_a_service_with_a_path_of_its_node_stays_there(deploy, hollow, namespace):
+    text = service("volumes: ['v:/v']")
+    text += "volumes: {v: {driver_opts: {type: none, o: bind, device: /srv/v}}}"
+
+    def node_of(image):
+        pods = [it["spec"] for it in items(hollow, namespace, "pods")]
+        return next(
+            (it.get("nodeName") for it in pods if it["containers"][0]["image"] == image), ""
+        )
+
+    deploy(text, "-d")
+    first = until(lambda: node_of("x"), "its node")
+    assert "deployment/a unchanged" in deploy(text, "-d")
+    text = text.replace("image: x", "image: y")
+    deploy(text, "-d")
+    assert until(lambda: node_of("y"), "its next node") == first
+    (deployment,) = items(hollow, namespace, "deployments")
+    assert first in str(deployment["spec"]["template"]["spec"]["affinity"])
+    assert "deployment/a unchanged" in deploy(text, "-d")

@@ -1,15 +1,20 @@
 """Compose files on real containers: the page's WordPress, and what only a real pod can show."""
 
 import re
+import secrets
+import shlex
+import socket
 import urllib.parse
 import urllib.request
+from dataclasses import replace
 
 import pytest
 
+from lablib import state
 from lablib.kubectl import debian_build
 from support.clients.manual import ROOT, Shell, Step, steps
 from support.clients.stack import path_with_compose, write
-from support.clusters.lab import Kubectl, get, until
+from support.clusters.lab import Kubectl, call, get, until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
@@ -134,3 +139,146 @@ def test_names_files_and_networks(lab, run, tmp_path):
     assert fetch("outsider", "app:8000/a/b.txt") == "two"
     assert fetch("app", "my_db:8000/log") == "seed\nprepared\nprepared\n"
     run("wherry stack rm --volumes parts")
+
+
+LIKE_DOCKER = """
+services:
+  once:
+    image: busybox
+    restart: "no"
+    command: sh -c 'echo once >> /data/log'
+    volumes: [data:/data]
+  retried:
+    image: busybox
+    restart: on-failure
+    command: sh -c 'echo retried >> /data/log; test $$(grep -c retried /data/log) = 2'
+    volumes: [data:/data]
+  web:
+    image: busybox
+    user: "1000"
+    init: true
+    hostname: mail.example.test
+    command: httpd -f -vv -p 80 -h /data
+    volumes: ["data:/data:ro"]
+    ports: ["8088:80", "127.0.0.1:8089:80"]
+    healthcheck: {test: "test ! -e /dev/shm/sick", interval: 1s, retries: 1}
+  guest:
+    image: busybox
+    init: true
+    command: sleep 3600
+    network_mode: service:web
+    depends_on: {web: {condition: service_healthy}}
+  proxy: {image: busybox, init: true, command: sleep 3600, network_mode: host}
+volumes: {data: }
+"""
+
+
+@pytest.fixture
+def deploy(lab, tmp_path):
+    """Deploy one file as a stack of its own; `deploy.kubectl` is for its namespace."""
+    name = f"stack-{secrets.token_hex(3)}"
+    wherry = ["env", f"PATH={path_with_compose()}", f"KUBECONFIG={lab.kubeconfig}", "wherry"]
+
+    def run(text, *flags, code=0):
+        write(tmp_path, {"compose.yaml": text})
+        file = ("-c", tmp_path / "compose.yaml")
+        done = call([*wherry, "stack", "deploy", *flags, *file, name], timeout_s=900)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    run.kubectl = Kubectl(debian_build(), lab.kubeconfig, name)
+    yield run
+    call([*wherry, "stack", "rm", "--volumes", name])
+
+
+def test_containers_behave_as_in_docker(deploy):
+    kubectl = deploy.kubectl
+    deploy(LIKE_DOCKER)
+    kubectl("wait", "--for=condition=Complete", "job", "--all", "--timeout=180s")
+    address = kubectl.json("service", "web-published")["status"]["loadBalancer"]["ingress"][0]["ip"]
+    url = f"http://{address}:8088/log"
+    assert sorted(until(lambda: get(url), "port 80").split()) == ["once", "retried", "retried"]
+    with socket.create_connection((address, 8088), timeout=60) as connection:
+        client = connection.getsockname()[0]
+    until(lambda: client in kubectl("logs", "deploy/web", "-c", "web"), "the client's address")
+    inside = ("exec", "deploy/web", "-c")
+    assert kubectl(*inside, "web", "--", "hostname", "-f") == "mail.example.test\n"
+    assert "once" in kubectl(*inside, "guest", "--", "wget", "-qO-", "127.0.0.1/log")
+    assert "once" in kubectl("exec", "deploy/proxy", "--", "wget", "-qO-", "127.0.0.1:8089/log")
+
+    kubectl(*inside, "web", "--", "touch", "/dev/shm/sick")  # noqa: S108
+    slices = ("endpointslices", "-l", "kubernetes.io/service-name=web-published")
+
+    def conditions():
+        return kubectl.json(*slices)["items"][0]["endpoints"][0]["conditions"]
+
+    until(lambda: not conditions()["serving"], "the failed health check")
+    assert conditions()["ready"]
+    assert get(url)
+
+
+def test_only_pull_takes_a_moved_tag(lab, deploy):
+    images = f"docker://{state.running(lab.name).registry}/library"
+    text = "services: {a: {image: moving, init: true, command: sleep 3600}}"
+
+    def publish(image):
+        flags = ("--insecure-policy", "--src-tls-verify=false", "--dest-tls-verify=false")
+        done = call(["skopeo", "copy", *flags, f"{images}/{image}", f"{images}/moving:latest"])
+        assert done.returncode == 0, done.stderr
+
+    def running():
+        (pod,) = deploy.kubectl.json("pods", "-l", "wherry.io/stack-service=a")["items"]
+        return pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["imageID"]
+
+    assert "wherry image load" in deploy(text, code=2)
+    publish("busybox")
+    deploy(text)
+    deploy(text, "--pull")  # now every node has it
+    first = running()
+    deploy(text, "--pull")
+    assert running() == first
+    publish("nginx")
+    deploy.kubectl("delete", "pods", "--all")
+    deploy(text)
+    assert running()[1] == first[1]
+    deploy(text, "--pull")
+    second = running()
+    assert second[1] != first[1]
+    deploy(text)
+    assert running() == second
+
+
+def test_an_update_that_crashes_after_its_start_is_rolled_back(deploy):
+    text = """
+services:
+  a:
+    image: busybox
+    init: true
+    command: sh -c 'sleep %d; exit 7'
+    deploy: {update_config: {failure_action: rollback}}
+"""
+    deploy(text % 3600)
+    said = deploy(text % 3, code=2)
+    assert re.search("exit code 7.*it was rolled back", said), said
+    spec = deploy.kubectl.json("deployment", "a")["spec"]
+    assert "sleep 3600; exit 7" in spec["template"]["spec"]["containers"][0]["args"]
+    assert spec["progressDeadlineSeconds"] == 630
+
+
+def test_the_remedy_for_a_users_name(deploy):
+    text = "services: {a: {image: busybox, init: true, command: sleep 3600, user: '%s'}}"
+    command = re.search("kubectl (run .*)", deploy(text % "nobody", code=2))[1]
+    printed = replace(deploy.kubectl, namespace="default")(*shlex.split(command))
+    deploy(text % re.search(r"\d+", printed)[0])
+    assert deploy.kubectl("exec", "deploy/a", "--", "id", "-un") == "nobody\n"
+
+
+def test_the_remedy_for_an_image_of_a_local_build(lab, run, deploy, tmp_path):
+    keys = "image: built-here, build: ., pull_policy: never, init: true, command: sleep 3600"
+    text = f"services: {{a: {{{keys}}}}}"
+    assert "no node has the image built-here" in deploy(text, "--timeout=0", code=2)
+    source = f"docker://{state.running(lab.name).registry}/library/busybox"
+    archive = f"docker-archive:{tmp_path}/image.tar:built-here:latest"
+    run(f"skopeo copy --insecure-policy --src-tls-verify=false {source} {archive}")
+    run(f"wherry image load {tmp_path}/image.tar")
+    deploy(text)
