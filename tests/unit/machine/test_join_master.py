@@ -8,6 +8,7 @@ import pytest
 
 from support import virtual_loop
 from support.pki.join_world import Disk, JoinCluster, JoinServer, SwitchedOff
+from support.store.files import write_member
 from support.virtual_loop import VirtualClock
 from wherry.api.errors import ConfigError
 from wherry.machine.join.join_token import JoinToken
@@ -53,9 +54,10 @@ def shared(cluster: JoinCluster) -> dict[str, bytes]:
     }
 
 
-def master_token(cluster: JoinCluster) -> JoinToken:
+def master_token(cluster: JoinCluster, store_id: bytes = b"") -> JoinToken:
     token = replace(cluster.token, key=KEY.hex())
-    sealed = seal(shared(cluster), KEY, bytes(12), token.ident)
+    files = shared(cluster) | ({"store.sock.cluster": store_id} if store_id else {})
+    sealed = seal(files, KEY, bytes(12), token.ident)
     secret = token_secret(token, "master", expires_s=cluster.clock.now() + 7200, sealed=sealed)
     cluster.secrets[secret["metadata"]["name"]] = secret
     return token
@@ -199,5 +201,23 @@ def test_the_directory_of_another_cluster_is_left_alone(tmp_path: Path) -> None:
         with pytest.raises(ConfigError, match="belongs to another cluster"):
             await joining(other, tmp_path, master_token(other)).run(ROLES, "m2", M2.address)
         check_joined(cluster, tmp_path)
+
+    virtual_loop.run(main())
+
+
+def test_a_store_of_another_cluster_id_has_to_be_moved_aside(tmp_path: Path) -> None:
+    async def main() -> None:
+        cluster, pin = JoinCluster(VirtualClock()), tmp_path / "store.sock.cluster"
+        write_member(tmp_path / "store")
+        pin.write_text("c\n")
+        join = joining(cluster, tmp_path, master_token(cluster, b"d\n"))
+        with pytest.raises(ConfigError, match="belongs to cluster c, and the token to d"):
+            await join.run(ROLES, "m2", M2.address)
+        assert sorted(path.name for path in tmp_path.iterdir()) == ["store", pin.name]
+        (tmp_path / "store").rename(tmp_path / "store.old-c")
+        await join.run(ROLES, "m2", M2.address)
+        assert pin.read_text() == "d\n"
+        await joining(cluster, tmp_path, master_token(cluster)).run(ROLES, "m2", M2.address)
+        assert not pin.exists(), "the token of an earlier release names no id"
 
     virtual_loop.run(main())

@@ -2,11 +2,13 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from random import Random
 
+import msgspec
 import pytest
 
 from support import virtual_loop
@@ -14,9 +16,13 @@ from support.store.streams import SimStreams
 from support.store.world import SOCKET, StoreWorld
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put, Range
+from wherry.store.members.join import join
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Connection
+from wherry.store.rpc.peer import Welcome
 from wherry.store.rpc.pin import ClusterPin, read_pin, write_pin
+from wherry.store.tools import rejoin
 
 ON_M2 = (SOCKET, "m1:2381", "m3:2381")
 
@@ -125,6 +131,35 @@ def test_only_a_client_without_an_id_follows_when_all_its_stores_are_restored() 
         assert pin.admits("a:1", "old", stores, own=False)
         assert not pin.admits("a:1", "new", stores, own=False)
         assert pin.admits("b:1", "new", stores, own=False) == follows
+
+
+class Admits:
+    """The peer port of a member that admits whoever asks."""
+
+    def __init__(self, welcome: Welcome, connection: Connection) -> None:
+        self._answer = partial(connection.send, msgspec.msgpack.encode(welcome))
+
+    def frames(self, frames: Sequence[bytes]) -> None:
+        self._answer()
+
+    def closed(self) -> None:
+        pass
+
+
+def test_a_member_without_a_log_chooses_between_the_old_and_the_recovered_cluster() -> None:
+    async def main() -> None:
+        streams, rng = SimStreams(Random(1)), Random(2)
+        peers = {name: f"{name}:2380" for name in ("m1", "m2", "m3")}
+        old, recovered = Welcome("old", 0, b""), Welcome("recovered", 7, b"")
+        for name, welcome in (("m2", old), ("m3", recovered)):
+            await streams.host(name).listen(peers[name], partial(Admits, welcome))
+        network = streams.host("m1")
+        assert await rejoin.ask(network, "m1", peers) == recovered
+        start = partial(join, network, [peers["m2"], peers["m3"]], "m1", peers["m1"], rng)
+        assert await start(prefer="recovered") == recovered
+        assert await start(prefer="gone") == old
+
+    virtual_loop.run(main())
 
 
 @pytest.mark.parametrize("content", [b"", b"\0\0\0", b"\xff", b"two words"])

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from support.ports import claim
 from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
@@ -131,3 +132,24 @@ def test_a_damaged_survivor_is_not_used_but_its_snapshot_may_be(tmp_path: Path) 
     said = refused(run("recover", "--data-dir", tmp_path / "d", "--yes"))
     assert f"{path.name} offset" in said
     assert "what it held at entry 5 can be restored" in said
+
+
+def test_a_restore_never_has_the_id_of_its_snapshot_and_renews_that_of_the_clients(
+    tmp_path: Path,
+) -> None:
+    def restore(source: str, target: str, members: str) -> str:
+        (file,) = (tmp_path / source).glob("*.snap")
+        pin = tmp_path / f"{target}.sock.cluster"
+        pin.write_text("c\n")
+        flags = ("--name=m", f"--initial-cluster={members}", "--initial-cluster-token=same")
+        said = run("snapshot", "restore", file, "--data-dir", tmp_path / target, *flags).output
+        assert f"of cluster {pin.read_text().strip()}," in said
+        return pin.read_text()
+
+    write_member(tmp_path / "d", snapshot_at=5)
+    ports = claim(2)
+    alone = f"m=127.0.0.1:{ports[0]}"
+    two = f"{alone},n=127.0.0.1:{ports[1]}"
+    assert restore("d", "a", alone) != restore("d", "b", alone)
+    assert restore("d", "first", two) == restore("d", "fellow", two)
+    assert restore("first", "second", two) != restore("d", "again", two)

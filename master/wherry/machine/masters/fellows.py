@@ -40,7 +40,10 @@ def judge(
     if member is not None:
         command = f"wherry store member remove {member.id:x} --socket {shlex.quote(str(socket))}"
         remove = f", or remove it for good: '{command}'"
-    keep = f"to keep this cluster, stop {master.name} and join it again ({_JOIN_AGAIN}){remove}"
+    keep = (
+        f"decide which cluster to keep ({_JOIN_AGAIN}); for this one, stop {master.name} and join "
+        f"it again{remove}"
+    )
     if answer is NotFound.OTHER_AUTHORITY:
         return (
             f"{who} runs another cluster: its certificate is of another authority, as after a start "
