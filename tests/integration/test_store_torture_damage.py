@@ -80,7 +80,7 @@ def test_a_flipped_bit_in_the_log_is_refused_with_file_and_offset() -> None:
             assert f"{segment.name} offset " in said
             offset = int(said.split("offset ")[1].split(":")[0])
             assert written // 2 - 400 < offset <= written // 2  # where the record begins
-            assert "remove its data directory" in said
+            assert "move its data directory (store/) aside" in said
             await starts_over(processes, "m2")
 
     asyncio.run(main())

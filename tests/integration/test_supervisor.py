@@ -223,3 +223,40 @@ def test_a_restart_on_request_is_no_failure_unless_the_child_then_fails(tmp_path
         await asyncio.wait([task], timeout=DEADLINE_S)
 
     asyncio.run(main())
+
+
+def test_the_users_of_a_child_are_started_again_when_it_says_that_they_are_outdated(
+    tmp_path: Path,
+) -> None:
+    """They ignore SIGTERM, as an API server does while it finishes requests."""
+
+    async def main() -> None:
+        user = "import signal, time; signal.signal(15, signal.SIG_IGN); print('hello', flush=True)"
+        user += "; time.sleep(600)"
+        go = tmp_path / "go"
+        store = (
+            f"import os, time\nwhile not os.path.exists({str(go)!r}): time.sleep(0.02)\n"
+            f"os.remove({str(go)!r}); print('void'); raise SystemExit(2)"
+        )
+        children = [
+            child(tmp_path, "store", store, outdates_users=lambda said: said == "void"),
+            child(tmp_path, "api", user, uses=("store",)),
+            child(tmp_path, "client", user, after=("api",)),
+            child(tmp_path, "other", user),
+        ]
+        supervisor = Supervisor(children, rng=Random(1), stop_s=600, stop_all_s=0.1)
+        task = asyncio.ensure_future(supervisor.run())
+        await supervisor.ready()
+        for name in ("api", "client", "other"):
+            await printed(tmp_path / f"{name}.log", 1)
+        other = supervisor.states()["other"]
+        go.touch()
+        for name in ("api", "client"):
+            await printed(tmp_path / f"{name}.log", 2)
+        await until(supervisor, "store", State.RUNNING)
+        assert supervisor.states()["other"] == other
+        assert not supervisor.failures()
+        task.cancel()
+        await asyncio.wait([task], timeout=DEADLINE_S)
+
+    asyncio.run(main())

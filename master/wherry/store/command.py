@@ -25,6 +25,7 @@ from wherry.store.metrics import register
 from wherry.store.mvcc.compaction import Compaction
 from wherry.store.quota.upkeep import Upkeep, memory_limit_bytes
 from wherry.store.raft.disk import CorruptError, Directory
+from wherry.store.raft.divergence import DivergedError
 from wherry.store.raft.machine import Joined, RaftConfig
 from wherry.store.raft.record import identity
 from wherry.store.replica import Replica
@@ -37,6 +38,7 @@ from wherry.store.rpc.renewal import keep_renewed
 from wherry.store.rpc.server import StoreServer
 from wherry.store.rpc.shared_revision import SharedRevision, revision_file
 from wherry.store.tools.command import StoreCommand
+from wherry.store.tools.diverged import set_aside
 from wherry.system.memory import give_back
 
 _TIDY_S: Final = 2.0
@@ -168,7 +170,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             page.close()
             disk.close()
 
-    run(lambda runtime: _naming(flags.data_dir, main(runtime)), process)
+    run(lambda runtime: _naming(flags.data_dir, name, main(runtime)), process)
 
 
 async def _admitted(
@@ -181,13 +183,15 @@ async def _admitted(
     return welcome.cluster, Joined(welcome.id, welcome.base)
 
 
-async def _naming(directory: Path, serving: Awaitable[None]) -> None:
-    """Say which directory a damaged file is in."""
+async def _naming(directory: Path, name: str, serving: Awaitable[None]) -> None:
+    """Say which directory a damaged file is in; set aside one that holds another history."""
     damage: BaseException | None = None
     try:
         await serving
-    except* CorruptError as group:
+    except* (CorruptError, DivergedError) as group:
         damage = _first(group)
+    if isinstance(damage, DivergedError):
+        raise set_aside(directory, name, damage) from damage
     if damage is not None:
         raise CorruptError(f"{directory}: {damage}") from damage
 

@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable
+from dataclasses import replace
 from random import Random
 
 import msgspec
@@ -54,6 +55,7 @@ from wherry.store.quota.space import (
     Quota,
     Shortage,
     Space,
+    room,
     shortage,
     snapshot_room_bytes,
     worth_compacting,
@@ -62,6 +64,7 @@ from wherry.store.raft.core import FollowerTerm, MembersReply
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.machine import Lost, RaftConfig
+from wherry.store.raft.message import Room
 from wherry.store.raft.node import RaftNode
 from wherry.store.rpc import messages
 from wherry.store.rpc.forwarding import Forwarder, index_answer, lease_answer, lost, result_answer
@@ -182,6 +185,16 @@ class Replica:
         if self.node.leader is None and self.node.fresh:
             return "no leader yet: a new cluster needs all its members, once"
         return "no leader" if self.node.leader is None else "catching up with the leader"
+
+    def catching_up_problem(self) -> str | None:
+        """Name the members that do not count for the majority until they have caught up."""
+        names = ", ".join(self.node.catching_up)
+        if not names:
+            return None
+        return (
+            f"the store's directory on {names} is new or an older copy, and does not count for the "
+            "majority until it has caught up; start the masters that are down, and keep all running"
+        )
 
     async def run(self) -> None:
         """Take part until cancelled."""
@@ -444,6 +457,9 @@ class Replica:
             spare=node.spare,
             log_room_bytes=node.log_room_bytes,
         )
+        node.report_room(room(space))
+        if needed := node.needed_without(Room.LOW):
+            space = replace(space, needed_low=needed, needed_full=node.needed_without(Room.NONE))
         self.shortage = shortage(self.quota, space, self.shortage)
 
     def _may_snapshot(self) -> bool:

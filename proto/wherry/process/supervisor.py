@@ -78,6 +78,9 @@ class Child:
     """Tells by its last line that a refusal at the first start does not end the supervisor."""
     inherits: Sequence[int] = ()
     """Descriptors that stay open as long as it lives."""
+    outdates_users: Callable[[str], bool] | None = None
+    """Tells by its last line that what other children have read from it is void. They are killed
+    and started again, and so are their users; its own end is then no failure."""
 
 
 @dataclass(slots=True)
@@ -97,6 +100,8 @@ class _Life:
     outcome: asyncio.Event = field(default_factory=asyncio.Event)
     """A process that began after the last `restart` is ready, or failing."""
     started: bool = False
+    outdated: bool = False
+    """The present process must not finish its work."""
 
 
 def stop_order(children: Sequence[Child]) -> list[list[str]]:
@@ -217,12 +222,18 @@ class Supervisor:
                 life.state = State.STARTING
                 began_s = loop.time()
                 life.restart.clear()
+                life.outdated = False
                 code = await self._run_once(child, life)
                 if self._stopping.is_set():
                     break
                 if life.restart.is_set():
                     continue
                 said = life.log.last_line if life.log else "see above"
+                if code == CONFIG_CODE and child.outdates_users and child.outdates_users(said):
+                    log.warning("%s", said)
+                    self._outdate_users(child.name)
+                    await _first(stopping, asyncio.sleep(backoff.next_s()))
+                    continue
                 first_refusal = code == CONFIG_CODE and not life.ready_once.is_set()
                 if first_refusal and not (child.retried and child.retried(said)):
                     if not misconfigured.done():
@@ -238,6 +249,13 @@ class Supervisor:
         finally:
             life.state = State.STOPPED
             stopping.cancel()
+
+    def _outdate_users(self, name: str) -> None:
+        for child in self._children:
+            if name in (*child.after, *child.uses):
+                self._lives[child.name].outdated = True
+                self._lives[child.name].restart.set()
+                self._outdate_users(child.name)
 
     async def _predecessors(self, child: Child) -> None:
         for name in child.after:
@@ -273,7 +291,7 @@ class Supervisor:
         finally:
             probe.cancel()
             if not exited.done():
-                process.terminate()
+                (process.kill if life.outdated else process.terminate)()
                 left_s = self._stopped_by_s - asyncio.get_running_loop().time()
                 await asyncio.wait([exited], timeout=max(0, min(self._stop_s, left_s)))
             if not exited.done():

@@ -29,6 +29,7 @@ class SimNetwork:
         on_send: Called with (who, message) for all that leaves a member, arrive or not.
         on_arrive: Called with (from, to, message) for all that arrives.
         held: Until when a member is stuck in its disk: nothing reaches or leaves it before.
+        clusters: The cluster ids of members that have another one than the rest.
     """
 
     def __init__(self, rng: Random) -> None:
@@ -45,6 +46,9 @@ class SimNetwork:
         self.trace = hashlib.sha256()
         self.on_send: Callable[[str, Message], None] = lambda _who, _message: None
         self.on_arrive: Callable[[str, str, Message], None] = lambda _from, _to, _message: None
+        self.clusters: dict[str, str] = {}
+        self._met: dict[tuple[str, str], tuple[Receiver, Receiver]] = {}
+        self._refused: set[str] = set()  # stopped by an introduction: none of its messages was sent
         self._taps: dict[str, list[Message]] = {}
 
     def tap(self, source: str) -> list[Message]:
@@ -88,10 +92,27 @@ class SimNetwork:
         until = self.held.get(target, 0.0)
         if until > loop.time():
             loop.call_at(until, self._arrive, way, receiver, data)
-        else:
+        elif self._introduced(way, receiver):
             message = decode(data)
             self.on_arrive(source, target, message)
             receiver.receive(source, message)
+
+    def _introduced(self, way: tuple[str, str], receiver: Receiver) -> bool:
+        """Do once for two processes what `Hello` does for a connection; False: it is refused."""
+        source, target = way
+        if self.clusters.get(source) != self.clusters.get(target):
+            return False
+        sender = self.receivers.get(source)
+        if sender is None or self._met.get(way) == (sender, receiver):
+            return source not in self._refused
+        if not receiver.introduced(source, sender.committed_members):
+            self._refused.add(target)
+            return False
+        if not sender.introduced(target, receiver.committed_members):
+            self._refused.add(source)
+            return False
+        self._met[way] = (sender, receiver)
+        return True
 
     def hold(self, name: str, until: float) -> None:
         """A member waits for its disk, and does nothing else."""
@@ -100,6 +121,7 @@ class SimNetwork:
     def join(self, name: str, receiver: Receiver) -> None:
         others = dict(self.receivers)
         self.receivers[name] = receiver
+        self._refused.discard(name)
         for other, its in others.items():
             receiver.connected(other)
             its.connected(name)

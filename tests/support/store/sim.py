@@ -219,6 +219,11 @@ class SimDisk:
         other._files = {name: content.copy() for name, content in self._files.items()}
         return other
 
+    def take_files(self, other: "SimDisk") -> None:
+        """Have the files of a copy in the place of all."""
+        self.wipe()
+        self._files = other.copy()._files
+
     def give_back(self, other: "SimDisk", name: str) -> None:
         """Have a file that was lost again."""
         self._files[name] = other._files[name]

@@ -343,7 +343,7 @@ def test_nothing_acknowledged_is_lost_with_a_disk_while_another_is_behind() -> N
     run(main())
 
 
-def test_an_old_disk_of_a_replaced_member_is_told_that_it_is_out() -> None:
+def test_an_old_disk_of_a_replaced_member_returns_under_another_id() -> None:
     async def main() -> None:
         world = cluster()
         leader = await settled(world)
@@ -356,7 +356,9 @@ def test_an_old_disk_of_a_replaced_member_is_told_that_it_is_out() -> None:
         await world.kill(lost.name)
         lost.disk = old
         world.start(lost.name)
-        await until(lambda: lost.node is None, within_s=20)
+        await until(lambda: len(node(leader).members.removed) == 2 and not node(lost).fresh)
+        await until(lambda: not node(leader).members.learners)
+        assert node(lost).member_id == number(node(leader).members, lost.name)
         await world.stop()
 
     run(main())

@@ -23,7 +23,15 @@ from wherry.store.mvcc.entry import (
     encode_command,
     transaction,
 )
-from wherry.store.quota.space import ESSENTIAL, Quota, Shortage, Space, default_quota, shortage
+from wherry.store.quota.space import (
+    ESSENTIAL,
+    Quota,
+    Shortage,
+    Space,
+    default_quota,
+    member_disk_problem,
+    shortage,
+)
 from wherry.store.quota.upkeep import memory_limit_bytes
 from wherry.store.raft.machine import Lost, RaftConfig
 from wherry.store.rpc.client import StoreClient
@@ -207,12 +215,67 @@ def snapshots(world: StoreWorld) -> list[str]:
 def test_the_last_two_of_three_cannot_be_spared() -> None:
     async def main() -> None:
         world, leader = await started(THREE)
+        down, last = (name for name in world.names if name != leader)
         for replica in world.replicas.values():
             replica.free_bytes = lambda: MB
         await asyncio.sleep(5)
-        assert {each.shortage for each in world.replicas.values()} == {Shortage(low_disk=True)}
-        await world.kill(next(name for name in world.names if name != leader))
-        await until(lambda: {each.shortage for each in world.replicas.values()} == {DISK})
+        assert {world.replicas[name].shortage for name in (down, last)} == {Shortage(low_disk=True)}
+        assert world.replicas[leader].shortage == replace(DISK, needed=THREE)
+        await world.kill(down)
+        await until(lambda: world.replicas[last].shortage == DISK)
+        await world.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("other_is", ["down", "full"])
+def test_the_leader_refuses_writes_for_a_full_follower_that_it_needs(other_is: str) -> None:
+    async def main() -> None:
+        world, leader = await started(THREE)
+        full, other = (name for name in world.names if name != leader)
+        client = world.client(leader, endpoints=[f"{leader}:2381"])
+        world.replicas[full].free_bytes = lambda: MB
+        await asyncio.sleep(5)
+        await client.txn([], [Put(b"/a", b"the others can spare it")])
+        if other_is == "down":
+            await world.kill(other)
+        else:
+            world.replicas[other].free_bytes = lambda: MB
+        await asyncio.sleep(5)
+        assert await fill(client, "disk") == 0
+        await client.txn([ESSENTIAL], [Put(b"/lease", b"1")])
+        await client.txn([], [DeleteRange(b"/a")])
+        assert full in (member_disk_problem(world.replicas[leader].shortage, leader) or "")
+        if other_is == "down":
+            world.start(other)
+        else:
+            world.replicas[full].free_bytes = lambda: 1000 * MB
+        await until(lambda: not world.replicas[leader].shortage.refusing)
+        await client.txn([], [Put(b"/a", b"1")])
+        await world.stop()
+
+    run(main())
+
+
+def test_essential_puts_end_before_the_log_of_a_needed_follower_does() -> None:
+    async def main() -> None:
+        world = StoreWorld(THREE, Random(1), segment_bytes=64_000, snapshot_count=10_000)
+        world.start_all()
+        await until(lambda: all(one.ready for one in world.replicas.values()))
+        leader = world.leader() or ""
+        full, down = (name for name in world.names if name != leader)
+        await world.kill(down)
+        world.replicas[full].free_bytes = lambda: 0
+        client = world.client(leader, endpoints=[f"{leader}:2381"])
+
+        async def renew() -> None:
+            for _ in range(200):
+                await client.txn([ESSENTIAL], [Put(b"/lease", bytes(500))])
+                await asyncio.sleep(0.5)
+
+        with pytest.raises(NoSpaceError):
+            await renew()
+        assert len(world.disks[full].names()) == 1
         await world.stop()
 
     run(main())

@@ -243,3 +243,38 @@ def test_a_member_of_one_has_nobody_to_hand_over_to() -> None:
         await world.stop()
 
     run(main())
+
+
+@pytest.mark.parametrize("replaced_since", [False, True])
+def test_a_rolled_back_member_is_reported_until_it_has_caught_up(replaced_since: bool) -> None:
+    """Over the real link, which refuses removed ids."""
+
+    async def main() -> None:
+        world = StoreWorld(("m1", "m2", "m3"), Random(1))
+        world.start_all()
+
+        def whole() -> bool:
+            return all(r.ready and not r.catching_up_problem() for r in world.replicas.values())
+
+        await until(whole)
+        leader = world.leader() or ""
+        name = next(one for one in world.names if one != leader)
+        client, copy = world.client(leader), world.disks[name].copy()
+        if replaced_since:
+            await world.kill(name)
+            world.disks[name].wipe()
+            world.start(name)
+            await until(lambda: bool(world.members().removed) and whole())
+        for number in range(100):
+            await client.txn([], [Put(b"/%d" % number, b"v")])
+        await world.kill(name)
+        world.disks[name].take_files(copy)
+        member = world.start(name)
+        for one in (member, world.replicas[leader]):
+            await until(lambda one=one: name in (one.catching_up_problem() or ""), step_s=0.0001)  # type: ignore[misc]
+        await until(whole)
+        assert member.state.digest() == world.replicas[leader].state.digest()
+        assert not world.failures
+        await world.stop()
+
+    run(main())

@@ -33,7 +33,8 @@ _DATA: Final = (
     *("store", "store.sock*", "snapshots", "history", "manifests", "pki", "encryption.yaml"),
     *("store.restoring", "store.before-restore-*", "before-restore-*"),
     *("store.recovering", "store.before-recovery-*", "store.rejoining", "store.before-rejoin-*"),
-    *("admin.kubeconfig", "join.token", "tokens.csv", "apiservers", "stores"),
+    "store.diverged-*",
+    *("admin.kubeconfig", "join.token", "tokens.csv", "apiservers", "stores", "masters"),
     *("cluster.yaml", "machine.yaml", "last-*.json", "*.unfinished", ".*.tmp"),
 )
 _SETTINGS: Final = (paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.MIRROR)

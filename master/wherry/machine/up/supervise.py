@@ -35,6 +35,7 @@ from wherry.process.health import not_ready
 from wherry.process.run import Runtime
 from wherry.process.spare import Spare
 from wherry.process.supervisor import Child, Supervisor
+from wherry.store.raft.divergence import SET_ASIDE
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 from wherry.store.rpc.pin import ClusterPin, pin_file
@@ -180,6 +181,7 @@ def child_of(machine: Machine, planned: Planned, lock: Lock) -> Child:
         planned.uses,
         retried=partial(_may_pass, planned),
         inherits=(lock.descriptor,),
+        outdates_users=lambda last_line: SET_ASIDE in last_line,
     )
 
 

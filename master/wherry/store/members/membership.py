@@ -77,6 +77,10 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         """Return the member with that key."""
         return next((one for one in self.members if one.key == name), None)
 
+    def replaceable(self, member: MemberInfo) -> bool:
+        """Whether a member may get a new id: a voter, or one that lost its disk a second time."""
+        return not member.learner or member.id in self.returning
+
 
 class AddMember(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Adds a member. Without a name, the first process that starts at its address takes the place."""

@@ -9,6 +9,8 @@
 A member refuses a command *before* it is proposed. The replicated state knows nothing of it, so
 members with different quotas, disks or versions cannot diverge, and the refusal ends with its cause.
 A member that the others can spare refuses nothing for its disk: it stops when that is full.
+Each follower reports its `Room` to the leader, which refuses in the place of one that the majority
+needs: a write that arrives at another member fills that disk as well.
 
 The store cannot tell what is essential, for values may be encrypted: the deletion of a pod begins
 with a put. The client says so by the comparison `ESSENTIAL`, which always holds. Older members
@@ -24,6 +26,7 @@ from typing import Final
 from wherry.store.kv import Compare, Target
 from wherry.store.mvcc.entry import Command, Transact, Txn
 from wherry.store.mvcc.operation import EntryOp, PutOp, TxnOp, UpdateOp
+from wherry.store.raft.message import Room
 
 ESSENTIAL: Final = Compare(b"wherry:essential", Target.VERSION, ">", -1)
 _MIB: Final = 1 << 20
@@ -81,6 +84,8 @@ class Space:
         free_bytes: What the disk has left; None: nobody looks.
         spare: Whether the other members would be a majority without this one.
         log_room_bytes: What is left of the log's current segment.
+        needed_low: On the leader: voters with `Room.LOW` or less, if the majority needs one.
+        needed_full: The same with `Room.NONE`.
     """
 
     size_bytes: int
@@ -89,6 +94,8 @@ class Space:
     free_bytes: int | None
     spare: bool
     log_room_bytes: int = 0
+    needed_low: tuple[str, ...] = ()
+    needed_full: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,8 +106,9 @@ class Shortage:
         near_quota: The data is above 80 % of the quota.
         over_quota: It is above the quota.
         low_disk: The disk has less than `reserve_bytes`.
-        refuses_for_disk: That, and the cluster cannot go on without this member.
+        refuses_for_disk: The cluster cannot go on without a member whose disk is so.
         log_full: That, and the log is about to need a segment for which there is no room.
+        needed: On the leader: the members for whose disks it refuses.
     """
 
     near_quota: bool = False
@@ -108,6 +116,7 @@ class Shortage:
     low_disk: bool = False
     refuses_for_disk: bool = False
     log_full: bool = False
+    needed: tuple[str, ...] = ()
 
     @property
     def refusing(self) -> bool:
@@ -143,16 +152,24 @@ def reserve_bytes(space: Space) -> int:
     return space.segment_bytes + snapshot_room_bytes(space.size_bytes)
 
 
+def room(space: Space) -> Room:
+    """Return how full a member's own disk is."""
+    free = space.free_bytes
+    if free is None or free >= reserve_bytes(space):
+        return Room.ENOUGH
+    ending = free < space.segment_bytes and space.log_room_bytes < space.segment_bytes // 16
+    return Room.NONE if ending else Room.LOW
+
+
 def shortage(quota: Quota, space: Space, before: Shortage) -> Shortage:
     """Return a member's shortage, given the shortage at the last check."""
-    size, free = space.size_bytes, space.free_bytes
+    size, own = space.size_bytes, room(space)
     near = quota.near(size, already=before.near_quota) and (space.swept or before.near_quota)
     over = quota.exceeded(size, already=before.over_quota) and (space.swept or before.over_quota)
-    low = free is not None and free < reserve_bytes(space)
-    refuses = low and not space.spare
-    no_segment = free is not None and free < space.segment_bytes
-    log_full = refuses and no_segment and space.log_room_bytes < space.segment_bytes // 16
-    return Shortage(near, over, low, refuses, log_full)
+    low = own is not Room.ENOUGH
+    refuses = (low and not space.spare) or bool(space.needed_low)
+    log_full = (own is Room.NONE and not space.spare) or bool(space.needed_full)
+    return Shortage(near, over, low, refuses, log_full, space.needed_low)
 
 
 def worth_compacting(quota: Quota, size_bytes: int, history_bytes: int) -> bool:
@@ -175,6 +192,17 @@ def quota_problem(lacking: Shortage, quota: Quota) -> str | None:
     if lacking.near_quota:
         return f"the store's data is above 80% of {bound}, beyond which writes fail; {remedy}"
     return None
+
+
+def member_disk_problem(lacking: Shortage, own_name: str) -> str | None:
+    """Return cause and remedy if this leader refuses writes for the disks of other members."""
+    others = ", ".join(name for name in lacking.needed if name != own_name)
+    if not others:
+        return None
+    return (
+        f"writes are refused: the store's disk is full or nearly so on {others}, and the majority "
+        "needs it; free space there, or start the masters that are down"
+    )
 
 
 def disk_problem(lacking: Shortage, directory: str) -> str | None:

@@ -12,10 +12,17 @@ import msgspec
 
 from wherry.process.files import atomic_write
 from wherry.process.health import Check, Health
-from wherry.store.quota.space import Quota, default_quota, disk_problem, quota_problem
+from wherry.store.quota.space import (
+    Quota,
+    default_quota,
+    disk_problem,
+    member_disk_problem,
+    quota_problem,
+)
 from wherry.store.raft.disk import Directory
 from wherry.store.raft.served import FILE_NAME, Served, read_served
 from wherry.store.replica import Replica
+from wherry.store.tools.diverged import kept_problem
 
 log = logging.getLogger(__name__)
 _START_STEP_S: Final = 0.02
@@ -49,6 +56,7 @@ class Upkeep:
         self._problems: dict[str, Check] = {
             "quota": lambda: quota_problem(replica.shortage, replica.quota),
             "disk": lambda: disk_problem(replica.shortage, str(disk.path)),
+            "member-disk": lambda: member_disk_problem(replica.shortage, replica.config.name),
             "alarm": lambda: _ALARM if replica.alarmed else None,
         }
         self._set_quota()
@@ -56,6 +64,8 @@ class Upkeep:
     def register(self, health: Health) -> None:
         """Add the member's readiness and its problems."""
         health.add_check("raft", self._why_not_ready)
+        health.add_problem("catching-up", self._replica.catching_up_problem)
+        health.add_problem("diverged", lambda: kept_problem(self._disk.path))
         for name, check in self._problems.items():
             health.add_problem(name, check)
 

@@ -4,6 +4,7 @@
     core.py      one member: elections, replication, changes of members, commands, reads
     syncobj.py     PySyncObj below it: the only module that imports it
     match.py     pure: what a follower does with entries
+    divergence.py    pure: whether a member's history is not its cluster's
     message.py   what members say to each other
     link.py      how they reach each other (mTLS streams)
     wal.py       the log on disk, made of record.py

@@ -33,6 +33,13 @@ fresh. "All members" are those that the fresh member was told of; a candidate's 
 know of fewer. Example: b and c of a, b, c get new disks, and a is down. If b and c alone could
 elect a leader, an entry that a and b had acknowledged would be lost; so they wait for a.
 
+**A disk that went back** to an older copy has forgotten as a new one has, but does not show it. So
+every member remembers how far the logs of others are known to reach, and as leader it says so in each
+message (`held`). A follower whose log ends before that is fresh until it has caught up; if its id was
+replaced meanwhile, it also asks for a new one. Until a leader has reached it nobody can know. So for
+two election timeouts after its start, or until it has caught up, a member's pre-vote counts as that
+of a new disk: the others get the time to elect one of themselves. `divergence.py` handles the rest.
+
 **Replication.** `match.py` decides what a follower does with entries. A follower acknowledges only
 what is durable, and names the term, so that a late acknowledgement of an old term is ignored. A
 message that did not compare logs commits nothing.
@@ -58,6 +65,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, Generic, TypeVar
 
+import msgspec
+
 from wherry.store.members.membership import (
     UNHEALTHY,
     Change,
@@ -74,6 +83,7 @@ from wherry.store.members.membership import (
     readdressed,
 )
 from wherry.store.raft import message as msg
+from wherry.store.raft.divergence import DivergedError, checksum, contradicts, lacks
 from wherry.store.raft.machine import Lost, RaftConfig
 from wherry.store.raft.match import Append, Matched, Reject, match
 from wherry.store.raft.snapshot import Header
@@ -153,6 +163,9 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._spoken: dict[str, int] = {}  # the id with which each acknowledged in this term ...
         self._unsure: set[Member] = set()  # ... and the members that are `fresh`
         self._look_again_at = 0.0
+        self._held: dict[str, int] = {}  # committed entries that each is known to have had
+        self.room = msg.Room.ENOUGH  # on this member's disk ...
+        self._rooms: dict[Member, msg.Room] = {}  # ... and on those of its followers
         # Entries and acknowledgements.
         self._transfers = transfers
         self._read_number = 0  # of ReadIndex rounds; every append carries it
@@ -162,11 +175,13 @@ class RaftCore(SyncObjMember, Generic[R]):
         # Elections.
         self._heard_at = float("-inf")  # time of the last message of a leader
         self._pre_term = 0
-        self._pre_votes: dict[Member, bool] = {}  # members that would vote: whether each is fresh
+        self._pre_votes: dict[Member, msg.PreVoteGranted] = {}
         self._unanimous = False  # this campaign needs the votes of all members
         self._votes: set[Member] = set()  # votes for this candidate in this term ...
         self._counted: set[Member] = set()  # ... and those that were passed to PySyncObj
         self._campaign = False
+        self._unchecked_until = float("inf")  # set in the first round; see `_unchecked`
+        self._caught_up = False  # with a leader, since the start or since it became fresh
         self._candidate_log = (0, 0)  # index and term of the last entry of the last candidate
         super().__init__(config, wal, owner, rng)
         self._adopt()
@@ -258,6 +273,8 @@ class RaftCore(SyncObjMember, Generic[R]):
 
         The only voter of a cluster appends first, so that a command takes one round and not two.
         """
+        if math.isinf(self._unchecked_until):
+            self._unchecked_until = loop_time() + 2 * self._config.election_max_s
         if self.is_leader and not self._other_voters:
             self._append_queued()
         self._wal.sync()
@@ -419,10 +436,10 @@ class RaftCore(SyncObjMember, Generic[R]):
         match message:
             case msg.PreVote():
                 self._on_pre_vote(node, message)
-            case msg.PreVoteGranted(term, fresh):
+            case msg.PreVoteGranted(term):
                 asked = node in self._other_voters and not self.is_leader
                 if asked and term == self._pre_term == self.term + 1:
-                    self._pre_votes[node] = fresh
+                    self._pre_votes[node] = message
                     self._count_pre_votes()
             case msg.RequestVote(term, last_index, last_term, unanimous, known):
                 if self._wal.fresh and (not unanimous or self._outdated(known)):
@@ -469,7 +486,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         mine = (self._wal.entries[-1][2], self.last)
         quiet = loop_time() - self._heard_at >= self._config.election_min_s
         if not self.is_leader and quiet and (request.last_term, request.last_index) >= mine:
-            self._send(node, msg.PreVoteGranted(request.term, self._wal.fresh))
+            self._send(node, msg.PreVoteGranted(request.term, self._wal.fresh, self._unchecked))
+
+    @property
+    def _unchecked(self) -> bool:
+        """Whether a leader may yet find that this disk is an older copy."""
+        return not self._caught_up and loop_time() < self._unchecked_until
 
     def _ask_before_campaign(self) -> None:
         """Pre-vote: raise the term only if a majority would vote for this member."""
@@ -490,11 +512,13 @@ class RaftCore(SyncObjMember, Generic[R]):
         member. The first leader of a new cluster is elected in this way, because all its disks are
         new.
         """
-        solid = [*self._pre_votes.values(), self._wal.fresh].count(False)
+        own = msg.PreVoteGranted(self._pre_term, self._wal.fresh, self._unchecked)
+        solid = [one for one in (*self._pre_votes.values(), own) if not one.fresh]
         others = self._other_voters
-        majority = solid > (len(others) + 1) / 2
-        if majority and self._wal.fresh and not self._wal.member_id:
+        half = (len(others) + 1) / 2
+        if len(solid) > half and self._wal.fresh and not self._wal.member_id:
             return  # they can elect one of themselves, which then replaces this member
+        majority = sum(not one.unchecked for one in solid) > half
         if majority or self._pre_votes.keys() >= others:
             self._unanimous = not majority
             self._pre_term = 0
@@ -516,7 +540,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
         A disk without an id waits for the leader, which knows whether the member had another disk.
         """
-        known = self._wal.fresh and self._wal.member_id
+        known = self._wal.fresh and self._wal.member_id and self._caught_up
         if known and 0 < self.term == self._wal.term_at(self.commit):
             self._wal.become_voter()
 
@@ -591,6 +615,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _on_append(self, node: Member, message: msg.Append) -> None:
         if not self._current(node, message.term):
             return
+        self._check_history(node, message)
         entries = message.entries
         decision = match(
             self._wal,
@@ -622,12 +647,15 @@ class RaftCore(SyncObjMember, Generic[R]):
                         "entries": entries[skip:],
                     },
                 )
+        if not self._caught_up and self.commit >= message.commit and self.last >= message.held:
+            self._caught_up = self._wal.term_at(self.commit) == self.term
 
     def _on_snapshot_traffic(
         self, node: Member, message: msg.Heartbeat | msg.SnapshotChunk
     ) -> None:
         if not self._current(node, message.term):
             return
+        self._check_history(node, message)
         # The message compares no log, so it commits nothing.
         self._heard(node, message.term, message.read, self.commit)
         if isinstance(message, msg.SnapshotChunk):
@@ -650,7 +678,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             elif queued.success:
                 next_index, success = max(next_index, queued.next_index), True
         self._acks[node, reset] = msg.Ack(
-            self.term, read, next_index, success, reset, self._wal.fresh, self.member_id
+            self.term, read, next_index, success, reset, self._wal.fresh, self.member_id, self.room
         )
 
     def _flush_acks(self) -> None:
@@ -673,8 +701,8 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._confirm(node, ack.read)
         next_index = self._next_index
         match_index = self._match_index
-        if ack.fresh and ack.reset:
-            match_index[node] = min(match_index[node], ack.next_index - 1)  # its disk is new
+        if ack.reset:  # below the match index if its disk is new, or went back
+            match_index[node] = min(match_index[node], ack.next_index - 1)
         before = next_index[node]
         lowest = match_index[node] + 1
         self._to_syncobj(
@@ -735,18 +763,24 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _send_entries(self, node: Member) -> None:
         """Send new entries to a follower; nextIndex moves past those that are under way."""
-        next_index = self._next_index[node]
+        next_index, held = self._next_index[node], self._held_by(node)
         while True:
             entries = self._batch(next_index)
             prev_term = self._wal.term_at(next_index - 1)
             if prev_term is None:
                 raise AssertionError(f"nextIndex of {node.id} is {next_index}: not in the log")
-            sent = self._owner.send_message(
-                str(node.id),
-                msg.Append(
-                    self.term, self._read_number, self.commit, next_index - 1, prev_term, entries
-                ),
+            prev = self._wal.entries[next_index - 1 - self._wal.entries[0][1]]
+            append = msg.Append(
+                self.term,
+                self._read_number,
+                self.commit,
+                next_index - 1,
+                prev_term,
+                entries,
+                held,
+                0 if self._match_index[node] else checksum(prev),
             )
+            sent = self._owner.send_message(str(node.id), append)
             if not sent or not entries:
                 return
             next_index = self._next_index[node] = entries[-1][1] + 1
@@ -764,7 +798,8 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _send_snapshot(self, node: Member) -> None:
         chunk = self._transfers.next_chunk(str(node.id), self.term, self._read_number, loop_time())
-        self._send(node, chunk or msg.Heartbeat(self.term, self._read_number))
+        message = chunk or msg.Heartbeat(self.term, self._read_number)
+        self._send(node, msgspec.structs.replace(message, held=self._held_by(node)))
 
     def _send_appends(self) -> None:
         """Send entries, a piece of a snapshot, or a heartbeat to every member.
@@ -828,6 +863,30 @@ class RaftCore(SyncObjMember, Generic[R]):
         own = ids.get(self._config.name, 0)
         unsure = {ids[name] for name, node in self._peers.items() if node in self._unsure}
         return Progress(active | {own}, matched | {own: self.last}, self.last, unsure)
+
+    def needed_without(self, room: msg.Room) -> tuple[str, ...]:
+        """Return the voters whose disks are at least so full, if this leader needs one of them."""
+        if not self.is_leader or not (self.room >= room or any(self._rooms.values())):
+            return ()
+        voters, active = self.configuration.voters, self.progress.active
+        rooms = {str(node.id): said for node, said in self._rooms.items()}
+        rooms[self._config.name] = self.room
+        up = [one.key for one in voters if one.id in active]
+        full = tuple(sorted(name for name in up if rooms.get(name, msg.Room.ENOUGH) >= room))
+        return full if len(up) - len(full) <= len(voters) // 2 else ()
+
+    @property
+    def catching_up(self) -> tuple[str, ...]:
+        """Return who does not count for the majority because its disk was new or went back."""
+        now = self.configuration
+        if not self.is_leader:
+            behind = (self._wal.fresh and self.term) or self.member_id in now.returning
+            return (self._config.name,) if behind else ()
+        progress = self.progress
+        unsure = {one.id for one in now.voters if one.id in progress.unsure} | set(now.returning)
+        return tuple(
+            sorted(one.key for one in now.members if one.id in unsure & {*progress.active})
+        )
 
     def check_change(self, asked: Change, new_id: int) -> Configuration | MemberError | Lost:
         """Return the configuration after a change, or why it cannot be made now."""
@@ -900,6 +959,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._last_response.pop(node, None)
         self._confirmed.pop(node, None)
         self._spoken.pop(str(node.id), None)
+        self._held.pop(str(node.id), None)
+        self._rooms.pop(node, None)
         self._transfers.stop(str(node.id))
 
     def _begin_with(self, node: Member) -> None:
@@ -925,7 +986,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._changing = None
             reply(self.agreed.members if asked_in == term else Lost.UNKNOWN)
         if self._wal.member_id in self.agreed.removed:
-            self._owner.removed()
+            self._leave(replaced=self._replaced(self._config.name))
 
     def _drop_change(self) -> None:
         """Answer UNKNOWN to a pending change: the next leader may commit it or not."""
@@ -937,6 +998,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _before_leading(self) -> None:
         self._spoken = {}
         self._unsure = set()
+        self._caught_up = True
         for node in self._peers.values():
             self._begin_with(node)  # PySyncObj does this for voters only
         own = self.configuration.named(self._config.name)
@@ -960,16 +1022,103 @@ class RaftCore(SyncObjMember, Generic[R]):
                 self._on_stale_term(term)
             case msg.TimeoutNow(term):
                 self._on_timeout_now(node, term)
-            case msg.Removed(number):
+            case msg.Removed(number, replaced):
                 if number == self.member_id:
-                    self._owner.removed()
+                    self._leave(replaced=replaced)
 
     def _tell_removed(self, node: Member, number: int) -> bool:
         """Tell a member that it was removed, if that is committed."""
         removed = number in self.agreed.removed
         if removed:
-            self._send(node, msg.Removed(number))
+            self._send(node, msg.Removed(number, self._replaced(str(node.id))))
         return removed
+
+    def _replaced(self, name: str) -> bool:
+        """Whether a removed id under that name is an old disk of a member that still belongs."""
+        member = self.agreed.named(name)
+        return member is not None and self.agreed.replaceable(member)
+
+    def _leave(self, *, replaced: bool) -> None:
+        """Handle the removal of this member's id."""
+        if replaced and not self.is_leader:
+            self._become_fresh("its member id was replaced since", self._rng.getrandbits(63) | 1)
+        else:
+            self._owner.removed()
+
+    # ---- disks that went back
+
+    def _held_by(self, node: Member) -> int:
+        """Return an index that a member's log has reached."""
+        name, matched = str(node.id), self._match_index[node]
+        self._note_held(name, min(matched, self.commit))
+        return max(matched, self._held[name])
+
+    def _note_held(self, name: str, committed: int) -> None:
+        """Remember that a member had a committed entry: unlike a match index, that outlasts terms."""
+        self._held[name] = max(self._held.get(name, 0), committed)
+
+    def _check_history(
+        self, node: Member, message: msg.Append | msg.Heartbeat | msg.SnapshotChunk
+    ) -> None:
+        """Compare this disk with what the leader of the current term, or a later one, knows.
+
+        Raises:
+            DivergedError: this member has committed what the leader does not have.
+        """
+        if self._only_voter:  # members of older releases do not introduce themselves
+            raise DivergedError(
+                self._outlived(str(node.id)), self._config.cluster, self._in_force[1]
+            )
+        if isinstance(message, msg.Append):
+            index = contradicts(self._wal.entries, self.commit, message)
+            if index is not None:
+                raise DivergedError(
+                    f"the log of {self._config.name} differs at entry {index} from that of the "
+                    f"leader {node.id}: a master was rolled back, and an election followed",
+                    self._config.cluster,
+                    self.committed_members or self._base[1],
+                )
+            self._note_held(str(node.id), message.commit)
+        if self.last < message.held and not self._wal.fresh:
+            self._become_fresh(f"its log ends at entry {self.last}, and had reached {message.held}")
+
+    def _become_fresh(self, why: str, new_id: int = 0) -> None:
+        log.warning("this member's directory is an older copy: %s; it catches up", why)
+        self._wal.become_fresh(new_id)
+        self._caught_up = False
+        self._acks = {}
+        self._pre_term, self._pre_votes = 0, {}
+
+    @property
+    def _only_voter(self) -> bool:
+        """Whether this member commits without asking anybody."""
+        return self.is_leader and not self._other_voters
+
+    def _outlived(self, fellow: str) -> str:
+        name = self._config.name
+        return (
+            f"{name} was rolled back to a time when it was the only voter, and {fellow} belongs to "
+            "the cluster that went on from there"
+        )
+
+    @property
+    def committed_members(self) -> bytes:
+        """Return the newest configuration that is an entry known to be committed; else empty."""
+        # A configuration is appended only when the one before is committed.
+        index, payload = self.configuration_at(max(self.commit, self._in_force[0] - 1))
+        return payload if index else b""
+
+    def introduced(self, name: str, committed_members: bytes) -> None:
+        """Take another member's `committed_members`, which it sends before any message.
+
+        Raises:
+            DivergedError: this is the only voter, and yet others have changed the members.
+        """
+        if not (committed_members and self._voter) or self._other_voters or self._wal.fresh:
+            return
+        theirs = decode(committed_members)
+        if theirs.named(self._config.name) is not None and lacks(self.configuration, theirs):
+            raise DivergedError(self._outlived(name), self._config.cluster, committed_members)
 
     # ---- members whose disk is new
 
@@ -979,18 +1128,15 @@ class RaftCore(SyncObjMember, Generic[R]):
             return
         if self.is_leader and ack.term == self.term:
             if ack.id not in (0, member.id):
-                if not ack.fresh:  # the member was removed or replaced
+                if not ack.fresh or ack.id in self.configuration.removed:  # or it was replaced
                     self._tell_removed(node, ack.id)
                     return
-                if self._replaceable(member):
+                if self.configuration.replaceable(member):
                     self._wiped[member.key] = ack.id
             self._spoken[member.key] = ack.id or member.id
+            self._rooms[node] = ack.room
             (self._unsure.add if ack.fresh else self._unsure.discard)(node)
         self._take_ack(node, ack)
-
-    def _replaceable(self, member: MemberInfo) -> bool:
-        """Whether a member may get a new id: a voter, or one that lost its disk a second time."""
-        return not member.learner or member.id in self.configuration.returning
 
     def _mend(self) -> None:
         """Replace members with new disks by learners, and promote learners that have caught up."""
@@ -1001,7 +1147,13 @@ class RaftCore(SyncObjMember, Generic[R]):
         asked: list[tuple[Change, int]] = [(PromoteMember(one), 0) for one in learners]
         for name, new_id in sorted(self._wiped.items()):
             member = self.configuration.named(name)
-            if member is None or member.id == new_id or not self._replaceable(member):
+            used = new_id in self.configuration.removed
+            if (
+                member is None
+                or member.id == new_id
+                or used
+                or not self.configuration.replaceable(member)
+            ):
                 del self._wiped[name]
             else:
                 asked.append((ReplaceMember(member.id), new_id))

@@ -36,6 +36,19 @@ class Receiver(Protocol):
         """Whether the removal of this id is committed."""
         ...
 
+    def was_replaced(self, member: str, peer: str) -> bool:
+        """Whether a member of that name and address goes on under a new id after losing its disk."""
+        ...
+
+    @property
+    def committed_members(self) -> bytes:
+        """Return the newest committed configuration of the log, encoded; empty if there is none."""
+        ...
+
+    def introduced(self, member: str, committed_members: bytes) -> bool:
+        """A connection begins, before any message; return False if this member has stopped."""
+        ...
+
     def removed(self) -> None:
         """This member was removed from the cluster."""
         ...

@@ -1,9 +1,11 @@
 """The messages between members. Any other message ends the connection.
 
 Every message is a msgpack array, whose first element is its type. All of them carry the sender's term,
-acknowledgements too, so that a late message of an old term is ignored.
+acknowledgements too, so that a late message of an old term is ignored. New fields go to the end and
+have a default: members of older releases ignore them, but end the connection at an unknown type.
 """
 
+from enum import IntEnum
 from typing import Final
 
 import msgspec
@@ -11,6 +13,14 @@ import msgspec
 from wherry.store.raft.wal import Entry
 
 MAX_MESSAGE_BYTES = 16 << 20
+
+
+class Room(IntEnum):
+    """How full a member's disk is; see `quota/space.py`."""
+
+    ENOUGH = 0
+    LOW = 1  # no room for a segment and a snapshot
+    NONE = 2  # the log's reserved segment is nearly full too
 
 
 class PreVote(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -23,10 +33,14 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class PreVoteGranted(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The member would vote; `fresh`: its disk is new and may lack earlier votes and entries."""
+    """The member would vote; `fresh`: its disk is new and may lack earlier votes and entries.
+
+    `unchecked`: it has just started, and no leader has seen yet whether its disk is an older copy.
+    """
 
     term: int
     fresh: bool
+    unchecked: bool = False
 
 
 class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -51,7 +65,9 @@ class Vote(msgspec.Struct, frozen=True, array_like=True, tag=4):
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Entries that follow (prev_index, prev_term); with none, a heartbeat.
 
-    `read` numbers the leader's ReadIndex rounds; acknowledgements return it.
+    `read` numbers the leader's ReadIndex rounds; acknowledgements return it. `held` is an index
+    that the receiver's log is known to have reached. `prev_checksum` is `divergence.checksum` of the
+    entry at `prev_index`, sent until the receiver has acknowledged something; 0: not given.
     """
 
     term: int
@@ -60,13 +76,16 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=5):
     prev_index: int
     prev_term: int
     entries: list[Entry]
+    held: int = 0
+    prev_checksum: int = 0
 
 
 class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """A heartbeat without entries, while a snapshot is being sent."""
+    """A heartbeat without entries, while a snapshot is being sent; `held`: see `Append`."""
 
     term: int
     read: int
+    held: int = 0
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -83,6 +102,7 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
     reset: bool
     fresh: bool = False
     id: int = 0
+    room: Room = Room.ENOUGH
 
 
 class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=8):
@@ -95,6 +115,7 @@ class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=8):
     offset: int
     size: int
     data: bytes
+    held: int = 0
 
 
 DAMAGED: Final = -1
@@ -133,9 +154,13 @@ class Payload(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class Removed(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """The member of that id was removed from the cluster, for good."""
+    """The member of that id was removed from the cluster, for good.
+
+    `replaced`: a member of that name goes on under a newer id, so the receiver's disk is an old one.
+    """
 
     id: int
+    replaced: bool = False
 
 
 Message = (

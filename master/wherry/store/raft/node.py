@@ -21,6 +21,7 @@ from wherry.store.raft import message as msg
 from wherry.store.raft import snapshot
 from wherry.store.raft.core import FollowerTerm, MembersReply, RaftCore, ReadReply, Reply, base_of
 from wherry.store.raft.disk import Disk
+from wherry.store.raft.divergence import DivergedError
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.machine import Joined, Lost, Machine, RaftConfig
 from wherry.store.raft.snapshotter import Snapshotter
@@ -200,6 +201,20 @@ class RaftNode(Generic[R]):
         """Whether the cluster could go on without this member."""
         return self._core is not None and self._core.spare
 
+    def report_room(self, room: msg.Room) -> None:
+        """Set what this member's acknowledgements say about its disk."""
+        if self._core is not None:
+            self._core.room = room
+
+    def needed_without(self, room: msg.Room) -> tuple[str, ...]:
+        """See `RaftCore.needed_without`."""
+        return self._core.needed_without(room) if self._core else ()
+
+    @property
+    def catching_up(self) -> tuple[str, ...]:
+        """See `RaftCore.catching_up`."""
+        return self._core.catching_up if self._core else ()
+
     @property
     def alone(self) -> bool:
         """Whether this member alone is the quorum, and has applied all committed entries."""
@@ -229,6 +244,7 @@ class RaftNode(Generic[R]):
 
         Raises:
             CorruptError: what is on the disk cannot be trusted.
+            DivergedError: it holds committed entries that the cluster does not have.
             OSError: the disk failed.
         """
         self._failure = failure = asyncio.get_running_loop().create_future()
@@ -376,6 +392,25 @@ class RaftNode(Generic[R]):
     def was_removed(self, member_id: int) -> bool:
         """See `link.Receiver`."""
         return member_id in self.members.removed
+
+    def was_replaced(self, member: str, peer: str) -> bool:
+        """See `link.Receiver`."""
+        now = self.members.named(member)
+        return now is not None and now.peer in ("", peer) and self.members.replaceable(now)
+
+    @property
+    def committed_members(self) -> bytes:
+        """See `link.Receiver`."""
+        return self._core.committed_members if self._core else b""
+
+    def introduced(self, member: str, committed_members: bytes) -> bool:
+        """See `link.Receiver`."""
+        try:
+            if self._core is not None:
+                self._core.introduced(member, committed_members)
+        except DivergedError as error:
+            self._fail(error)
+        return self._core is not None
 
     def join(self, name: str, peer: str, reply: Callable[[Joined | str], None]) -> None:
         """See `link.Receiver`."""

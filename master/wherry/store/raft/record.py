@@ -42,8 +42,8 @@ def data_lost(finding: str) -> CorruptError:
     return CorruptError(
         f"{finding}; this member's disk lost data. The only master: restore a backup "
         "(wherry restore FILE) or a snapshot (wherry store snapshot restore), see docs/backup.md. "
-        "A member of several: remove its data directory (store/), and it will rejoin and be given "
-        "everything by the others"
+        "A member of several: while a majority of the others is up, move its data directory "
+        "(store/) aside, and it will rejoin and be given everything by the others"
     )
 
 

@@ -10,7 +10,7 @@ that is missing: NEXT is written once the following one is durable, and before i
 a last segment that is shorter than its reserved space, for no crash shortens a file; and a log that
 ends before the entry in the file SERVED (`served.py`).
 
-`fresh` means that the disk is new, so the member may have forgotten votes and acknowledgements. Until
+`fresh` means that the disk is new or an older copy, so the member may have forgotten votes and acknowledgements. Until
 a leader has sent it everything, its vote counts only if all members vote (`core.py`).
 """
 
@@ -392,6 +392,14 @@ class Wal:
         """Record that this member has the whole state, so that it may vote."""
         self.fresh = False
         self._record(VOTER)
+        self.sync()
+
+    def become_fresh(self, spare: int = 0) -> None:
+        """Record that this disk has forgotten something; with `spare`, it proposes that as its id."""
+        self.fresh = True
+        if spare:
+            self.member_id, self.spare = 0, spare
+        self._meta()
         self.sync()
 
     def identify(self, member_id: int) -> None:

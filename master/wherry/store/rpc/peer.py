@@ -8,8 +8,11 @@ again, but open connections stay, so that it can be told.
 A connection begins with `Hello`. Each side checks that the other's certificate names the member that
 it claims to be, and that both belong to the same cluster; other certificates of the cluster (a
 kubelet's, an administrator's) are refused. A member that comes under a removed id is told so and
-refused. An unknown member with the right certificate may have been added by an entry that this log has
+refused, unless it is an older disk of a member that still belongs, at that member's address. An unknown member with the right certificate may have been added by an entry that this log has
 not reached yet: it is accepted, and dialled at the address that it names.
+
+`Hello` carries the sender's committed members, by which a member that was rolled back to its time as
+the only voter learns of the others (`raft/divergence.py`). So a lone member listens too.
 
 A new member begins with `Join` instead: see `join.py`.
 """
@@ -47,6 +50,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
     to: str
     id: int
     address: str
+    committed_members: bytes = b""
 
 
 class Join(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -112,6 +116,7 @@ class NetworkLink:
         self._rng = rng
         self._outgoing: dict[str, Connection] = {}
         self._incoming: dict[str, Incoming] = {}
+        self._foreign: dict[str, str] = {}  # members of other clusters that were logged
         self._changed = asyncio.Event()
         self._alone = not peers
         self.receiver: Receiver | None = None
@@ -153,6 +158,8 @@ class NetworkLink:
                     self._changed.clear()
                     if listener is None and not self._alone:
                         listener = await self._open(first=first)
+                    elif listener is None:
+                        listener = await self._open_alone()
                     first = False
                     for member in {**self._guests, **self._peers}:
                         if member not in tasks or tasks[member].done():
@@ -181,6 +188,14 @@ class NetworkLink:
                 log.error("cannot listen for members", extra={"why": str(error)})  # noqa: TRY400  # no traceback: it is the port
                 await asyncio.sleep(_LISTEN_AGAIN_S)
 
+    async def _open_alone(self) -> Listener | None:
+        """Listen if possible: a lone member serves also without a certificate or a free port."""
+        try:
+            return await self._network.listen(self._listen, self._accept)
+        except ConfigError as error:
+            log.info("not listening for members", extra={"why": str(error)})
+            return None
+
     # ---- outgoing
 
     async def _keep_connected(self, member: str, receiver: Receiver) -> None:
@@ -204,6 +219,8 @@ class NetworkLink:
             if not isinstance(answer, Hello):
                 raise ValueError(f"{member} refuses: {answer}")  # noqa: TRY004, TRY301  # the peer's fault
             self._check(answer, connection.identity, member)
+            if not receiver.introduced(member, answer.committed_members):
+                return
             self._outgoing[member] = connection
             receiver.connected(member)
             await outgoing.end
@@ -217,8 +234,9 @@ class NetworkLink:
                     receiver.disconnected(member)
 
     def _hello(self, to: str) -> Hello:
-        number = self.receiver.member_id if self.receiver is not None else 0
-        return Hello(PROTOCOL, self._cluster, self._name, to, number, self._address)
+        receiver = self.receiver
+        number, members = (receiver.member_id, receiver.committed_members) if receiver else (0, b"")
+        return Hello(PROTOCOL, self._cluster, self._name, to, number, self._address, members)
 
     def _check(self, hello: Hello, identity: Identity | None, member: str) -> None:
         """Raise `ValueError` unless this is `member` of this cluster, talking to this member."""
@@ -245,8 +263,19 @@ class NetworkLink:
         if isinstance(hello, Join):
             self._admit(connection, hello)
             return ""
+        if hello.cluster != self._cluster:  # after a restore, old members dial again and again
+            if self._foreign.get(hello.member) != hello.cluster:
+                why = f"{hello.member!r} is of cluster {hello.cluster!r}"
+                log.warning("connection refused", extra={"why": why})
+            self._foreign[hello.member] = hello.cluster
+            connection.close()
+            return ""
         self._check(hello, connection.identity, hello.member)
-        if receiver is not None and receiver.was_removed(hello.id):
+        if receiver is None or not receiver.introduced(hello.member, hello.committed_members):
+            raise ValueError("this member has stopped")
+        if receiver.was_removed(hello.id) and not receiver.was_replaced(
+            hello.member, hello.address
+        ):
             log.warning("refused", extra={"member": hello.member, "why": REMOVED})
             connection.send(_encode(Refused(REMOVED, removed=True)))
             connection.close()

@@ -48,7 +48,7 @@ async def ask(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
     raise UnavailableError(f"nobody takes {name} in: {'; '.join(said) or 'there is nobody else'}")
 
 
-def begin_anew(path: Path, name: str, welcome: Welcome) -> Path | None:
+def begin_anew(path: Path, name: str, welcome: Welcome, *, aside_as: str = ASIDE) -> Path | None:
     """Write a new directory for a member that was admitted; return the old directory's path."""
     path.parent.mkdir(parents=True, exist_ok=True)
     building = path.with_name(f"{path.name}.{BUILDING}")
@@ -68,14 +68,14 @@ def begin_anew(path: Path, name: str, welcome: Welcome) -> Path | None:
         wal.close()
     finally:
         disk.close()
-    aside = _free(path)
+    aside = _free(path, aside_as)
     exchange(building, path, aside)
     return aside if aside.exists() else None
 
 
-def _free(path: Path) -> Path:
+def _free(path: Path, aside_as: str) -> Path:
     """Return an unused name under which a directory can be kept."""
     number = 1
-    while (aside := path.with_name(f"{path.name}.{ASIDE}-{number}")).exists():
+    while (aside := path.with_name(f"{path.name}.{aside_as}-{number}")).exists():
         number += 1
     return aside

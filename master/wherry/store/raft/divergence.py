@@ -1,0 +1,86 @@
+"""Recognises that a member's history is not its cluster's. Pure.
+
+Raft assumes that a disk forgets nothing. A directory that is replaced by an older copy breaks that,
+and in two situations a member then commits entries that its cluster does not have:
+
+* The copy is from the time when the member was the only voter. It elects itself and needs nobody.
+  Terms and indexes prove nothing here, because both histories count on from the same place. Member
+  ids do: they are never used twice, so a committed configuration only ever adds to what is known.
+  An only voter takes part in every commit, so it knows every committed configuration, unless its
+  disk went back (`lacks`).
+* The member with the older copy and one that was behind elected a leader, while the only member with
+  the newest entries was down. That one finds the leader's log in conflict with entries that it has
+  committed (`contradicts`).
+
+Applied entries cannot be taken back, so the member stops with `DivergedError`. Its directory is kept
+under another name, and it returns as a member with a new disk (`tools/diverged.py`).
+"""
+
+import zlib
+from collections.abc import Sequence
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.store.members.membership import Configuration
+from wherry.store.raft.message import Append
+from wherry.store.raft.wal import NOOP, Entry
+
+SET_ASIDE: Final = "It rejoins with an empty log at its next start"
+"""`wherry up` recognises these words in the store's last line, and restarts the store's clients."""
+
+
+class DivergedError(ConfigError):
+    """This member has committed entries that its cluster does not have.
+
+    Attributes:
+        cluster: The cluster's id.
+        members: The cluster's members as far as they are known, encoded: whom to return to.
+    """
+
+    def __init__(self, finding: str, cluster: str, members: bytes) -> None:
+        super().__init__(finding)
+        self.cluster = cluster
+        self.members = members
+
+
+def lacks(own: Configuration, committed: Configuration) -> bool:
+    """Whether `committed` is the result of a change that the history of `own` does not contain."""
+    removed = set(own.removed)
+    voters = removed | {one.id for one in own.voters}
+    known = removed | {one.id for one in own.members}
+    return not removed.issuperset(committed.removed) or any(
+        one.id not in (known if one.learner else voters) for one in committed.members
+    )
+
+
+def checksum(entry: Entry) -> int:
+    """Return a checksum of an entry's command; 0 for a no-op, which may stand for a snapshot."""
+    return 0 if entry[0] == NOOP else zlib.crc32(entry[0]) | 1
+
+
+def contradicts(log: Sequence[Entry], commit: int, sent: Append) -> int | None:
+    """Return the index at which a leader's log cannot be the continuation of this one, if any.
+
+    A leader has every committed entry, and two entries of one index and term are equal. The second
+    rule can break when a member forgot its vote, so that a term had two leaders.
+    """
+    _, first, first_term = log[0]
+    shown = [(None, sent.prev_index, sent.prev_term), *sent.entries]
+    for command, index, term in shown:
+        if index > log[-1][1]:
+            break
+        if index < first:  # in a snapshot; terms do not fall along a log
+            if term > first_term:
+                return index
+            continue
+        held = log[index - first]
+        if held[2] != term:
+            return index if index <= commit else None
+        if held[0] == NOOP:
+            continue
+        if command is None:
+            if sent.prev_checksum not in (0, checksum(held)):
+                return index
+        elif command != held[0]:
+            return index
+    return None

@@ -1,0 +1,48 @@
+"""Sets aside the directory of a member whose history is not its cluster's (`raft/divergence.py`).
+
+The directory holds writes that clients were told had succeeded, so it is never deleted, and it is
+reported as a problem until the administrator has moved it away.
+"""
+
+import shlex
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.store.raft.divergence import SET_ASIDE, DivergedError
+from wherry.store.rpc.peer import Welcome
+from wherry.store.tools.rejoin import begin_anew
+
+ASIDE: Final = "diverged"
+
+
+def set_aside(path: Path, name: str, why: DivergedError) -> ConfigError:
+    """Replace a stopped member's directory by an empty log; return the error that ends the process.
+
+    Raises:
+        ConfigError: the directory cannot be renamed.
+    """
+    try:
+        kept = begin_anew(path, name, Welcome(why.cluster, 0, why.members), aside_as=ASIDE)
+    except ConfigError as error:
+        raise ConfigError(f"{why}, and its directory cannot be set aside: {error}") from error
+    return ConfigError(
+        f"{why}, so it has stopped. Its data, with the writes that the cluster does not have, is "
+        f"kept in {kept}. {SET_ASIDE}; the API servers that used it must be restarted too"
+    )
+
+
+def kept_problem(path: Path) -> str | None:
+    """Name the oldest directory that was set aside beside `path`, with the remedy."""
+    path = path.absolute()
+    prefix = f"{path.name}.{ASIDE}-"
+    try:
+        kept = min(one for one in path.parent.iterdir() if one.name.startswith(prefix))
+    except (OSError, ValueError):
+        return None
+    quoted = shlex.quote(str(kept))
+    return (
+        f"{kept} holds writes that this member acknowledged and the cluster does not have, because "
+        f"a master was rolled back; 'wherry store dump {quoted}' lists them. Apply again "
+        "what is needed, then move that directory elsewhere"
+    )
