@@ -9,6 +9,9 @@ Each seed is a new cluster of three masters and a node, and gets up to 250 fault
     late      the watches of one kind deliver seconds late
     slow      some requests of one master's controllers take seconds
     remake    a namespace, an owner or a definition is deleted, and created again under its name
+    rollback  a master's store gets an older copy of its directory  (`support/world/deeds.py`)
+    empty     or an empty directory
+    restore   or is restored from a backup, serves as a cluster of one, and is rejoined
 
 Then everything is mended. `world_verdict` judges the store's history, the controllers must finish
 every deletion, the three stores must be equal, and no component may have logged an exception.
@@ -33,6 +36,7 @@ from support.apiserver.widgets import CRD
 from support.apiserver.widgets import V1 as WIDGET
 from support.virtual_loop import until
 from support.world.cluster import MASTER_PROCESSES, World
+from support.world.deeds import Deeds
 from support.world.rollout import BrokenPromiseError, unwrapped
 from support.world.users import User
 from support.world.verdict import Ledger, Verdict
@@ -41,7 +45,17 @@ from wherry.store.mvcc.state_machine import MvccState
 
 FAULTS_A_SEED: Final = 250
 SETTLE_S: Final = 120.0
-_WEIGHTS: Final = {"kill": 15, "cut": 10, "late": 20, "slow": 5, "remake": 50}
+_WEIGHTS: Final[dict[str, float]] = {
+    "kill": 15,
+    "cut": 10,
+    "late": 20,
+    "slow": 5,
+    "remake": 50,
+    "rollback": 1.2,
+    "empty": 0.4,
+    "restore": 0.4,
+}
+_FAILURES: Final = ("kill", "cut")
 _OWNERS: Final = (kinds.CONFIG_MAP, WIDGET, kinds.STATEFUL_SET)
 _LATE: Final = (
     kinds.NAMESPACE,
@@ -75,6 +89,7 @@ class Trouble:
         self._rng = world.chance()
         self.running: dict[str, asyncio.Task[None]] = {}
         """By what the fault is done to: nothing suffers two at once."""
+        self.deeds = Deeds(world, self._failures)
         user = partial(User, world, story.ledger)
         self.remakes: dict[str, Fault] = {"definition": user().remake_definition}
         for name in ("shop", "test"):
@@ -88,6 +103,9 @@ class Trouble:
         while story.faults.total() < story.wanted:
             await asyncio.sleep(rng.expovariate(7.0))
             [sort] = rng.choices(list(_WEIGHTS), list(_WEIGHTS.values()))
+            self.deeds.keep_copy()
+            if sort in _FAILURES and self.deeds.unreached:
+                continue
             what, fault = getattr(self, f"_{sort}")()
             key = f"{sort} {what}"
             if fault is None or (key in self.running and not self.running[key].done()):
@@ -131,6 +149,19 @@ class Trouble:
                 wires.mend(one, other)
 
         return f"{one} from {' '.join(others)}", cut
+
+    def _failures(self) -> bool:
+        """Whether a process is dead or a link is cut."""
+        return any(key.startswith(_FAILURES) and not t.done() for key, t in self.running.items())
+
+    def _rollback(self) -> tuple[str, Fault | None]:
+        return self.deeds.draw("rollback")
+
+    def _empty(self) -> tuple[str, Fault | None]:
+        return self.deeds.draw("empty")
+
+    def _restore(self) -> tuple[str, Fault | None]:
+        return self.deeds.draw("restore")
 
     def _late(self) -> tuple[str, Fault]:
         kind = self._rng.choice(_LATE)
@@ -195,6 +226,7 @@ async def tell(story: Story) -> None:
             await asyncio.sleep(1.0)
         await asyncio.sleep(5.0)  # for the caches that were late
         await until(lambda: len({r.state.digest() for r in world.replicas.values()}) == 1)
+        await until(trouble.deeds.one_cluster)
         state, verdict = truth(world), Verdict(story.ledger)
         verdict.replay(state.events(0, state.revision))
         verdict.check_writes()

@@ -31,7 +31,11 @@ be left out. Whom `leader` means is found out when its time comes.
     voter N             N is added as a voter, and starts
     remove M            M is removed for good
     replace M N         M's machine is lost: it is removed, and N is added in its place
+    rollback M F        M's directory is replaced by a copy; F: 0 is the oldest one, 1 the newest
+    empty M F           M's directory is emptied, and M starts with the flags that it always had
+    restore M F         M is restored from such a copy, serves as a cluster of one, and is rejoined
 
+The last three are the owner's deeds (`deeds.py`), which make other faults wait.
 A change of members is an operator's work (`administrator.py`), who waits for so long before he
 goes on with it. Who is not there (yet, or any more) is somebody else of those who are.
 """
@@ -69,7 +73,7 @@ def parse(text: str) -> list[Fault]:
         words = line.partition("#")[0].split()
         if not words:
             continue
-        if len(words) < 4 or words[-2] != "for" or words[1] not in _KINDS:
+        if len(words) < 4 or words[-2] != "for" or words[1] not in _KINDS | DEEDS:
             raise ValueError(f"not a fault: {line!r}; expected TIME KIND [ARGUMENT...] for SECONDS")
         faults.append(Fault(float(words[0]), words[1], tuple(words[2:-2]), float(words[-1])))
     return faults
@@ -89,6 +93,7 @@ _LINKS |= {"deaf": 4, "handover": 6}
 _OTHERS = {"blackout": 2, "hide": 4, "clock": 3}
 _MEMBERS = {"add": 5, "voter": 2, "remove": 5, "replace": 5}
 _KINDS = {**_ONE_MEMBER, **_DAMAGE, **_LINKS, **_OTHERS, **_MEMBERS}
+DEEDS = {"rollback": 3, "empty": 1, "restore": 1}
 _NEWCOMERS = "fghijklmnopq"
 
 
@@ -113,6 +118,23 @@ def generate(
         faults.append(fault)
         at_s += rng.expovariate(rate)
     return faults
+
+
+def with_deeds(
+    rng: Random, faults: Sequence[Fault], members: Sequence[str], length_s: float
+) -> list[Fault]:
+    """Add up to three of the owner's deeds. A lone member then gets fellows first, and the deeds."""
+    count, alone = rng.randrange(4), len(members) == 1
+    more: list[Fault] = []
+    if count and alone:
+        more = [Fault(0.6, "add", ("r",), 0.1), Fault(1.0, "add", ("s",), 0.1)]
+    for _ in range(count):
+        (kind,) = rng.choices(list(DEEDS), list(DEEDS.values()))
+        whom = LEADER if rng.random() < 0.35 and not alone else rng.choice(members)
+        copy = f"{rng.random() ** (3 if alone else 1):.3f}"
+        at_s = rng.uniform(3.0 if alone else 1.0, length_s)
+        more.append(_round(at_s, kind, (whom, copy), rng.choice([0.01, 0.3, 1.5])))
+    return sorted([*faults, *more], key=lambda fault: fault.at_s)
 
 
 def newcomers(faults: Sequence[Fault]) -> list[str]:

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
-from support.store.faults import Fault, generate, newcomers
+from support.store.faults import Fault, generate, newcomers, with_deeds
 from support.store.history import Canon, TappedMachine
 from support.store.injector import Injector
 from support.store.load import Keeper, LoadClient, Observer, Record
@@ -69,7 +69,8 @@ class Plan:
             return self.faults
         rng = Random(f"faults {self.seed}")
         clients = [f"c{number}" for number in range(self.clients)]
-        return tuple(generate(rng, self.names(), clients, self.length_s))
+        faults = generate(rng, self.names(), clients, self.length_s)
+        return tuple(with_deeds(rng, faults, self.names(), self.length_s))
 
 
 @dataclass
@@ -139,6 +140,7 @@ class Fuzz:
             self.world, self.network, solid.__contains__, self.injector.problems.append
         )
         self.network.on_send = self._said
+        self.injector.deeds.on_forget = self.probes.forget
         self._tweak(self.world)
         later = newcomers(plan.schedule())
         loads = [

@@ -16,7 +16,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 
 from support.store.administrator import Operator
-from support.store.faults import LEADER, Fault
+from support.store.deeds import Deeds
+from support.store.faults import DEEDS, LEADER, Fault
 from support.store.memory import read_back
 from support.store.network import CALM_S, SimNetwork
 from support.store.sim import SimDisk
@@ -30,6 +31,7 @@ _OF_NETWORK = ("partition", "oneway", "deaf", "slowlink", "drop", "repeat", "del
 _OF_ALL = ("blackout", "handover")
 _OF_PROCESS = ("crash", "kill", "flip", "segment", "wipe", "say")
 _OF_MEMBERS = ("add", "voter", "remove", "replace")
+_NO_FAILURE = ("repeat", "delay", "hide", "clock", "handover")  # these need not wait for a deed
 
 
 class Injector:
@@ -49,6 +51,8 @@ class Injector:
         self._ailing: set[str] = set()  # members whose disk fails, or did
         self._last_words: dict[str, str] = {}  # whose power is lost after a message of which kind
         self.operator = Operator(world, self._revive, self.note)
+        self.deeds = Deeds(self)
+        self.in_force = 0  # faults by which a member or a link fails
         world.on_exit = self._exited
 
     def note(self, text: str) -> None:
@@ -57,21 +61,32 @@ class Injector:
     async def run(self, faults: Sequence[Fault]) -> None:
         """Let everything happen, and be over."""
         async with asyncio.TaskGroup() as tasks:
-            for fault in faults:
-                tasks.create_task(self._one(fault))
+            happening = [tasks.create_task(self._one(fault)) for fault in faults]
+            if any(fault.kind in DEEDS for fault in faults):
+                copying = tasks.create_task(self.deeds.keep_copies())
+                await asyncio.wait(happening)
+                copying.cancel()
         self.problems += self.operator.problems
 
     async def _one(self, fault: Fault) -> None:
         loop = asyncio.get_running_loop()
         await asyncio.sleep(max(0.0, fault.at_s - loop.time()))
+        failure = fault.kind not in _NO_FAILURE
+        while failure and self.deeds.unreached:
+            await asyncio.sleep(0.01)
         self.note(str(fault))
+        if fault.kind in DEEDS:
+            await self.deeds.do(fault)
+            return
         self.done[fault.kind] += 1
         if fault.kind in _OF_MEMBERS:
             await self._change_members(fault)
             return
+        self.in_force += failure
         undo = await self._begin(fault)
         await asyncio.sleep(fault.for_s)
         undo()
+        self.in_force -= failure
 
     async def _begin(self, fault: Fault) -> Callable[[], None]:
         kind, arguments = fault.kind, fault.arguments
@@ -80,8 +95,8 @@ class Injector:
         if kind in _OF_ALL:
             return await self._strike_all(kind)
         if kind == "hide":
-            return self._hide(arguments[0], self._whom(arguments[1]))
-        name = self._whom(arguments[0])
+            return self._hide(arguments[0], self.whom(arguments[1]))
+        name = self.whom(arguments[0])
         if kind in _OF_PROCESS:
             return await self._stop(name, fault)
         if kind == "clock":
@@ -91,7 +106,7 @@ class Injector:
 
     async def _strike_all(self, kind: str) -> Callable[[], None]:
         if kind == "blackout":
-            return _all([await self._take_down(name, power=True) for name in self._hosts()])
+            return _all([await self.take_down(name, power=True) for name in self._hosts()])
         leader = self._leader()
         if leader is not None:
             self.world.replicas[leader].node.hand_over()
@@ -100,7 +115,7 @@ class Injector:
     async def _stop(self, name: str, fault: Fault) -> Callable[[], None]:
         if fault.kind == "say":
             return self._silence_after(name, fault.arguments[1])
-        undo = await self._take_down(name, power=fault.kind != "kill")
+        undo = await self.take_down(name, power=fault.kind != "kill")
         if fault.kind in ("flip", "segment"):
             self._damage(name, fault)
         elif fault.kind == "wipe":
@@ -115,7 +130,7 @@ class Injector:
         leading = [n for n, one in sorted(self.world.replicas.items()) if one.node.is_leader]
         return leading[0] if leading else None
 
-    def _whom(self, name: str) -> str:
+    def whom(self, name: str) -> str:
         hosts = self._hosts()
         if name == LEADER:
             return self._leader() or hosts[0]
@@ -124,7 +139,7 @@ class Injector:
     # ---- members
 
     async def _change_members(self, fault: Fault) -> None:
-        member = self._whom(fault.arguments[0])
+        member = self.whom(fault.arguments[0])
         if fault.kind == "replace":
             if not self.may_forget(member):
                 return
@@ -151,7 +166,7 @@ class Injector:
 
     # ---- processes
 
-    async def _take_down(self, name: str, *, power: bool) -> Callable[[], None]:
+    async def take_down(self, name: str, *, power: bool) -> Callable[[], None]:
         self._down[name] += 1
         await self.world.kill(name, power=power)
 
@@ -245,6 +260,14 @@ class Injector:
         else:
             self.done["harmless"] += 1
 
+    def damaged(self, name: str) -> bool:
+        """Whether a member's files may hold damage."""
+        return name in self._repairs
+
+    def forget_damage(self, name: str) -> None:
+        """A member's files were replaced."""
+        self._repairs.pop(name, None)
+
     def _flip(self, disk: SimDisk, fault: Fault) -> Callable[[], None] | None:
         names = [name for name in disk.names() if disk.settled_bytes(name)]
         if not names:
@@ -287,7 +310,7 @@ class Injector:
     def look(self) -> None:
         """See who has become solid; called often."""
         for name, replica in self.world.replicas.items():
-            if replica.node.applied and not replica.node.fresh:
+            if replica.node.applied and not replica.node.fresh and name != self.deeds.unreached:
                 self.solid.add(name)
 
     # ---- links
@@ -305,14 +328,14 @@ class Injector:
 
     def _cuts(self, fault: Fault) -> set[tuple[str, str]]:
         if fault.kind == "deaf":
-            whom = self._whom(fault.arguments[0])
+            whom = self.whom(fault.arguments[0])
             return {(other, whom) for other in self._hosts()}
         if fault.kind == "oneway":
             return {(fault.arguments[0], fault.arguments[1])}
         if fault.kind != "partition":
             return set()
         left, _, right = fault.arguments[0].partition("|")
-        one = {self._whom(LEADER)} if left == LEADER else set(left)
+        one = {self.whom(LEADER)} if left == LEADER else set(left)
         other = set(self._hosts()) - one if right == "*" else set(right)
         return {pair for a in one for b in other for pair in ((a, b), (b, a))}
 

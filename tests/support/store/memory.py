@@ -5,6 +5,7 @@ from random import Random
 
 from support.store.sim import SimDisk
 from wherry.store.members.membership import Configuration
+from wherry.store.mvcc.entry import Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.link import Receiver
@@ -42,11 +43,17 @@ class _NoLink:
         raise AssertionError("only its memory is wanted")
 
 
+def recovered(config: RaftConfig, disk: SimDisk, state: MvccState) -> RaftNode[Outcome]:
+    """Return a member that has read a copy of a disk into `state`, and does not run."""
+    node = RaftNode(config, state, disk.copy(), _NoLink(), Random(0))
+    node._recover()
+    return node
+
+
 def read_back(config: RaftConfig, disk: SimDisk) -> Memory | None:
     """Recover from a copy of a disk; None: the member would refuse to start."""
-    node = RaftNode(config, MvccState(), disk.copy(), _NoLink(), Random(0))
     try:
-        node._recover()
+        node = recovered(config, disk, MvccState())
     except CorruptError:
         return None
     wal = node._wal

@@ -2,7 +2,7 @@
 
 This is the one place where our own code is patched on purpose. Each mutation names what it
 takes away and what is expected to notice: the simulator with so many seeds at most, or a
-scenario of `scenarios.py` or `scenarios_disks.py` where chance would take too long. The table of them all stands
+scenario of `scenarios*.py` where chance would take too long. The table of them all stands
 in tests/README.md; `test_store_mutations.py` fails when one survives.
 """
 
@@ -17,6 +17,7 @@ from pysyncobj.syncobj import SyncObj
 
 from support.store import scenarios as scenarios
 from support.store import scenarios_disks as disks
+from support.store import scenarios_rollback as rollback
 from support.store.fuzz import Plan, fuzz
 from support.store.world import StoreWorld
 from wherry.store.members import membership
@@ -283,6 +284,43 @@ def _changes_at_once(patch: Patch) -> None:
     patch.set(RaftCore, "check_change", checked)
 
 
+# ---- directories that go back
+
+
+def _match_index_never_lowered(patch: Patch) -> None:
+    take = RaftCore._take_ack
+
+    def keeping(self: Any, node: Any, ack: msg.Ack) -> None:
+        if not (ack.reset and ack.next_index <= self._match_index.get(node, 0)):
+            take(self, node, ack)
+
+    patch.set(RaftCore, "_take_ack", keeping)
+
+
+def _shrunk_log_unnoticed(patch: Patch) -> None:
+    patch.set(RaftCore, "_held_by", lambda _self, _node: 0)
+
+
+def _votes_at_once(patch: Patch) -> None:
+    patch.set(RaftCore, "_unchecked", property(lambda _self: False))
+
+
+def _committed_entries_not_compared(patch: Patch) -> None:
+    patch.set(core, "contradicts", lambda *_: None)
+
+
+def _only_terms_compared(patch: Patch) -> None:
+    patch.set(core, "checksum", lambda _entry: 0)
+
+
+def _introductions_ignored(patch: Patch) -> None:
+    patch.set(RaftCore, "introduced", lambda *_: None)
+
+
+def _uncommitted_members_claimed(patch: Patch) -> None:
+    patch.set(RaftCore, "committed_members", property(lambda self: self._in_force[1]))
+
+
 # ---- what the state machine and its doors promise
 
 
@@ -408,6 +446,39 @@ MUTATIONS = (
         "two changes of members at once",
         _changes_at_once,
         scenarios.a_second_change_is_asked_for_at_once,
+    ),
+    Mutation(
+        "match index never lowered", _match_index_never_lowered, rollback.a_follower_is_rolled_back
+    ),
+    Mutation(
+        "a log that shrank is not noticed",
+        _shrunk_log_unnoticed,
+        rollback.the_leader_fails_while_a_rolled_back_follower_catches_up,
+    ),
+    Mutation(
+        "a member's pre-vote counts right after its start",
+        _votes_at_once,
+        rollback.a_rolled_back_leader_starts_before_the_election,
+    ),
+    Mutation(
+        "committed entries are not compared with the leader's",
+        _committed_entries_not_compared,
+        rollback.another_fails_before_the_leader_reaches_a_rolled_back_member,
+    ),
+    Mutation(
+        "entries are compared by their terms only",
+        _only_terms_compared,
+        rollback.a_rolled_back_member_votes_twice_in_one_term,
+    ),
+    Mutation(
+        "a lone member ignores its fellows' members",
+        _introductions_ignored,
+        rollback.the_first_member_is_rolled_back_to_its_time_alone,
+    ),
+    Mutation(
+        "members that are not committed stop a lone member",
+        _uncommitted_members_claimed,
+        rollback.a_lone_member_meets_a_member_whose_addition_was_cut_off,
     ),
     Mutation("session table missing", _no_sessions),
     Mutation("watch resumed off by one", _watch_off_by_one),

@@ -154,9 +154,13 @@ class Probes:
         self._heard.pop(name, None)
         disk = self._world.disks[name]
         if not disk.names():
-            self._lost[name] = max(self._lost.get(name, 0), self._durable.pop(name, 0))
-            self._held.pop(name, None)
+            self.forget(name)
         disk.on_sync = functools.partial(self._synced, name, replica)
+
+    def forget(self, name: str) -> None:
+        """A member's directory was replaced."""
+        self._lost[name] = max(self._lost.get(name, 0), self._durable.pop(name, 0))
+        self._held.pop(name, None)
 
     def _see_disk(self, name: str, wal: Any) -> None:
         """Note what is durable: what was written last may have outlived a crash unsynced."""

@@ -29,6 +29,7 @@ from wherry.store.raft.wal import SEGMENT_BYTES
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.peer import NetworkLink
+from wherry.store.rpc.pin import ClusterPin
 from wherry.store.rpc.server import StoreServer
 
 SOCKET = "unix:///store.sock"
@@ -202,9 +203,8 @@ class StoreWorld:
         if not endpoints:
             own = [SOCKET] if host in self.names else []
             endpoints = own + [f"{name}:2381" for name in self.names if name != host]
-        return StoreClient(
-            endpoints, self.streams.host(host), Random(self.rng.random()), timeout_s=timeout_s
-        )
+        network, rng = self.streams.host(host), Random(self.rng.random())
+        return StoreClient(endpoints, network, rng, timeout_s=timeout_s, pin=ClusterPin("sim"))
 
     def leader(self) -> str | None:
         """Return who leads, in its own view."""

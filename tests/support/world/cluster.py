@@ -41,6 +41,7 @@ from wherry.store.raft.link import Receiver
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.pin import ClusterPin
 from wherry.store.rpc.server import StoreServer
 
 Main = Callable[[Life], Coroutine[Any, Any, None]]
@@ -126,9 +127,12 @@ class World:
 
     # ---- the processes
 
+    def store_config(self, host: str) -> RaftConfig:
+        return RaftConfig(host, tuple(self.masters), "world", snapshot_count=2000)
+
     async def _store(self, host: str, life: Life) -> None:
         replica = Replica(
-            RaftConfig(host, tuple(self.masters), "world", snapshot_count=2000),
+            self.store_config(host),
             self.disks[host],
             MemberLink(self.wires, self.members, host, life),
             self.clock,
@@ -141,7 +145,8 @@ class World:
     async def _apiserver(self, host: str, life: Life) -> None:
         others = [f"{m}:2381" for m in self.masters if m != host]
         rng = self.chance()
-        store = StoreClient([f"unix:///{host}", *others], self.streams.on(host, life), rng)
+        streams, pin = self.streams.on(host, life), ClusterPin("world")
+        store = StoreClient([f"unix:///{host}", *others], streams, rng, pin=pin)
         registry = Registry(store, clock=self.clock, rng=rng)
         number = self.masters.index(host) + 1
         bootstrap = Bootstrap(registry, store, BootstrapConfig(f"192.0.2.{number}"), rng=rng)

@@ -73,7 +73,14 @@ def test_every_fault_is_drawn() -> None:
     assert drawn >= {"crash", "kill", "blackout", "tear", "full", "broken", "slowdisk", "flip"}
     assert drawn >= {"segment", "wipe", "partition", "oneway", "slowlink", "drop", "repeat"}
     assert drawn >= {"delay", "hide", "clock", "say", "deaf", "handover"}
-    assert drawn >= {"add", "voter", "remove", "replace"}
+    assert drawn >= {"add", "voter", "remove", "replace", "rollback", "empty", "restore"}
+
+
+def test_the_owners_deeds_are_done_to_a_cluster_that_grew_from_one() -> None:
+    text = "0.5 add f for 0; 1.0 add g for 0; 2.5 rollback a 0 for 0.3; 4.0 empty a 0 for 0.3"
+    total = fuzz(Plan(1, 1, faults=tuple(parse(f"{text}; 5.5 restore f 0.5 for 0.3"))))
+    assert total.faults["stopped by fellows"] == 2
+    assert total.faults["restore"] == 1
 
 
 @pytest.mark.parametrize("text", ["1.0 crash", "x crash a for 1", "1 explode a for 1", "1 for 2"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from support.store import scenarios, scenarios_disks
+from support.store import scenarios, scenarios_disks, scenarios_rollback
 from support.store.mutations import MUTATIONS, SEEDS, Mutation
 
 SCENARIOS = list(dict.fromkeys(one.scenario for one in MUTATIONS if one.scenario is not None))
@@ -28,7 +28,7 @@ def test_a_mutation_does_not_survive(mutation: Mutation) -> None:
 def test_every_scenario_guards_something() -> None:
     written = {
         one
-        for module in (scenarios, scenarios_disks)
+        for module in (scenarios, scenarios_disks, scenarios_rollback)
         for name, one in inspect.getmembers(module, inspect.isfunction)
         if one.__module__ == module.__name__ and not name.startswith("_")
     }

@@ -1,0 +1,52 @@
+"""What an owner or a tool puts in the place of a member's directory, on simulated disks."""
+
+import tempfile
+from pathlib import Path
+from random import Random
+
+from support.store.memory import recovered
+from support.store.sim import SimDisk
+from wherry.store.members.membership import initial
+from wherry.store.mvcc.state_machine import MvccState
+from wherry.store.raft.core import COMMAND
+from wherry.store.raft.machine import RaftConfig
+from wherry.store.raft.wal import Wal
+from wherry.store.tools.rebuild import DEFAULT_BUMP, Founding, Origin, build
+
+RESTORED = "0123456789abcdef"
+"""The id of a restored cluster."""
+
+
+def restored(config: RaftConfig, backup: SimDisk) -> SimDisk:
+    """Return what `wherry restore` makes of a member's data: a cluster of one, with a new id."""
+    state = MvccState()
+    node = recovered(config, backup, state)
+    assert node._wal is not None
+    index, term = 1, 1
+    for command, index, term in node._wal.entries:  # noqa: B007  # the last ones are wanted
+        if index > node.applied and command[:1] == COMMAND:
+            state.apply(command[1:])
+    founded = Founding(RESTORED, initial(RESTORED, [config.name]))
+    disk = SimDisk(Random(0))
+    with tempfile.TemporaryDirectory() as scratch:
+        path = Path(scratch) / "store"
+        origin = Origin(state, index, max(term, 1))
+        build(path, origin, config.name, founded, bump=DEFAULT_BUMP, fresh=False)
+        for file in sorted(path.glob("0*")):
+            copy = disk.create(file.name)
+            copy.append(file.read_bytes())
+            copy.sync()
+    return disk
+
+
+def begin_anew(disk: SimDisk, config: RaftConfig, members: bytes) -> None:
+    """Replace the files by an empty log that knows the members, as `tools/rejoin.py` does."""
+    disk.wipe()
+    wal = Wal(
+        disk,
+        cluster=config.cluster,
+        member=config.name,
+        base=members,
+        segment_bytes=config.segment_bytes,
+    )
+    wal.sync()
