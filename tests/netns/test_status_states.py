@@ -84,8 +84,8 @@ def removed(o: Owner) -> Story:
     made.done("m1", "store", "member", "remove", made.member_id("m3", "m1"), *made.socket("m1"))
     o.await_refusal("m3")
     line = yield
-    assert "store directory" in line
-    shutil.rmtree(made.data("m3") / "store")
+    assert "move its store directory aside" in line
+    (made.data("m3") / "store").rename(made.data("m3") / "store.aside")
     o.type("m3", line, "wherry up")
 
 
@@ -216,6 +216,42 @@ def node_alone(o: Owner) -> Story:
     made.stop("m4")
     assert made.kubectl("m1", "delete", "node", "m4")
     shutil.rmtree(made.data("m4"))
+
+
+# -- another cluster, and a master that never became one
+
+
+def remove_and_replace(o: Owner, line: str) -> None:
+    o.type("m1", line, "wherry store member remove")
+    o.well("m1", "m2")
+    o.made.stop("m3")
+    shutil.rmtree(o.made.data("m3"))
+    o.made.become_master("m3", "m1")
+
+
+@state("m3 was restored from a backup")
+def restored(o: Owner) -> Story:
+    words = (str(o.made.data("m3.tar")), "--data-dir", str(o.made.data("m3")))
+    o.made.done("m3", "backup", *words)
+    o.made.stop("m3")
+    o.made.done("m3", "restore", "--force", *words)
+    o.start("m3", "--api-address", "")
+    remove_and_replace(o, (yield))
+
+
+@state("m3 was started with an empty data directory")
+def emptied(o: Owner) -> Story:
+    o.made.stop("m3")
+    shutil.rmtree(o.made.data("m3"))
+    o.start("m3", "--api-address", "")
+    remove_and_replace(o, (yield))
+
+
+@state("m4 was added, and never started")
+def dead_learner(o: Owner) -> Story:
+    learner = ("m4", "--learner", "--peer-addr", f"{o.made.address('m4')}:2380")
+    o.made.done("m1", "store", "member", "add", *learner, *o.made.socket("m1"))
+    o.type("m1", (yield), "wherry store member remove")
 
 
 # -- shared settings

@@ -125,7 +125,7 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
         (compared(), 0, "m1 (leader), m2, m3; cluster id aa"),
         (compared(), 0, "ready on m1, m2, m3"),
         (compared(m3=SILENT), 1, "'wherry store member remove 3f --socket /d/store.sock'"),
-        (compared(m3={"cluster_id": "bb"}), 2, "m3 has the cluster id bb, and this master aa"),
+        (compared(m3={"cluster_id": "bb"}), 2, "its cluster id is bb and not aa"),
         (compared(m3=SILENT | {"other_authority": True}), 2, "of another authority"),
         (compared(m2=SILENT, m3={"cluster_id": "bb"}), 2, "no majority: 1 of 3"),
         (compared(m3={"lag": 9}), 1, "m3 is 9 entries behind"),
@@ -170,6 +170,12 @@ def test_the_other_masters_and_the_last_exit(change, code, said):
 def test_a_dead_master_gets_one_line() -> None:
     rows = judge(replace(WELL, **compared(m3=SILENT)))
     assert [row.topic for row in rows if row.level] == ["members"]
+
+
+def test_what_wherry_up_has_found_too_is_said_once() -> None:
+    problems = {"master-m3": "m3 runs another cluster"}
+    rows = judge(replace(WELL, problems=problems, **compared(m3={"cluster_id": "bb"})))
+    assert sum("another cluster" in row.text for row in rows) == 1
 
 
 def test_members_that_were_not_asked_are_not_called_ok() -> None:

@@ -39,6 +39,10 @@ class Master:
     api_server: str | None = None
     version: str = ""
 
+    def is_foreign(self, cluster_id: str) -> bool:
+        """Tell whether its store belongs to another cluster."""
+        return self.other_authority or self.cluster_id not in ("", cluster_id)
+
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
@@ -72,9 +76,7 @@ def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
     """Yield the rows about the members of the store and their API servers."""
     if all(one.answers is None for one in masters):
         return
-    foreign = [
-        one for one in masters if one.other_authority or one.cluster_id not in ("", here.cluster_id)
-    ]
+    foreign = [one for one in masters if one.is_foreign(here.cluster_id)]
     up = [one for one in masters if one.answers and one not in foreign]
     voters = [one for one in masters if not one.learner]
     voting = [one for one in voters if one in up]
@@ -89,14 +91,17 @@ def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
     yield from rows or [Row("members", Level.OK, _well(masters, here))]
     for one in foreign:
         differs = (
-            "a certificate of another authority"
+            "its certificate is of another authority"
             if one.other_authority
-            else f"the cluster id {one.cluster_id}, and this master {here.cluster_id}"
+            else f"its cluster id is {one.cluster_id} and not {here.cluster_id}"
         )
         text = (
-            f"{one.name} has {differs}: they are two clusters, each with writes of its own; stop "
-            "the one that is not wanted, and join it again (docs/masters.md)"
+            f"{one.name} ({one.address}) runs another cluster: {differs}; decide which cluster to keep "
+            f"(docs/masters.md#a-master-runs-another-cluster); for this one, stop {one.name} and "
+            "join it again"
         )
+        if one.member_id and majority:
+            text += f", or run {_remove(one, here)}"
         yield Row("cluster id", Level.CRITICAL, text)
     if majority:
         yield from _api_servers([one for one in up if not one.learner], here)
@@ -147,8 +152,8 @@ def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
             yield Row("members", Level.WARNING, text)
         elif one.learner:
             text = (
-                f"{one.name} is a learner that does not answer, and no master can be added beside "
-                f"it: start it, or run {_remove(one, here)}"
+                f"{one.name} ({one.address}) is a learner and does not answer, so no other master "
+                f"can join: start it, or run {_remove(one, here)}"
             )
             yield Row("members", Level.WARNING, text)
 

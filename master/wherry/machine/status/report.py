@@ -241,11 +241,21 @@ def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
     said: set[str] = set()
     for process in (Process("wherry up", problems=facts.problems), *facts.processes):
         for name, text in process.problems.items():
-            if name.startswith("settings/") and facts.settings and not facts.settings.failure:
-                continue  # compared anew
+            if _is_found_anew(name, facts):
+                continue
             if text not in said and not (name in told and name in _OWN_TOPICS):
                 said.add(text)
                 yield Row(process.name, Level.WARNING, text)
+
+
+def _is_found_anew(problem: str, facts: Facts) -> bool:
+    """Tell whether a problem of `wherry up` is one that the comparison of the masters covers."""
+    if problem.startswith("settings/"):
+        return facts.settings is not None and not facts.settings.failure
+    return any(
+        problem == f"master-{one.name}" and (one.learner or one.is_foreign(facts.cluster_id))
+        for one in facts.masters
+    )
 
 
 def _disk(facts: Facts) -> Iterator[Row]:
