@@ -1,7 +1,7 @@
 """A release's whole life on three masters, from a chart repository and from an OCI registry.
 
-The chart's pod needs a node with the label `gate-N`. While no node has it helm waits, and so the
-test decides whether an operation is killed, fails or ends.
+The chart's pod needs a node with the label `gate-N`. While no node has it helm waits, because of
+`wherry.io/helm-wait`, and so the test decides whether an operation is killed, fails or ends.
 """
 
 import json
@@ -75,9 +75,8 @@ class Story:
     def want(self, version, gate, claims=("data",), **more):
         for name, source in self.sources.items():
             spec = {"version": version, "values": {"gate": gate, "claims": claims}, **more}
-            helm.apply(
-                self.kubectl, name, targetNamespace=name, createNamespace=True, **source, **spec
-            )
+            target = {"targetNamespace": name, "createNamespace": True}
+            helm.apply(self.kubectl, name, wait="true", **target, **source, **spec)
 
     def open(self, gate):
         self.kubectl("label", "nodes", "--all", f"gate-{gate}=open")

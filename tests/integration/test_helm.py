@@ -17,6 +17,7 @@ from support.clusters import helm
 from support.clusters.helm import apply, inline, wait_for
 from support.clusters.hollow import hollow_cluster
 from support.clusters.lab import Kubectl, call, until
+from wherry.api.times import parse_time
 from wherry.client.clock import SystemClock
 from wherry.machine.addons import write_manifests
 from wherry.pki.certificates import create_ca, issue
@@ -25,6 +26,14 @@ from wherry.pki.subject import Subject
 pytestmark = pytest.mark.integration
 APP = {"templates/settings.yaml": helm.SETTINGS}
 CONTENT = inline(APP)
+RUNNING = {"templates/app.yaml": helm.WORKLOAD, "templates/hooks.yaml": helm.HOOK_JOBS}
+SIZED_CLAIM = """\
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: "{{ .Values.size }}"}}}
+"""
+READY = '{.status.conditions[?(@.type=="Ready")]'
 PAGE = Path(__file__).parents[2] / "docs/helm.md"
 HTPASSWD = "me:$2b$04$Dm/mw0laDZgF9BASiQ3IzeZDMmMECvG9rbkiZVBjuRxru8Q/spPlG\n"
 PASSWORD = "se cret"
@@ -91,6 +100,108 @@ def test_a_release_is_installed_fails_is_rolled_back_and_uninstalled(system):
     claims = "persistentvolumeclaim/new\npersistentvolumeclaim/old\n"
     assert system("get", "pvc", "-oname") == claims
     assert not values(system, "small")
+
+
+def test_hooks_run_before_the_pods_are_ready_and_a_slow_release_is_left_running(team):
+    allow(team)
+    hook = "{name: migrated, annotations: {helm.sh/hook: post-install}}"
+    files = {**RUNNING, "templates/hook.yaml": f"apiVersion: v1\nkind: ConfigMap\nmetadata: {hook}"}
+
+    def want(gate):
+        given = {"gate": {team.namespace: gate}}
+        apply(team, "app", chartContent=inline(files), values=given, timeout="20s")
+
+    want("1")
+    wait_for(team, "app", "", "revision 1 is deployed, but deployment/app has 0 of 1 pods")
+    assert team("get", "configmap", "migrated")
+    team("label", "nodes", "--all", f"{team.namespace}=1")
+    team("wait", "--for=condition=Ready", "helmchart/app", "--timeout=240s")
+    assert team.json("deployment", "app")["status"]["availableReplicas"] == 1
+
+    want("2")
+    team("wait", f"--for=jsonpath={READY}.reason}}=NotReady", "helmchart/app", "--timeout=240s")
+    assert [each["status"] for each in helm.history(team, "app")] == ["superseded", "deployed"]
+    assert "deployment/app" in why(team, "app")
+
+
+@pytest.mark.release
+def test_ready_follows_the_objects_after_the_release_is_done(team):
+    allow(team)
+    team("create", "-f-", stdin=helm.definition("Gadget", "spec"))
+    schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+    change = {"op": "add", "path": "/spec/versions/0/schema/openAPIV3Schema", "value": schema}
+    team("patch", "crd", "gadgets.a.test", "--type=json", "-p", json.dumps([change]))
+    team("create", "role", "gadgets", "--verb=*", "--resource=gadgets.a.test")
+    account = f"--serviceaccount={team.namespace}:wherry-helm"
+    team("create", "rolebinding", "gadgets", "--role=gadgets", account)
+    gadget = "apiVersion: a.test/v1\nkind: Gadget\nmetadata: {name: g}"
+    apply(team, "app", chartContent=inline({**RUNNING, "templates/gadget.yaml": gadget}))
+    wait_for(team, "app", "Deployed")
+    broken = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+    team("patch", "gadget", "g", "--type=merge", "-p", json.dumps(broken))
+    team("delete", "deployment", "app")
+    wait_for(team, "app", "", "deployment/app does not exist; gadget/g has Ready=False")
+    assert team("get", "helmchart", "app", f"-ojsonpath={READY}.status}}") == "False"
+    team("delete", "crd", "gadgets.a.test")
+    wait_for(team, "app", "", "gadget/g cannot be read")
+
+
+def test_a_rollback_keeps_a_grown_claim_and_says_what_runs(team):
+    allow(team)
+    mounted = "      volumes: [{name: d, persistentVolumeClaim: {claimName: data}}]\n"
+    files = {"templates/app.yaml": helm.WORKLOAD + mounted, "templates/claim.yaml": SIZED_CLAIM}
+
+    def want(image, size, timeout):
+        given = {"kind": "StatefulSet", "image": image, "size": size}
+        spec = {"values": given, "timeout": timeout, "backOffLimit": 0}
+        apply(team, "app", wait="true", chartContent=inline(files), **spec)
+
+    def image():
+        return team.printed("get", "pod", "app-0", "-ojsonpath={.spec.containers[0].image}")
+
+    want("app", "1Gi", "5m")
+    wait_for(team, "app", "Deployed")
+    want("does-not-exist/app", "2Gi", "10s")
+    status = wait_for(team, "app", "UpgradeFailed", "is not ready: statefulset/app has 0 of 1 pods")
+    assert "wherry.io/helm-wait" in status["lastError"]
+    assert team.json("pvc", "data")["spec"]["resources"]["requests"]["storage"] == "2Gi"
+    assert image() == "does-not-exist/app"
+    team("delete", "pod", "app-0")
+    wait_for(team, "app", "UpgradeFailed", "the earlier version runs as revision 3")
+    assert image() == "app"
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("when", ["pre-upgrade", "post-upgrade"])
+def test_a_slow_hook_is_neither_restarted_nor_rolled_back(team, when):
+    allow(team)
+    apply(team, "app", chartContent=inline(RUNNING))
+    wait_for(team, "app", "Deployed")
+    given = {"image": "app:2", "hooks": {when: {"gate": {team.namespace: "open"}}}}
+    spec = {"values": given, "timeout": "15s", "failurePolicy": "reinstall"}
+    apply(team, "app", chartContent=inline(RUNNING), **spec)
+    status = wait_for(team, "app", "HookRunning", f"job/app-{when}")
+    uid = team.json("job", f"app-{when}")["metadata"]["uid"]
+    overdue_s = parse_time(status["retryAfter"]) + 10
+    until(lambda: SystemClock().now() > overdue_s, "the end of the back-off")
+    assert team.json("job", f"app-{when}")["metadata"]["uid"] == uid
+    team("label", "nodes", "--all", f"{team.namespace}=open")
+    wait_for(team, "app", "Deployed")
+    assert not [each for each in helm.history(team, "app") if "Rollback" in each["description"]]
+
+
+@pytest.mark.release
+def test_after_a_failed_hook_only_the_owner_has_the_release_rolled_back(team):
+    allow(team)
+    apply(team, "app", chartContent=inline(RUNNING))
+    wait_for(team, "app", "Deployed")
+    given = {"image": "app:2", "hooks": {"post-upgrade": {"code": 1}}}
+    spec = {"chartContent": inline(RUNNING), "values": given, "backOffLimit": 0}
+    apply(team, "app", **spec)
+    wait_for(team, "app", "UpgradeFailed", "the failed revision 2 stays in place")
+    assert "app:2" in team("get", "deployment", "app", "-oyaml")
+    apply(team, "app", **spec, failurePolicy="reinstall")
+    wait_for(team, "app", "UpgradeFailed", "the earlier version runs as revision 3")
 
 
 @pytest.mark.release

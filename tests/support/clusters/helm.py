@@ -36,6 +36,39 @@ metadata: {name: "{{ . }}"}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}, storageClassName: manual}
 {{- end }}
 """
+WORKLOAD = """\
+apiVersion: apps/v1
+kind: {{ .Values.kind | default "Deployment" }}
+metadata: {name: "{{ .Release.Name }}"}
+spec:
+  selector: {matchLabels: {app: "{{ .Release.Name }}"}}
+  template:
+    metadata: {labels: {app: "{{ .Release.Name }}"}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      nodeSelector: {{ .Values.gate | default dict | toJson }}
+      containers: [{name: app, image: "{{ .Values.image | default "app" }}"}]
+"""
+"""With the value `gate`, its pod waits until a node has those labels."""
+HOOK_JOBS = """\
+{{- range $when, $hook := .Values.hooks }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: "{{ $.Release.Name }}-{{ $when }}", annotations: {helm.sh/hook: "{{ $when }}"}}
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      annotations:
+        wherry.io/hollow-run-seconds: "{{ $hook.seconds | default 0 }}"
+        wherry.io/hollow-exit-code: "{{ $hook.code | default 0 }}"
+    spec:
+      restartPolicy: Never
+      nodeSelector: {{ $hook.gate | default dict | toJson }}
+      containers: [{name: hook, image: hook}]
+{{- end }}
+"""
 
 
 def program(name: str) -> Path:
@@ -92,14 +125,24 @@ def helm_chart(name: str, kind: str = "HelmChart", **spec: Any) -> dict[str, Any
     }
 
 
-def apply(kubectl: Kubectl, name: str, kind: str = "HelmChart", **spec: Any) -> None:
-    """Apply a HelmChart, which must get no warning."""
-    body = json.dumps(helm_chart(name, kind, **spec))
-    kubectl("apply", "--warnings-as-errors", "-f-", stdin=body)
+def apply(
+    kubectl: Kubectl, name: str, kind: str = "HelmChart", *, wait: str = "", **spec: Any
+) -> None:
+    """Apply a HelmChart, which must get no warning; `wait` is for `wherry.io/helm-wait`."""
+    body = helm_chart(name, kind, **spec)
+    if wait:
+        body["metadata"]["annotations"] = {"wherry.io/helm-wait": wait}
+    kubectl("apply", "--warnings-as-errors", "-f-", stdin=json.dumps(body))
+
+
+def history(kubectl: Kubectl, name: str) -> list[dict[str, Any]]:
+    """Return the revisions of a release as the real helm reads them."""
+    command = [program("helm"), "--kubeconfig", kubectl.kubeconfig, "-n", kubectl.namespace]
+    return list(json.loads(subprocess.check_output([*command, "history", name, "-ojson"])))
 
 
 def wait_for(kubectl: Kubectl, name: str, reason: str, part: str = "") -> dict[str, Any]:
-    """Wait for this reason, and `part` in a message, for the newest spec; return the status."""
+    """Wait for this reason ("": any), and `part` in a message, for the newest spec; return the status."""
     seen: list[Any] = [None]
 
     def holds() -> Any:
@@ -107,7 +150,8 @@ def wait_for(kubectl: Kubectl, name: str, reason: str, part: str = "") -> dict[s
         seen[0] = status = obj.get("status", {})
         return (
             any(
-                (c["reason"], c["observedGeneration"]) == (reason, obj["metadata"]["generation"])
+                reason in ("", c["reason"])
+                and c["observedGeneration"] == obj["metadata"]["generation"]
                 and part in c.get("message", "")
                 for c in status.get("conditions", ())
             )

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from wherry.addons.helm.decide import Step, Wanted, decide
+from wherry.addons.helm.decide import Step, Wanted, decide, policy_after
 from wherry.addons.helm.release import Revision
 from wherry.addons.helm.views import Status
 from wherry.api.times import format_time
@@ -42,6 +42,8 @@ def step(history, status, policy="reinstall", limit=None, age_s=0):
         ("deployed:old failed:new", replace(FAILED, retry_after=LATER), Step.ROLLBACK),
         ("superseded:old failed:new deployed:old", replace(FAILED, rollbacks=2), Step.UPGRADE),
         ("superseded:old failed:new deployed:old", replace(FAILED, rollbacks=3), Step.GIVE_UP),
+        # An interrupted attempt is repeated, also after one that has failed.
+        ("deployed:old failed:new", FAILED, Step.UPGRADE),
         # A rollback that fails before it has made a revision is not repeated at once.
         (
             "deployed:old failed:new",
@@ -75,3 +77,18 @@ def test_the_lock_of_another_helm_ends_with_the_timeout(status):
 )
 def test_policy_and_limit(history, policy, limit, expected):
     assert step(history, FAILED, policy, limit) is expected
+
+
+@pytest.mark.parametrize(
+    ("chosen", "error", "waits", "hooks_ran", "expected"),
+    [
+        ("", "context deadline exceeded", True, True, "reinstall"),
+        ("", "port: Invalid value", False, False, "reinstall"),
+        ("", "port: Invalid value", False, True, "retry"),
+        ("reinstall", "Job Failed", False, True, "reinstall"),
+        ("reinstall", "context deadline exceeded", False, True, "retry"),
+        ("abort", "Job Failed", False, True, "abort"),
+    ],
+)
+def test_only_the_owner_rolls_back_after_a_hook(chosen, error, waits, hooks_ran, expected):
+    assert policy_after(chosen, error, waits=waits, hooks_ran=hooks_ran) == expected

@@ -13,6 +13,7 @@ from wherry.addons.helm.views import BlockedError, HelmChart, Settings, Stored
 from wherry.api import kinds
 from wherry.api.objects import ObjectMeta
 
+REPORTED = {"conditions": [{"type": "Ready", "status": "False"}]}
 SECRET = [{"name": "s", "keys": ["k"]}]
 
 
@@ -72,6 +73,42 @@ def test_refused(spec, said):
         use()
 
 
+def annotated(wait, status=None):
+    metadata = {"annotations": {inputs.WAIT: wait} if wait else {}}
+    body = {"metadata": metadata, "spec": {"chart": "oci://host/app"}, "status": status or {}}
+    return msgspec.convert(body, HelmChart)
+
+
+@pytest.mark.parametrize(
+    ("wait", "digest"),
+    [
+        ("", "d89772f83f80dea8f9220ed122379f4b"),
+        ("true", "d89772f83f80dea8f9220ed122379f4b"),
+        ("false", "6f9fee12eeef5927c44c4d41043a2b1b"),
+    ],
+)
+def test_the_digest_is_that_of_earlier_versions(wait, digest):
+    assert inputs.gather(annotated(wait), Settings(), {}).digest == digest
+
+
+@pytest.mark.parametrize(
+    ("wait", "status", "waits", "afterwards"),
+    [
+        ("", {}, False, "false"),
+        ("true", {}, True, "false"),
+        ("", {**REPORTED, "waitByDefault": "false"}, False, "false"),
+        # An earlier version has written the status.
+        ("", REPORTED, True, "true"),
+        ("", {**REPORTED, "waitByDefault": "true"}, True, "true"),
+        ("false", {**REPORTED, "waitByDefault": "true"}, False, "false"),
+    ],
+)
+def test_who_waits(wait, status, waits, afterwards):
+    given = annotated(wait, status)
+    assert inputs.waits(given) == waits
+    assert inputs.wait_by_default(given) == afterwards
+
+
 def test_a_password_is_in_no_argument():
     spec = chart(chart="-app", repo="https://host", authSecret={"name": "s"}).spec
     download = inputs.download(spec, {"username": b"me", "password": b"hidden"}, {}, [])
@@ -109,6 +146,32 @@ def test_a_record_without_its_claims():
     assert after(stored.without_kept()) == {**release, "manifest": text}
     assert after(stored.as_failed())["info"]["status"] == "failed"
     assert stored.as_failed()["metadata"]["labels"] == {"status": "failed"}
+
+
+def test_only_hooks_that_have_begun_count():
+    def with_hooks(*hooks):
+        release = json.dumps({"info": {}, "hooks": hooks}).encode()
+        return record(base64.b64encode(gzip.compress(release)).decode())
+
+    job = {"manifest": "{apiVersion: batch/v1, kind: Job, metadata: {name: j}}"}
+    assert not with_hooks({**job, "last_run": {"phase": ""}}).ran_hooks()
+    begun = with_hooks(job, {**job, "last_run": {"phase": "Running"}})
+    assert [(str(each), each.namespace) for each in begun.started_hooks()] == [("job/j", "n")]
+    with pytest.raises(BlockedError, match="cannot be read"):
+        with_hooks("text").ran_hooks()
+
+
+def test_a_claim_of_a_record_grows_and_never_shrinks():
+    claim = "---\napiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: %s}\n"
+    claim += "spec: {resources: {requests: {storage: 1Gi}}}\n"
+    release = {"info": {}, "manifest": claim % "a" + claim % "b"}
+    stored = record(base64.b64encode(gzip.compress(json.dumps(release).encode())).decode())
+    assert stored.with_sizes({("n", "a"): "1024Mi", ("n", "b"): "1G", ("m", "a"): "9Gi"}) is None
+    data = stored.with_sizes({("n", "a"): "2Gi"})["data"]["release"]
+    manifest = json.loads(gzip.decompress(base64.b64decode(data)))["manifest"]
+    assert '"storage":"2Gi"' in manifest
+    assert manifest.endswith(claim % "b")
+    assert record(data).kept() == stored.kept()
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,10 @@ from urllib.parse import urlsplit
 
 import orjson
 
+from wherry.addons.helm import server
 from wherry.addons.helm.release import Record
 from wherry.addons.helm.views import BlockedError, HelmChart, Stored
-from wherry.api import kinds, yaml_text
+from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Decoder
@@ -26,7 +27,6 @@ from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 
 NAME: Final = "wherry-helm"
-_CONNECT_S: Final = 5.0
 _ESTABLISH_TRIES: Final = 300
 _decode = Decoder(Stored)
 
@@ -35,7 +35,7 @@ _decode = Decoder(Stored)
 class Account:
     """A client with the account's token, for one pass over one HelmChart."""
 
-    api: Api
+    api: RestApi
     chart: HelmChart
     address: str
     """Of the API server."""
@@ -49,6 +49,14 @@ class Account:
             return None
         convert = base64.b64decode if kind == kinds.SECRET else str.encode
         return {key: convert(value) for key, value in data.items()}
+
+    async def find(self, kind: Kind, namespace: str, name: str) -> dict[str, Any] | None:
+        """Return an object; None if there is none."""
+        try:
+            raw = await self.api.get(kind, name, namespace if kind.namespaced else "")
+        except NotFoundError:
+            return None
+        return dict(orjson.loads(raw))
 
     async def required(self, kind: Kind, name: str, field: str) -> dict[str, bytes]:
         """Return the data of the object that `spec.FIELD` names; empty if it names none."""
@@ -88,6 +96,16 @@ class Account:
             with contextlib.suppress(NotFoundError):
                 await self.api.patch(kind, name, patch, namespace)
 
+    async def keep_sizes(self, record: Record) -> None:
+        """Keep a rollback to the revision from shrinking a claim, which the API server refuses."""
+        sizes = {}
+        for kind, namespace, name in record.kept():
+            is_claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
+            if is_claim and (claim := await self.find(kind, namespace, name)):
+                sizes[namespace, name] = claim["spec"]["resources"]["requests"]["storage"]
+        if patch := record.with_sizes(sizes):
+            await self.change(record, patch)
+
     async def define(self, definitions: Mapping[str, Mapping[str, Any]]) -> None:
         """Apply CustomResourceDefinitions, and wait until their kinds are served."""
         kind = kinds.CUSTOM_RESOURCE_DEFINITION
@@ -111,7 +129,7 @@ async def sign_in(api: Api, chart: HelmChart, *, for_s: float) -> AsyncIterator[
     """Get a token that lasts `for_s`.
 
     Raises:
-        BlockedError: the namespace has no such ServiceAccount, or no API server is reached.
+        BlockedError: the namespace has no such ServiceAccount, or no API server is ready.
     """
     namespace = chart.metadata.namespace
     request = orjson.dumps({"spec": {"expirationSeconds": int(for_s)}})
@@ -130,9 +148,11 @@ async def sign_in(api: Api, chart: HelmChart, *, for_s: float) -> AsyncIterator[
     token = orjson.loads(answer)["status"]["token"]
     root = _decode(await api.get(kinds.CONFIG_MAP, "kube-root-ca.crt", "kube-system"))
     ca = root.data["ca.crt"].encode()
-    address, port = await _live_server(api)
-    server = f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"
-    cluster = {"server": server, "certificate-authority-data": base64.b64encode(ca).decode()}
+    credentials = StaticCredentials(token=token)
+    config = await server.first_ready(
+        [ClientConfig(server=u, ca=ca, credentials=credentials) for u in await server.listed(api)]
+    )
+    cluster = {"server": config.server, "certificate-authority-data": base64.b64encode(ca).decode()}
     context = {"cluster": NAME, "user": NAME, "namespace": chart.target}
     kubeconfig = {
         "clusters": [{"name": NAME, "cluster": cluster}],
@@ -140,34 +160,6 @@ async def sign_in(api: Api, chart: HelmChart, *, for_s: float) -> AsyncIterator[
         "contexts": [{"name": NAME, "context": context}],
         "current-context": NAME,
     }
-    config = ClientConfig(server=server, ca=ca, credentials=StaticCredentials(token=token))
+    address = urlsplit(config.server).hostname or ""
     async with RestApi(config, user_agent=NAME) as rest:
         yield Account(rest, chart, address, orjson.dumps(kubeconfig))
-
-
-async def _live_server(api: Api) -> tuple[str, int]:
-    """Return an API server that accepts connections: a dead one stays listed for a while."""
-    servers = await _servers(api)
-    for server in servers:
-        with contextlib.suppress(OSError):
-            async with asyncio.timeout(_CONNECT_S):
-                _, writer = await asyncio.open_connection(*server)
-            writer.close()
-            return server
-    tried = ", ".join(f"{address} port {port}" for address, port in servers)
-    raise BlockedError(
-        "CannotRun",
-        f"no API server accepts connections at {tried}; see Endpoints default/kubernetes, or on "
-        "loopback ConfigMap kube-public/cluster-info",
-    )
-
-
-async def _servers(api: Api) -> list[tuple[str, int]]:
-    endpoints = orjson.loads(await api.get(kinds.ENDPOINTS, "kubernetes", "default"))
-    if subsets := endpoints.get("subsets"):
-        return [(a["ip"], s["ports"][0]["port"]) for s in subsets for a in s["addresses"]]
-    # Endpoints cannot hold a loopback address.
-    info = _decode(await api.get(kinds.CONFIG_MAP, "cluster-info", "kube-public"))
-    kubeconfig, _ = yaml_text.decode(info.data["kubeconfig"].encode())
-    url = urlsplit(kubeconfig["clusters"][0]["cluster"]["server"])
-    return [(url.hostname, url.port)]

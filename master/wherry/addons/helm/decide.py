@@ -4,7 +4,7 @@
     none, or none was ever deployed            Install, over what earlier attempts have left
     pending, and its helm is dead              Unlock: mark it failed
     deployed from the wanted inputs            Done
-    failed just now, and an earlier one runs   Rollback, unless `failurePolicy` forbids it
+    failed just now, and an earlier one runs   Rollback, if `policy_after` allows it
     any other                                  Upgrade
 
 No step uninstalls. An interrupted operation is repeated and not rolled back: nothing says that it
@@ -28,6 +28,9 @@ from wherry.api.times import parse_time
 MOST_ROLLBACKS: Final = 3
 """Without `backOffLimit`. Each attempt that has to be rolled back disturbs a running application."""
 _BACK_OFF_LIMIT: Final = 1000
+_READY_PERIOD_S: Final = 30
+_NOT_READY_PERIOD_S: Final = 10
+_TIMED_OUT: Final = ("context deadline exceeded", "timed out waiting", "has not ended within")
 _SETTLED: Final = ("deployed", "failed", "superseded", "uninstalled")
 
 
@@ -75,10 +78,9 @@ def _after_failure(
     """Return None if the next attempt is due."""
     good = last_good(history)
     to_undo = good is not None and good != history[-1] and wanted.failure_policy == "reinstall"
-    if to_undo and (history[-1].number, history[-1].digest) == (
-        status.attempted_revision,
-        wanted.digest,
-    ):
+    # An attempt begins by clearing `retry_after`, and only its failure sets that again.
+    attempted = (status.attempted_revision, wanted.digest)
+    if to_undo and status.retry_after and (history[-1].number, history[-1].digest) == attempted:
         return Step.ROLLBACK
     if wanted.back_off_limit is None:
         spent = status.failures > _BACK_OFF_LIMIT or status.rollbacks >= MOST_ROLLBACKS
@@ -89,6 +91,30 @@ def _after_failure(
     if status.retry_after and now < parse_time(status.retry_after):
         return Step.BACK_OFF
     return Step.ROLLBACK if spent else None  # the last rollback has failed, or was interrupted
+
+
+def policy_after(chosen: str, error: str, *, waits: bool, hooks_ran: bool) -> str:
+    """Return the `failurePolicy` that holds after helm's `error`; `chosen` is the owner's, or "".
+
+    A rollback restores objects and no data. Example: version 2 migrates the database in a hook, and
+    then the API server refuses its Service. Version 1 would start on data that it cannot read. So
+    after a hook only the owner's word rolls back, and a hook that is merely slow only if helm waits.
+    """
+    if waits or chosen in ("abort", "retry"):
+        return chosen or "reinstall"
+    if hooks_ran and (not chosen or timed_out(error)):
+        return "retry"
+    return "reinstall"
+
+
+def timed_out(error: str) -> bool:
+    """Tell whether helm has given up waiting."""
+    return any(text in error for text in _TIMED_OUT)
+
+
+def look_again_s(age_s: float, *, ready: bool) -> float:
+    """Return when to read the objects of a revision of this age again."""
+    return _READY_PERIOD_S if ready else min(max(1, age_s / 10), _NOT_READY_PERIOD_S)
 
 
 def last_good(history: Sequence[Revision]) -> Revision | None:

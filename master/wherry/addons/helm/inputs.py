@@ -17,7 +17,7 @@ from wherry.addons.helm.views import BlockedError, HelmChart, Settings, Spec
 from wherry.api.duration import parse_duration
 
 WAIT: Final = "wherry.io/helm-wait"
-"""Annotation; with `false`, a revision is good as soon as its objects are applied."""
+"""Annotation; with `true`, helm waits for the objects, and fails if they do not get ready."""
 RETRY: Final = "wherry.io/helm-retry"
 """Annotation; a new value counts as a change of the spec."""
 INLINE: Final = "chart.tgz"
@@ -38,6 +38,7 @@ class Inputs:
     apply: Sequence[str]
     """The flags that say how objects are written, for rollbacks too."""
     failure_policy: str
+    """Empty if the owner has chosen none."""
     digest: str
     """Changes when the release has to be upgraded."""
 
@@ -81,12 +82,33 @@ def timeout_s(spec: Spec) -> float:
     return seconds
 
 
+def wait_by_default(chart: HelmChart) -> str:
+    """Return `status.waitByDefault`, which goes into every write of the status.
+
+    A status without it was written by a version in which helm waited by default. Such a HelmChart
+    keeps that default until its owner sets the annotation. The status holds the mark because
+    `kubectl replace` would drop an annotation.
+    """
+    if chart.metadata.annotations.get(WAIT) in ("true", "false"):
+        return "false"
+    return chart.status.wait_by_default or ("true" if chart.status.conditions else "false")
+
+
 def waits(chart: HelmChart) -> bool:
     """Tell whether helm waits until the objects are ready."""
-    given = chart.metadata.annotations.get(WAIT, "true")
-    if given not in ("true", "false"):
+    return (_wait_annotation(chart) or wait_by_default(chart)) == "true"
+
+
+def only_workloads(chart: HelmChart) -> bool:
+    """Tell whether Ready leaves out claims and custom objects, which some charts never have ready."""
+    return _wait_annotation(chart) == "false"
+
+
+def _wait_annotation(chart: HelmChart) -> str | None:
+    given = chart.metadata.annotations.get(WAIT)
+    if given not in (None, "true", "false"):
         raise _invalid(f'the annotation {WAIT} must be "true" or "false"')
-    return given == "true"
+    return given
 
 
 def gather(chart: HelmChart, config: Settings, secrets: Mapping[str, Data]) -> Inputs:
@@ -115,10 +137,12 @@ def gather(chart: HelmChart, config: Settings, secrets: Mapping[str, Data]) -> I
     apply = [] if server_side == "auto" else [f"--server-side={server_side}"]
     if force and server_side != "false":
         apply = ["--server-side=true", "--force-conflicts"]
-    policy = config.failure_policy or spec.failure_policy or "reinstall"
+    policy = config.failure_policy or spec.failure_policy
+    # Every version must compute the same digest, or a new leader would upgrade all releases.
+    source = (spec.chart, spec.version, spec.repo, spec.chart_content)
     counted = (
-        (spec.chart, spec.version, spec.repo, spec.chart_content, sets, apply, policy),
-        (spec.create_namespace, spec.take_ownership, timeout_s(spec), waits(chart)),
+        (*source, sets, apply, policy or "reinstall"),
+        (spec.create_namespace, spec.take_ownership, timeout_s(spec), not only_workloads(chart)),
         [text.hex() for text, counts in values if counts],
         chart.metadata.annotations.get(RETRY, ""),
     )

@@ -1,7 +1,7 @@
 """The controller on the masters: watches HelmCharts and what they depend on, and runs the passes.
 
-The caches only say when to look. A pass may wait minutes for helm, so it does not fit the shared
-driver, whose controllers return their actions at once.
+The caches only say when to look; a release's own objects are polled. A pass may wait minutes for
+helm, so it does not fit the shared driver, whose controllers return their actions at once.
 """
 
 import asyncio
@@ -105,7 +105,8 @@ class Controller:
                 after_s = None
                 if chart is not None:
                     after_s = await Pass(self._api, self._clock, self._events, chart).run()
-                self._errors.pop(key, None)
+                if after_s != 0:  # a step between two errors must not end the back-off
+                    self._errors.pop(key, None)
             except WherryError as error:
                 count = self._errors[key] = self._errors.get(key, 0) + 1
                 log.log(logging.WARNING if count == 1 else logging.DEBUG, "%s: %s", key, error)

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from wherry.addons.helm import inputs, release
+from wherry.addons.helm import inputs, release, server
 from wherry.addons.helm.account import Account
 from wherry.addons.helm.inputs import Inputs
 from wherry.addons.helm.program import KUBECONFIG, Helm, HelmError, confined
@@ -22,7 +22,7 @@ def deadline_s(spec: Spec) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Operations:
-    """Each method raises `HelmError` if helm fails, and `BlockedError` if it was not run."""
+    """Each method raises `HelmError` if helm fails, and `BlockedError` if it was not run or ended."""
 
     helm: Helm
     account: Account
@@ -63,6 +63,9 @@ class Operations:
     async def rollback(self, given: Inputs, number: int) -> None:
         """Return to a revision, without waiting for its pods."""
         await self._protect()
+        for record in self.records:
+            if record.revision.number == number:
+                await self.account.keep_sizes(record)
         await self._run("rollback", str(number), *given.apply)
 
     async def uninstall(self) -> None:
@@ -109,9 +112,10 @@ class Operations:
     async def _run(self, verb: str, *arguments: str) -> None:
         chart = self.account.chart
         timeout = f"--timeout={inputs.timeout_s(chart.spec):f}s"
-        await self.helm.run(
+        run = self.helm.run(
             verb, chart.metadata.name, *arguments, timeout, deadline_s=deadline_s(chart.spec)
         )
+        await server.while_ready(self.account.api, run)
 
 
 @contextlib.asynccontextmanager

@@ -12,9 +12,17 @@ import msgspec
 import orjson
 from msgspec.structs import replace
 
-from wherry.addons.helm import inputs
+from wherry.addons.helm import inputs, observe
 from wherry.addons.helm.account import Account, sign_in
-from wherry.addons.helm.decide import Step, Wanted, decide, last_good
+from wherry.addons.helm.decide import (
+    Step,
+    Wanted,
+    decide,
+    last_good,
+    look_again_s,
+    policy_after,
+    timed_out,
+)
 from wherry.addons.helm.inputs import Inputs
 from wherry.addons.helm.operations import deadline_s, operations
 from wherry.addons.helm.program import HelmError
@@ -44,6 +52,8 @@ _MANAGED_BY: Final = "helmcharts.cattle.io/managed-by"
 _FINALIZERS: Final = (FINALIZER, "wrangler.cattle.io/on-helm-chart-remove")
 """The second is on objects that were exported from k3s."""
 _NEXT: Final = f"change the HelmChart or its annotation {inputs.RETRY} for another"
+_NAMED_PROBLEMS: Final = 3
+_HOOK_PERIOD_S: Final = 3
 _decode_chart = Decoder(HelmChart)
 _decode_config = Decoder(HelmChartConfig)
 
@@ -104,13 +114,22 @@ class Pass:
             status = replace(
                 status, attempted_digest=given.digest, revision=good.number if good else 0
             )
+            waits = inputs.waits(self._chart)
+            unfinished = self._unfinished(records, given)
+            later = [r for r in records if good and r.revision.number > good.number]
+            hooks_ran = not waits and any(record.ran_hooks() for record in later)
             wanted = Wanted(
                 digest=given.digest,
-                failure_policy=given.failure_policy,
+                failure_policy=policy_after(
+                    given.failure_policy, status.last_error, waits=waits, hooks_ran=hooks_ran
+                ),
                 back_off_limit=spec.back_off_limit,
                 timeout_s=inputs.timeout_s(spec),
             )
             step = decide(wanted, history, status, self._clock.now())
+            repeats = step in (Step.INSTALL, Step.UPGRADE, Step.BACK_OFF)
+            if repeats and unfinished and (hook := await observe.running_hook(account, unfinished)):
+                return await self._wait_for_hook(hook, unfinished, status)
             if step in (Step.INSTALL, Step.UPGRADE, Step.ROLLBACK):
                 await self._operate(step, account, records, given, status)
             elif step is Step.UNLOCK:
@@ -119,16 +138,53 @@ class Pass:
                 was = f"revision {last.revision.number} was left {last.revision.status}"
                 self._event("Warning", "Interrupted", f"{was}, and is now marked as failed")
             else:
-                return await self._rest(step, records, status)
+                return await self._rest(step, account, records, status)
             return 0
 
-    async def _rest(self, step: Step, records: Sequence[Record], status: Status) -> float | None:
+    def _unfinished(self, records: Sequence[Record], given: Inputs) -> Record | None:
+        """Return the failed attempt whose hooks must be respected; none if helm waits."""
+        if records and not inputs.waits(self._chart):
+            last = records[-1].revision
+            if (last.status, last.digest) == ("failed", given.digest):
+                return records[-1]
+        return None
+
+    async def _wait_for_hook(self, hook: str, record: Record, status: Status) -> float:
+        """Hold the next attempt back: it would delete the hook, perhaps in a migration."""
+        message = (
+            f"the hook {hook} of revision {record.revision.number} has not ended, and helm runs "
+            "again when it has; to go on sooner, delete it or change the HelmChart"
+        )
+        await self._report("HookRunning", message, replace(status, attempted_revision=0))
+        return _HOOK_PERIOD_S
+
+    async def _observe(self, account: Account, record: Record) -> tuple[str, float]:
+        """Return what is not ready in a revision, "" if all is, and when to look again."""
+        only_workloads = inputs.only_workloads(self._chart)
+        found = await observe.problems(account, record, only_workloads=only_workloads)
+        if (more := len(found) - _NAMED_PROBLEMS) > 0:
+            found[_NAMED_PROBLEMS:] = [f"and {more} more"]
+        age_s = self._clock.now() - record.revision.changed_s
+        return "; ".join(found), look_again_s(age_s, ready=not found)
+
+    async def _deployed(self, account: Account, record: Record, status: Status) -> float:
+        await self._hold()
+        done = Status(revision=status.revision, attempted_digest=status.attempted_digest)
+        problems, after_s = await self._observe(account, record)
+        reason, message = "Deployed", f"revision {status.revision} is deployed"
+        if problems:
+            late_s = record.revision.changed_s + inputs.timeout_s(self._chart.spec)
+            reason = "Progressing" if self._clock.now() < late_s else "NotReady"
+            message += f", but {problems}"
+        await self._report(reason, message, done)
+        return after_s
+
+    async def _rest(
+        self, step: Step, account: Account, records: Sequence[Record], status: Status
+    ) -> float | None:
         """Report a step that changes nothing."""
         if step is Step.DONE:
-            await self._hold()
-            done = Status(revision=status.revision, attempted_digest=status.attempted_digest)
-            await self._report("Deployed", f"revision {status.revision} is deployed", done)
-            return None
+            return await self._deployed(account, records[-1], status)
         if step is Step.WAIT_FOR_OTHER:
             last = records[-1].revision
             until_s = last.changed_s + inputs.timeout_s(self._chart.spec)
@@ -141,19 +197,31 @@ class Pass:
         status = replace(status, attempted_revision=0)  # a person's helm may make that one now
         reason = "UpgradeFailed" if status.revision else "InstallFailed"
         failed = f"attempt {status.failures} has failed"
+        delays_s = []
         if status.revision and records[-1].revision.status == "deployed":
-            failed += f", and the earlier version runs as revision {status.revision}"
+            problems, after_s = await self._observe(account, records[-1])
+            delays_s.append(after_s)
+            if problems:
+                failed += f", and the earlier version, revision {status.revision}, is not ready: "
+                failed += problems
+            else:
+                failed += f", and the earlier version runs as revision {status.revision}"
+        elif status.revision:
+            failed += f", and the failed revision {records[-1].revision.number} stays in place"
         if step is Step.GIVE_UP:
             await self._report(reason, f"{failed}; {_NEXT}", status)
-            return None
-        await self._report(reason, f"{failed}; the next is at {status.retry_after}", status)
-        return max(1, parse_time(status.retry_after) - self._clock.now())
+        else:
+            await self._report(reason, f"{failed}; the next is at {status.retry_after}", status)
+            delays_s.append(max(1, parse_time(status.retry_after) - self._clock.now()))
+        return min(delays_s, default=None)
 
     async def _operate(
         self, step: Step, account: Account, records: Sequence[Record], given: Inputs, status: Status
     ) -> None:
         number = records[-1].revision.number + 1 if records else 1
         status = replace(status, attempted_revision=number)
+        if step is not Step.ROLLBACK:
+            status = replace(status, retry_after="")
         async with operations(account, records) as helm:
             archive = "" if step is Step.ROLLBACK else await helm.prepare(given)
             await self._hold()
@@ -180,6 +248,10 @@ class Pass:
             text = f"{first}; the rollback has failed too: {text}"
         elif "conflict with" in text or "conflicts with" in text:
             text += "; spec.forceConflicts overwrites such fields"
+        elif timed_out(text):
+            text += "; spec.timeout sets how long helm waits"
+            if inputs.waits(self._chart):
+                text += f'; with the annotation {inputs.WAIT}: "false" it waits only for hooks'
         log.warning("%s: %s", self._meta.key, error)
         self._event("Warning", f"{step.name.title()}Failed", text)
         delay_s = exponential_s(status.failures, first_s=10, most_s=600)
@@ -267,9 +339,10 @@ class Pass:
             if error and error != status.last_error:
                 self._event("Warning", reason, error)
             else:
-                self._event("Normal", reason, message)
+                self._event("Warning" if reason == "NotReady" else "Normal", reason, message)
 
     async def _write(self, status: Status) -> None:
+        status = replace(status, wait_by_default=inputs.wait_by_default(self._chart))
         if status != self._status:
             body = msgspec.to_builtins(status)
             body["conditions"] = [

@@ -2,14 +2,15 @@
 
 A record has the revision's number and status in labels, and everything in the key `release`: JSON,
 compressed by gzip, as base64. The format has been the same since Helm 3.0. helm has no command for
-the two changes here; its plugins `set-status` and `mapkubeapis` rewrite the records too.
+the changes here; its plugins `set-status` and `mapkubeapis` rewrite the records too.
 """
 
 import base64
+import contextlib
 import gzip
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -17,8 +18,9 @@ import orjson
 
 from wherry.addons.helm.views import BlockedError, Stored
 from wherry.api import kinds, yaml_text
-from wherry.api.errors import UnreadableError
+from wherry.api.errors import InvalidQuantityError, UnreadableError
 from wherry.api.kinds import Kind
+from wherry.api.quantity import parse_quantity
 from wherry.api.times import parse_time
 
 DIGEST: Final = "wherry.io/helm-digest"
@@ -31,6 +33,8 @@ _KEPT: Final = {
 }
 """Deleting an object of these kinds loses data."""
 _MAY_BE_KEPT: Final = re.compile(rf"\b({'|'.join(_KEPT)})\b")
+_BULKY: Final = re.compile(r"^kind: (ConfigMap|Secret|CustomResourceDefinition)$", re.MULTILINE)
+"""Most of a large chart's text, and nothing that gets ready."""
 _SEPARATOR: Final = re.compile(r"^---(?=\s|\Z)", re.MULTILINE)
 _MOST_BYTES: Final = 128 << 20
 
@@ -44,6 +48,19 @@ class Revision:
     digest: str = ""
     owner: str = ""
     changed_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """An object of a manifest; `namespace` is the release's if the manifest names none."""
+
+    api_version: str
+    kind: str
+    namespace: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.kind.lower()}/{self.name}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +105,64 @@ class Record:
             for kind, namespace, name in _kept(part)
         ]
 
+    def with_sizes(self, sizes: Mapping[tuple[str, str], str]) -> dict[str, Any] | None:
+        """Return the merge patch after which no claim is smaller than `sizes`; None if none is.
+
+        Args:
+            sizes: The requested storage by a claim's namespace and name.
+        """
+        release = self._read()
+        parts = _SEPARATOR.split(release["manifest"])
+        grown = [self._grown(part, sizes) for part in parts]
+        return None if grown == parts else self._patch(release | {"manifest": "---".join(grown)})
+
+    def objects(self) -> list[Member]:
+        """Return the revision's objects, without hooks, ConfigMaps, Secrets and definitions."""
+        parts = _SEPARATOR.split(self._read()["manifest"])
+        return [
+            self._member(o) for part in parts if not _BULKY.search(part) for o in _objects(part)
+        ]
+
+    def ran_hooks(self) -> bool:
+        """Tell whether helm has begun a hook for this revision."""
+        return bool(self._started())
+
+    def started_hooks(self) -> list[Member]:
+        """Return the objects of those hooks; one with `generateName` cannot be found again."""
+        members = (self._member(obj) for text in self._started() for obj in _objects(text))
+        return [each for each in members if each.name]
+
+    def _started(self) -> list[str]:
+        hooks = self._read().get("hooks") or ()
+        try:
+            return [str(h["manifest"]) for h in hooks if (h.get("last_run") or {}).get("phase")]
+        except (AttributeError, KeyError, TypeError) as error:
+            raise self._damaged(error) from error
+
+    def _member(self, obj: Mapping[str, Any]) -> Member:
+        meta = obj["metadata"]
+        namespace = str(meta.get("namespace") or self.stored.metadata.namespace)
+        name = str(meta.get("name", ""))
+        return Member(str(obj.get("apiVersion")), str(obj.get("kind")), namespace, name)
+
+    def _grown(self, document: str, sizes: Mapping[tuple[str, str], str]) -> str:
+        claim = kinds.PERSISTENT_VOLUME_CLAIM.kind
+        objects, changed = _objects(document) if claim in document else [], False
+        for obj in objects:
+            member = self._member(obj)
+            if member.kind == claim and (size := sizes.get((member.namespace, member.name))):
+                with contextlib.suppress(InvalidQuantityError, KeyError, TypeError):
+                    requests = obj["spec"]["resources"]["requests"]
+                    if parse_quantity(str(requests["storage"])) < parse_quantity(size):
+                        requests["storage"], changed = size, True
+        if not changed:
+            return document
+        # Without a comment before the brace, helm would read the rest of the manifest as JSON.
+        texts = (
+            f"\n# Rewritten: a claim has grown.\n{orjson.dumps(o).decode()}\n" for o in objects
+        )
+        return "---".join(texts)
+
     def _read(self) -> dict[str, Any]:
         try:
             data = base64.b64decode(self.stored.data["release"])
@@ -97,9 +172,12 @@ class Record:
             manifest = str(release.get("manifest", ""))
             return {**release, "info": dict(release["info"]), "manifest": manifest}
         except (AttributeError, KeyError, TypeError, ValueError, zlib.error) as error:
-            where = f"{self.kind.kind} {self.stored.metadata.key}"
-            message = f"helm's record {where} cannot be read ({error!r}); restore or delete it"
-            raise BlockedError("DamagedRelease", message) from error
+            raise self._damaged(error) from error
+
+    def _damaged(self, error: Exception) -> BlockedError:
+        where = f"{self.kind.kind} {self.stored.metadata.key}"
+        message = f"helm's record {where} cannot be read ({error!r}); restore or delete it"
+        return BlockedError("DamagedRelease", message)
 
     def _patch(self, release: dict[str, Any], **labels: str) -> dict[str, Any]:
         data = base64.b64encode(gzip.compress(orjson.dumps(release), mtime=0))

@@ -83,6 +83,7 @@ class Status(View, frozen=True, kw_only=True):
     rollbacks: int = 0
     last_error: str = ""
     retry_after: str = ""
+    wait_by_default: str = ""
 
 
 class HelmChart(View, frozen=True, kw_only=True):

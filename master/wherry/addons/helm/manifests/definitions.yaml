@@ -64,14 +64,15 @@ spec:
                       ignoreUpdates: {type: boolean, description: The Secret may be missing; a change starts no upgrade.}
                 failurePolicy:
                   description: >-
-                    After a failure, reinstall (the default) rolls back and tries again; it never uninstalls.
+                    After a failure, reinstall rolls back and tries again; it never uninstalls. That is the default,
+                    but unless helm waits, the default does not roll back once a hook has run.
                     retry tries again without a rollback. abort waits for a change.
                   type: string
                   enum: [abort, reinstall, retry]
                 serverSide: {type: string, enum: ["true", "false", auto], description: helm's --server-side.}
                 forceConflicts: {type: boolean, description: Overwrite fields that another manager has changed.}
                 timeout:
-                  description: How long helm waits for each hook, and for the objects; 5m by default.
+                  description: How long helm waits for each hook, and the objects have to get ready; 5m by default.
                   type: string
                   maxLength: 32
                   x-kubernetes-validations:
@@ -115,6 +116,11 @@ spec:
                 rollbacks: {type: integer, description: Rollbacks with this digest.}
                 lastError: {type: string, description: helm's last error with this digest.}
                 retryAfter: {type: string, format: date-time, description: The time of the next attempt.}
+                waitByDefault:
+                  description: >-
+                    What holds without the annotation wherry.io/helm-wait; "true" for a HelmChart from
+                    a version of Wherry in which helm waited by default.
+                  type: string
                 jobName: {type: string, description: Only on objects that come from k3s.}
                 conditions:
                   description: Ready says where the release stands; Failed has the last error.
@@ -166,7 +172,8 @@ spec:
                       ignoreUpdates: {type: boolean, description: The Secret may be missing; a change starts no upgrade.}
                 failurePolicy:
                   description: >-
-                    After a failure, reinstall (the default) rolls back and tries again; it never uninstalls.
+                    After a failure, reinstall rolls back and tries again; it never uninstalls. That is the default,
+                    but unless helm waits, the default does not roll back once a hook has run.
                     retry tries again without a rollback. abort waits for a change.
                   type: string
                   enum: [abort, reinstall, retry]

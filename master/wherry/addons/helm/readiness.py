@@ -1,0 +1,149 @@
+"""Judges whether an object of a release is ready, from its status. Pure.
+
+The rules follow kstatus (`sigs.k8s.io/cli-utils`), by which `helm --wait` judges, so a release that
+helm has waited for is ready here too. A Job that still runs holds nothing back, and neither does a
+LoadBalancer Service without an address.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+
+Object = Mapping[str, Any]
+
+
+def is_judged(api_version: str, kind: str, *, only_workloads: bool) -> bool:
+    """Tell whether objects of a kind can be anything but ready."""
+    if (known := built_in(api_version, kind)) is not None:
+        return not only_workloads or known != kinds.PERSISTENT_VOLUME_CLAIM
+    group = api_version.rpartition("/")[0]
+    return not only_workloads and "." in group and not group.endswith(".k8s.io")
+
+
+def built_in(api_version: str, kind: str) -> Kind | None:
+    """Return the kind if it has a rule of its own."""
+    return next((k for k in _RULES if (k.api_version, k.kind) == (api_version, kind)), None)
+
+
+def problem(kind: Kind, obj: Object | None) -> str:
+    """Return why the object is not ready, as the predicate of a sentence; "" if it is ready."""
+    if obj is None:
+        return "" if kind == kinds.JOB else "does not exist"  # ttlSecondsAfterFinished
+    meta = obj["metadata"]
+    if meta.get("deletionTimestamp") and kind != kinds.JOB:
+        return "is being deleted"
+    # Controllers of workloads always write observedGeneration; others may never do so.
+    unwritten = 0 if kind in _WITH_REPLICAS else meta.get("generation")
+    observed = _status(obj).get("observedGeneration", unwritten)
+    if kind != kinds.POD and isinstance(observed, int) and observed < meta.get("generation", 0):
+        return "waits for its controller"
+    return _RULES.get(kind, _custom)(obj)
+
+
+def still_runs(kind: Kind, obj: Object | None) -> bool:
+    """Tell whether a Job or a pod exists and has not ended."""
+    if obj is None or obj["metadata"].get("deletionTimestamp"):
+        return False
+    if kind == kinds.JOB:
+        return not (_condition(obj, "Complete", "True") or _condition(obj, "Failed", "True"))
+    return _status(obj).get("phase") not in ("Succeeded", "Failed")
+
+
+def _deployment(obj: Object) -> str:
+    status, wanted = _status(obj), obj["spec"].get("replicas", 1)
+    return _counts(
+        wanted,
+        updated=status.get("updatedReplicas", 0),
+        available=status.get("availableReplicas", 0),
+        total=status.get("replicas", 0),
+    )
+
+
+def _stateful_set(obj: Object) -> str:
+    status, wanted = _status(obj), obj["spec"].get("replicas", 1)
+    strategy = obj["spec"].get("updateStrategy", {})
+    held_back = strategy.get("rollingUpdate", {}).get("partition", 0)
+    if strategy.get("type") == "OnDelete":
+        held_back = wanted
+    updated, ready = status.get("updatedReplicas", 0) + held_back, status.get("readyReplicas", 0)
+    total = status.get("replicas", 0)
+    text = _counts(wanted, updated=updated, available=ready, total=total)
+    if updated < wanted and ready < total:
+        text += " (if a pod of another revision never gets ready, delete it: it is not replaced)"
+    return text
+
+
+def _daemon_set(obj: Object) -> str:
+    status = _status(obj)
+    wanted = status.get("desiredNumberScheduled", 0)
+    on_delete = obj["spec"].get("updateStrategy", {}).get("type") == "OnDelete"
+    updated = wanted if on_delete else status.get("updatedNumberScheduled", 0)
+    return _counts(wanted, updated=updated, available=status.get("numberAvailable", 0), total=0)
+
+
+def _replica_set(obj: Object) -> str:
+    status, wanted = _status(obj), obj["spec"].get("replicas", 1)
+    available, total = status.get("availableReplicas", 0), status.get("replicas", 0)
+    return _counts(wanted, updated=wanted, available=available, total=total)
+
+
+def _counts(wanted: int, *, updated: int, available: int, total: int) -> str:
+    if updated < wanted:
+        return f"has {updated} of {wanted} pods updated, and {available} available"
+    if available < wanted:
+        return f"has {available} of {wanted} pods available"
+    if total > wanted:
+        return f"has not ended its rollout: {total} pods exist, {wanted} should"
+    return ""
+
+
+def _pod(obj: Object) -> str:
+    phase = _status(obj).get("phase", "Pending")
+    if phase == "Succeeded" or _condition(obj, "Ready", "True"):
+        return ""
+    return f"is {phase} and not ready"
+
+
+def _job(obj: Object) -> str:
+    failed = _condition(obj, "Failed", "True")
+    return f"has failed: {failed.get('reason')}" if failed else ""
+
+
+def _claim(obj: Object) -> str:
+    phase = _status(obj).get("phase", "Pending")
+    return "" if phase == "Bound" else f"is {phase}"
+
+
+def _custom(obj: Object) -> str:
+    bad = (("Stalled", "True"), ("Reconciling", "True"), ("Ready", "False"), ("Ready", "Unknown"))
+    return next((f"has {type_}={is_}" for type_, is_ in bad if _condition(obj, type_, is_)), "")
+
+
+def _status(obj: Object) -> Object:
+    status = obj.get("status")
+    return status if isinstance(status, dict) else {}  # a custom kind may have any shape
+
+
+def _condition(obj: Object, type_: str, status: str) -> Object | None:
+    listed = _status(obj).get("conditions")
+    for each in listed if isinstance(listed, list) else ():
+        if isinstance(each, dict) and (each.get("type"), each.get("status")) == (type_, status):
+            return each
+    return None
+
+
+_WITH_REPLICAS: Final[Mapping[Kind, Callable[[Object], str]]] = {
+    kinds.DEPLOYMENT: _deployment,
+    kinds.STATEFUL_SET: _stateful_set,
+    kinds.DAEMON_SET: _daemon_set,
+    kinds.REPLICA_SET: _replica_set,
+    kinds.REPLICATION_CONTROLLER: _replica_set,
+}
+_RULES: Final[Mapping[Kind, Callable[[Object], str]]] = {
+    **_WITH_REPLICAS,
+    kinds.POD: _pod,
+    kinds.JOB: _job,
+    kinds.PERSISTENT_VOLUME_CLAIM: _claim,
+}

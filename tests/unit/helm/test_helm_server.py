@@ -1,0 +1,85 @@
+"""helm gets a server that is ready, and does not outlive it."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+
+import pytest
+
+from wherry.addons.helm import server
+from wherry.addons.helm.program import HelmError
+from wherry.addons.helm.views import BlockedError
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+
+URL = "https://10.0.0.1:6443"
+
+
+@dataclass
+class Readyz:
+    """Answers with the next of `codes`, and repeats the last."""
+
+    codes: list[int]
+
+    async def __call__(self, reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        code = self.codes.pop(0) if len(self.codes) > 1 else self.codes[0]
+        writer.write(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n" % code)
+        writer.close()
+        await writer.wait_closed()
+
+
+@asynccontextmanager
+async def serving(*codes):
+    async with await asyncio.start_server(Readyz([*codes]), "127.0.0.1", 0) as listening:
+        yield ClientConfig(server=f"http://127.0.0.1:{listening.sockets[0].getsockname()[1]}")
+
+
+def test_a_server_that_only_listens_is_passed_over():
+    async def main():
+        async with serving(500) as starting, serving(200) as ready:
+            assert await server.first_ready([starting, ready]) is ready
+            with pytest.raises(BlockedError, match="/readyz answers 500"):
+                await server.first_ready([starting])
+
+    asyncio.run(main())
+
+
+def run_against(codes, run):
+    async def main():
+        async with serving(*codes) as config, RestApi(config) as api, asyncio.timeout(120):
+            await server.while_ready(api, run())
+
+    asyncio.run(main())
+
+
+def test_a_run_that_waits_ends_with_its_server():
+    with pytest.raises(server.ServerLostError, match="/readyz answers 500"):
+        run_against([500], lambda: asyncio.Event().wait())
+
+
+@pytest.mark.parametrize(("code", "reason"), [(200, "HelmFailed"), (500, "Interrupted")])
+def test_a_failure_counts_only_beside_a_ready_server(code, reason):
+    async def fail():
+        raise HelmError("no")
+
+    with pytest.raises(BlockedError) as caught:
+        run_against([code], fail)
+    assert caught.value.reason == reason
+
+
+@pytest.mark.parametrize(
+    ("error", "blamed"),
+    [
+        (
+            f'Patch "{URL}/apis/apps/v1/x": dial tcp 10.0.0.1:6443: connect: connection refused',
+            True,
+        ),
+        (f'Get "{URL}/version": unexpected EOF', True),
+        ("update: failed to update: the store is away: no leader", True),
+        (f'Get "{URL}/api/v1/pods": context deadline exceeded', False),
+        (f'Get "{URL}/api": no; webhook: Post "https://a.b.svc/": connection refused', False),
+    ],
+)
+def test_errors_of_a_server_that_is_back_already(error, blamed):
+    assert server.blames_server(error, URL) == blamed
