@@ -217,6 +217,45 @@ far-or-login:
   with: {satisfy: any, allowlist-source-range: 192.0.2.1, auth-type: basic, auth-secret: shop/users}
   paths: [/ Prefix a]
   ask: {/: 401, / authorization='Basic Ym9iOnNlY3JldA==': a}
+acme:
+  with: {auth-type: basic, auth-secret: users}
+  paths: [/ Prefix a, /.well-known/acme-challenge Prefix b, /.well-known/acme-challenges Prefix b]
+  ask:
+    /.well-known/acme-challenge/t0-K_n: b
+    /: 401
+    /?/.well-known/acme-challenge/t: 401
+    /.well-known/acme-challenge/: 401
+    /.well-known/acme-challenges/t: 401
+    /.well-known/acme-challenge/t/more: 401
+    /.well-known/acme-challenge/../../admin: 401
+    /.well-known/acme-challenge/%2e%2e/admin: 401
+    /.well-known/acme-challenge/..;/admin: 401
+    /.well-known/acme-challenge/..%5cadmin: 401
+    /.well-known/acme-challenge/t%0a: 401
+    /.well-known/acme-challenge/t/more authorization='Basic Ym9iOnNlY3JldA==': b
+acme-without-rule:
+  with: {auth-type: basic, auth-secret: users}
+  paths: [/ Prefix a]
+  ask: {/.well-known/acme-challenge/t: 401}
+acme-forward:
+  with: {auth-url: "http://b/verify", auth-response-headers: Remote-User, use-regex: "true"}
+  paths: [/.well-known/acme-challenge/t|/admin ImplementationSpecific a]
+  ask:
+    /.well-known/acme-challenge/t remote-user=root: {to: a, ">remote-user": null}
+    /xwell-known/acme-challenge/t: 401
+    /admin: 401
+acme-rewritten:
+  with: {auth-type: basic, auth-secret: users, rewrite-target: /}
+  paths: [/.well-known/acme-challenge/t Exact a]
+  ask: {/.well-known/acme-challenge/t: 401}
+acme-far:
+  with: {allowlist-source-range: 192.0.2.1, auth-type: basic, auth-secret: users}
+  paths: [/.well-known/acme-challenge/t Exact a]
+  ask: {/.well-known/acme-challenge/t: 403}
+acme-far-or-login:
+  with: {satisfy: any, allowlist-source-range: 192.0.2.1, auth-type: basic, auth-secret: users}
+  paths: [/.well-known/acme-challenge/t Exact a]
+  ask: {/.well-known/acme-challenge/t: 401}
 per-minute: {with: {limit-rpm: "1", limit-connections: "9"}, paths: [/ Prefix a], spread: [a, "429"]}
 
 middleware:

@@ -16,6 +16,7 @@ from wherry.addons.ingress.annotations import Canary, Options, parse_options
 from wherry.addons.ingress.cluster import Cluster, oldest_first
 from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.table import (
+    ACME_PATH,
     HTTP,
     HTTPS,
     MOST_RULES,
@@ -168,6 +169,9 @@ def _rules(
         match, action = _all_below(place.host, pattern.literal_start(place.path)), _CLOSED
     if options.ssl_redirect and place.host and _is_secured(place.host, secured):
         action = replace(action, https_only=True)
+    # As `no-auth-locations` of ingress-nginx. A rewrite would lead to another path of the backend.
+    if place.path.startswith(ACME_PATH) and (action.auth or action.forward) and not action.rewrite:
+        action = replace(action, acme=True)
     if action.rewrite:
         whole = "(.*)" if action.redirect else ""
         rewrite = replace(action.rewrite, pattern=whole if match.fallback else path_pattern(match))

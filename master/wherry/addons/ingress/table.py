@@ -22,6 +22,8 @@ ALL: Final = 1_000_000
 """Each request draws a number below this, by which requests are split between backends."""
 LONGEST_MS: Final = 2_000_000_000
 """HAProxy keeps timeouts in 31 bits."""
+ACME_PATH: Final = "/.well-known/acme-challenge"
+"""An authority fetches `ACME_PATH/TOKEN` without credentials; RFC 8555, section 8.3."""
 PathType = Literal["exact", "prefix", "regex", "regex-prefix"]
 Endpoint = tuple[str, int]
 
@@ -147,6 +149,7 @@ class Action(Struct, frozen=True, kw_only=True):
 
     Attributes:
         satisfy_any: An allowed address needs no authentication, and others may authenticate.
+        acme: A request for an ACME token needs no authentication.
         outside: A host and port that are not of a Service, in place of `endpoints`.
         server_name: The name by which the user named the backend, if not as a Service.
     """
@@ -162,6 +165,7 @@ class Action(Struct, frozen=True, kw_only=True):
     cors: Cors | None = None
     auth: BasicAuth | None = None
     forward: ForwardAuth | None = None
+    acme: bool = False
     status: int = 0
     rewrite: Rewrite | None = None
     redirect: Redirect | None = None

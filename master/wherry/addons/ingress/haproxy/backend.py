@@ -8,6 +8,7 @@ from wherry.addons.ingress import outside
 from wherry.addons.ingress.haproxy import session
 from wherry.addons.ingress.haproxy.text import digest, literal, regex, template, word
 from wherry.addons.ingress.table import (
+    ACME_PATH,
     Action,
     BasicAuth,
     Cors,
@@ -73,11 +74,15 @@ def _guards(owner: str, action: Action) -> Iterator[str]:
     yield from _limits(action)
     if action.cors:
         yield from _cors(action.cors)
-    others = " !allowed" if either else ""
+    exempt = "allowed" if either else ""
+    if action.acme and not either:  # otherwise the exemption would lift the address list too
+        # Only a token: a backend may read `..;/admin` or `..\admin` as another path.
+        yield f"acl acme path -m reg -- {regex(f'^{re.escape(ACME_PATH)}/[A-Za-z0-9_-]+$')}"
+        exempt = "acme"
     if action.auth:
-        yield from _basic_auth(action.auth, others)
+        yield from _basic_auth(action.auth, exempt)
     if action.forward:
-        yield from _forward_auth(owner, action.forward, others)
+        yield from _forward_auth(owner, action.forward, exempt)
     if action.status:
         yield f"http-request deny status {action.status}"
 
@@ -111,7 +116,9 @@ def _cors(cors: Cors) -> Iterator[str]:
     yield "http-request return status 204 if METH_OPTIONS"
 
 
-def _basic_auth(auth: BasicAuth, others: str) -> Iterator[str]:
+def _basic_auth(auth: BasicAuth, exempt: str) -> Iterator[str]:
+    """`exempt` is the ACL of the requests that need no authentication, or ""."""
+    others = f" !{exempt}" if exempt else ""
     ask = f"http-request auth realm {word(auth.realm)} if{others}"
     yield f"{ask} {{ req.fhdr(authorization) -m len gt {_LONGEST_CREDENTIALS} }}"
     by_lua = [(user, hashed) for user, hashed in auth.users if _NEEDS_LUA.match(hashed)]
@@ -123,7 +130,8 @@ def _basic_auth(auth: BasicAuth, others: str) -> Iterator[str]:
     yield f"{ask} !{{ var(txn.known) -m bool }} !{{ http_auth({digest(repr(auth.users))}) }}"
 
 
-def _forward_auth(owner: str, forward: ForwardAuth, others: str) -> Iterator[str]:
+def _forward_auth(owner: str, forward: ForwardAuth, exempt: str) -> Iterator[str]:
+    others = f" !{exempt}" if exempt else ""
     own = {"host": forward.host, "connection": "close", AUTH_BACKEND: auth_name(owner, forward)}
     lines = [f"{name}: {value}\r\n" for name, value in (dict(forward.headers) | own).items()]
     head = f"{forward.method} {forward.path} HTTP/1.1\r\n{''.join(lines)}"
@@ -132,7 +140,7 @@ def _forward_auth(owner: str, forward: ForwardAuth, others: str) -> Iterator[str
     yield f"http-request set-var-fmt(txn.auth_wanted) {literal(' '.join(['-', *wanted, '-']))}"
     if others:  # as `actions.lua` does for the requests that it sees
         names = "|".join(re.escape(each).replace(r"\-", "[-_]") for each in wanted)
-        yield f"http-request del-header {word(f'^({names})$')} -m reg if allowed"
+        yield f"http-request del-header {word(f'^({names})$')} -m reg if {exempt}"
     yield f"http-request lua.forward_auth{' if' if others else ''}{others}"
     for name in (f"txn.auth_cookie{n}" for n in range(1, _MOST_COOKIES + 1)):
         yield f"http-after-response add-header set-cookie %[var({name})] if {{ var({name}) -m found }}"
