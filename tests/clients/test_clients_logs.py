@@ -52,6 +52,24 @@ def test_search(hollow, namespace: str) -> None:
         assert isinstance(logs(*flags).exception, BadRequestError), flags
     assert str(logs("-n", "nowhere").exception) == 'namespaces "nowhere" not found'
 
+    everything = logs().stdout.splitlines()
+    assert logs("--tail", "2", "--since", "1d").stdout.splitlines() == everything[-2:]
+    assert (logs("--tail=0").output, logs("--until", "1d12h").output) == ("", "")
+    assert logs("-A", pod).output == f"{namespace} {logs(pod).output}"
+    assert json.loads(logs("-A", pod, "-o", "json").stdout)["namespace"] == namespace
+    deploy(hollow, namespace, "idle", 0)
+    for flags, code, said in (
+        (["wbe"], 1, "no node has logs of pod/wbe"),
+        (["deploy/wbe"], 1, "no node has logs of deployment/wbe"),
+        (["-A", "deploy/wbe"], 1, "in any namespace"),
+        ([pod, "-c", "mian"], 1, "these have: main"),
+        (["deploy/idle"], 0, "deployment/idle exists"),
+        ([pod, "-e", "no such text"], 0, ""),
+    ):
+        done = logs(*flags)
+        assert (done.exit_code, done.stdout, bool(done.stderr)) == (code, "", bool(said)), flags
+        assert said in done.stderr
+
     create(hollow, "/api/v1/nodes", f"{namespace}-mute", spec={"unschedulable": True})
     try:
         done = logs()
@@ -62,8 +80,8 @@ def test_search(hollow, namespace: str) -> None:
 
 
 def test_a_search_needs_the_logs_of_all_pods_in_that_namespace(hollow, namespace: str) -> None:
-    def status(user: str, where: str = namespace) -> int:
-        path = f"/api/v1/namespaces/{where}/pods/-/log"
+    def status(user: str, where: str = namespace, query: str = "") -> int:
+        path = f"/api/v1/namespaces/{where}/pods/-/log{query}"
         return hollow.ask(path, headers={"Impersonate-User": user})[0]
 
     rbac = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}"
@@ -78,6 +96,16 @@ def test_a_search_needs_the_logs_of_all_pods_in_that_namespace(hollow, namespace
         create(hollow, f"{rbac}/rolebindings", user, roleRef=role, subjects=subjects)
     until(lambda: status("all") == 200, "the binding")
     assert (status("pods"), status("one"), status("all", "default")) == (403, 403, 403)
+
+    # All namespaces, and deleted ones, need the same right for the whole cluster.
+    assert (status("all", "-"), status("all", query="?deleted=true")) == (403, 403)
+    rbac, rule = rbac.partition("/namespaces")[0], {"verbs": ["get"], "resources": ["pods/log"]}
+    create(hollow, f"{rbac}/clusterroles", namespace, rules=[{"apiGroups": [""], **rule}])
+    role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": namespace}
+    subjects = [{"kind": "User", "name": namespace}]
+    create(hollow, f"{rbac}/clusterrolebindings", namespace, roleRef=role, subjects=subjects)
+    until(lambda: status(namespace, "-") == 200, "the binding")
+    assert (status(namespace, "gone"), status(namespace, "gone", "?deleted=true")) == (404, 200)
 
 
 @pytest.mark.release

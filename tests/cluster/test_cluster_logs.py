@@ -116,5 +116,9 @@ def test_each_line_is_returned_once(own_lab: Lab, tmp_path):
     assert len(search("--grep", "^line 7$", "--selector", "half=1")) == PODS // 2
 
     kubectl("delete", "namespace", "shop")
+    archived = call(logs)
+    assert (archived.returncode, parse(archived.stdout)) == (0, found)
+    assert "does not exist; searched the archive" in archived.stderr
     kubectl("create", "namespace", "shop")
     assert search() == []
+    assert search("--all-namespaces", "--selector=half", "--tail=5") == found[-5:]

@@ -1,9 +1,12 @@
 """`wherry logs`: reads the flags, searches, prints."""
 
 import asyncio
+import re
 import sys
+from collections import deque
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -12,7 +15,16 @@ import orjson
 
 from wherry.api.discovery import find_kind
 from wherry.api.duration import parse_duration
-from wherry.api.log_search import SECOND, LogLine, LogQuery, format_nano_time
+from wherry.api.errors import ForbiddenError, NotFoundError
+from wherry.api.kinds import POD, Kind
+from wherry.api.log_search import (
+    ALL_NAMESPACES,
+    SECOND,
+    LogLine,
+    LogQuery,
+    Selected,
+    format_nano_time,
+)
 from wherry.api.times import parse_time
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig, load
@@ -22,33 +34,43 @@ from wherry.explain.rest_reader import RestReader
 
 TIMEOUT_S: Final = 60.0
 """Longer than the API server waits for an agent, whose failure it can describe better."""
+_MOST_TAIL: Final = 10**9
 
 
 def _moment(_context: click.Context, _flag: click.Parameter, text: str) -> int:
-    """Parse an age such as `10m`, or an RFC 3339 time, into nanoseconds since 1970."""
+    """Parse an age such as `10m` or `1d12h`, or an RFC 3339 time, into nanoseconds since 1970."""
     if not text:
         return 0
     with suppress(ValueError):
-        if (age_s := parse_duration(text)) >= 0:
+        in_hours = re.sub(r"^([0-9]+(?:\.[0-9]+)?)d", lambda d: f"{24 * float(d[1]):f}h", text)
+        if (age_s := parse_duration(in_hours)) >= 0:
             return max(int((SystemClock().now() - age_s) * SECOND), 1)
     try:
         return max(round(parse_time(text) * 1e6) * 1000, 1)
     except ValueError:
         raise click.BadParameter(
-            f"{text!r} is neither an age, as 90s or 2h, nor a time, as 2026-01-31T09:00:00Z"
+            f"{text!r} is neither an age, as 90s, 2h or 1d, nor a time, as 2026-01-31T09:00:00Z"
         ) from None
 
 
 @click.command("logs")
 @click.argument("object_", metavar="[POD | TYPE/NAME]", default="")
 @click.option("-n", "--namespace", default="", help="The namespace.  [default: the context's]")
+@click.option("-A", "--all-namespaces", is_flag=True, help="All namespaces, deleted ones included.")
 @click.option("-l", "--selector", default="", help="Only pods with these labels.")
 @click.option("-c", "--container", default="", help="Only containers of this name.")
 @click.option("-e", "--grep", default="", help="Only lines that match this RE2 pattern.")
 @click.option(
-    "--since", "--since-time", default="", callback=_moment, help="From this age (10m) or time."
+    "--since", "--since-time", default="", callback=_moment, help="From this age (10m, 1d) or time."
 )
 @click.option("--until", default="", callback=_moment, help="Up to this age or time.")
+@click.option(
+    "--tail",
+    type=click.IntRange(-1, _MOST_TAIL),
+    default=-1,
+    show_default=True,
+    help="Only so many of the last lines, of all pods together; -1 for all.",
+)
 @click.option("-f", "--follow", is_flag=True, help="Go on with new lines and new pods.")
 @click.option("--timestamps", is_flag=True, help="Begin each line with its time.")
 @click.option(
@@ -70,11 +92,13 @@ def _moment(_context: click.Context, _flag: click.Parameter, text: str) -> int:
 def command(
     object_: str,
     namespace: str,
+    all_namespaces: bool,
     selector: str,
     container: str,
     grep: str,
     since: int,
     until: int,
+    tail: int,
     follow: bool,
     timestamps: bool,
     output: str,
@@ -84,54 +108,133 @@ def command(
     """Search and follow the logs of a namespace's pods, deleted ones included.
 
     Such as `wherry logs deployment/web --since 1h --grep 'ERROR|WARN'`. The exit code is 1 if
-    lines are missing because a node did not answer.
+    lines are missing because a node did not answer, or if a name matches nothing.
     """
     config = load(kubeconfig, context)
-    namespace = namespace or config.namespace
-    query = LogQuery(_owner(object_, config), selector, container, grep, since, until, follow)
-    incomplete = []
-
-    async def show(lines: Sequence[LogLine]) -> None:
-        if output == "json":
-            data = b"".join([format_json(line, namespace) for line in lines])
-        else:
-            raw = output == "raw"
-            data = "".join([format_text(x, raw=raw, timestamps=timestamps) for x in lines]).encode()
-        # A pager may not read for minutes, and the nodes' answers must not time out meanwhile.
-        await asyncio.to_thread(click.echo, data, nl=False)
-
-    def report(node: str, problem: str) -> None:
-        incomplete.append(node)
-        click.echo(f"wherry: lines of node {node} are missing: {problem}", err=True)
+    namespace = ALL_NAMESPACES if all_namespaces else namespace or config.namespace
+    kind, name = _object(object_, config)
+    owner = f"{kind.kind}/{name}" if name else ""
+    query = LogQuery(owner, selector, container, grep, since, until, follow)
+    held = None if tail < 0 else deque[LogLine](maxlen=tail)
+    printer = _Printer(namespace, output, timestamps, held)
 
     async def run() -> None:
         async with RestApi(config, timeout_s=TIMEOUT_S, connect_s=TIMEOUT_S) as api:
-            await search(api, namespace, query, show, report)
+            await _search(api, namespace, kind, query, printer)
 
     try:
         asyncio.run(run())
     except KeyboardInterrupt:
         sys.exit(130)
-    sys.exit(1 if incomplete else 0)
+    sys.exit(1 if printer.failed else 0)
 
 
-def _owner(text: str, config: ClientConfig) -> str:
-    """Return `Kind/name` for an argument that may use kubectl's short names."""
+@dataclass(slots=True)
+class _Printer:
+    """Writes lines and problems; `held` keeps the last lines for `--tail` until `flush`."""
+
+    namespace: str
+    output: str
+    timestamps: bool
+    held: deque[LogLine] | None
+    failed: bool = False
+
+    async def show(self, lines: Sequence[LogLine]) -> None:
+        if self.held is not None:
+            self.held.extend(lines)
+            return
+        if self.output == "json":
+            data = b"".join([format_json(x, x.namespace or self.namespace) for x in lines])
+        else:
+            raw, stamps = self.output == "raw", self.timestamps
+            wide = self.namespace == ALL_NAMESPACES
+            texts = [format_text(x, raw=raw, timestamps=stamps, namespace=wide) for x in lines]
+            data = "".join(texts).encode()
+        # A pager may not read for minutes, and the nodes' answers must not time out meanwhile.
+        await asyncio.to_thread(click.echo, data, nl=False)
+
+    async def flush(self) -> None:
+        held, self.held = self.held, None
+        await self.show(list(held or ()))
+
+    def report(self, node: str, problem: str) -> None:
+        self.say(f"lines of node {node} are missing: {problem}", fails=True)
+
+    def say(self, message: str, *, fails: bool) -> None:
+        self.failed |= fails
+        click.echo(f"wherry: {message}", err=True)
+
+
+async def _search(
+    api: RestApi, namespace: str, kind: Kind, query: LogQuery, printer: _Printer
+) -> None:
+    """Search a namespace, or else what the nodes keep of a deleted one of its name."""
+    missing: NotFoundError | None = None
+    began = False
+
+    async def caught_up(selected: Selected | None) -> None:
+        nonlocal began
+        began = True
+        await printer.flush()
+        if selected is None:
+            return
+        if missing and not selected.pods:
+            raise missing
+        if missing:
+            printer.say(
+                f"namespace {namespace!r} does not exist; searched the archive", fails=False
+            )
+        if found := await _mismatch(api, namespace, kind, query, selected):
+            message, fails = found
+            printer.say(message + ("; waiting" if query.follow else ""), fails=fails)
+
+    try:
+        await search(api, namespace, query, printer.show, printer.report, caught_up=caught_up)
+    except NotFoundError as error:
+        if began:  # deleted while it was followed
+            raise
+        missing = error
+    if missing:
+        archived = replace(query, deleted=True)
+        await search(api, namespace, archived, printer.show, printer.report, caught_up=caught_up)
+
+
+async def _mismatch(
+    api: RestApi, namespace: str, kind: Kind, query: LogQuery, selected: Selected
+) -> tuple[str, bool] | None:
+    """Return why a name of the query has selected nothing, and whether that is an error."""
+    if query.container and selected.containers and query.container not in selected.containers:
+        known = ", ".join(sorted(selected.containers))
+        return f"no container {query.container!r} has a log; these have: {known}", True
+    if selected.pods or not query.owner:
+        return None
+    what = query.owner.lower()
+    if namespace == ALL_NAMESPACES:
+        return f"no node has logs of {what} in any namespace", True
+    with suppress(NotFoundError, ForbiddenError):
+        await api.get(kind, query.owner.partition("/")[2], namespace)
+        return f"{what} exists, and no node has logs of it that match", False
+    return f"no node has logs of {what} in namespace {namespace!r}; check the name and -n", True
+
+
+def _object(text: str, config: ClientConfig) -> tuple[Kind, str]:
+    """Return kind and name of an argument that may use kubectl's short names."""
     word, slash, name = text.partition("/")
     if not slash:
-        return f"Pod/{text}" if text else ""
+        return POD, text
     if not (word and name):
         raise click.BadParameter(f"{text!r} is neither POD nor TYPE/NAME")
     with closing(RestReader(config, SystemClock())) as server:
-        return f"{find_kind(word, server.served()).kind}/{name}"
+        return find_kind(word, server.served()), name
 
 
-def format_text(line: LogLine, *, raw: bool, timestamps: bool) -> str:
+def format_text(line: LogLine, *, raw: bool, timestamps: bool, namespace: bool = False) -> str:
     """Return a line for people."""
     stamp = f"{format_nano_time(line.time_ns)} " if timestamps else ""
     if raw:
         return f"{stamp}{line.text}\n"
-    return f"{stamp}{line.pod} {line.container} {line.text}\n"
+    where = f"{line.namespace} " if namespace else ""
+    return f"{stamp}{where}{line.pod} {line.container} {line.text}\n"
 
 
 def format_json(line: LogLine, namespace: str) -> bytes:

@@ -4,7 +4,8 @@
     GET /api/v1/namespaces/NS/pods/-/log?node=NAME&...    one `Batch` of JSON on each line
 
 No pod can have the name `-`, so the path takes nothing from Kubernetes' API, and it is authorized
-and audited as `get pods/log`. All times are nanoseconds since 1970.
+and audited as `get pods/log`. The namespace `-` stands for all. That, and the parameter `deleted`, also
+need `get pods/log` for the whole cluster. All times are nanoseconds since 1970.
 """
 
 from collections.abc import Callable
@@ -18,6 +19,7 @@ from wherry.api.selectors import parse_labels
 from wherry.api.times import format_time
 
 ALL_PODS: Final = "-"
+ALL_NAMESPACES: Final = "-"
 SECOND: Final = 10**9
 MOST_PATTERN: Final = 4096
 
@@ -34,6 +36,7 @@ class LogQuery:
         since_ns: The time of the earliest line.
         until_ns: Lines of this time and later are left out.
         follow: Go on with new lines and new pods.
+        deleted: Include the pods of deleted namespaces of this name.
     """
 
     owner: str = ""
@@ -43,6 +46,7 @@ class LogQuery:
     since_ns: int = 0
     until_ns: int = 0
     follow: bool = False
+    deleted: bool = False
 
     def parameters(self) -> dict[str, str]:
         """Return the parameters of the URL."""
@@ -54,6 +58,7 @@ class LogQuery:
             "sinceNanos": self.since_ns,
             "untilNanos": self.until_ns,
             "follow": "true" if self.follow else "",
+            "deleted": "true" if self.deleted else "",
         }
         return {name: str(value) for name, value in given.items() if value}
 
@@ -70,14 +75,15 @@ class LogQuery:
         except (InvalidSelectorError, ValueError) as error:
             raise BadRequestError(f"invalid log search: {error}") from error
         owner, pattern = text("owner"), text("pattern")
-        follow = text("follow").lower() in ("1", "true")
+        follow, deleted = (text(name).lower() in ("1", "true") for name in ("follow", "deleted"))
         if owner and not all(owner.partition("/")):
             raise BadRequestError(f"invalid log search: the owner {owner!r} is not KIND/NAME")
         if len(pattern) > MOST_PATTERN:
             raise BadRequestError(f"invalid log search: a pattern has at most {MOST_PATTERN} bytes")
         if follow and until:
             raise BadRequestError("invalid log search: a search with an end cannot follow")
-        return cls(owner, text("labelSelector"), text("container"), pattern, since, until, follow)
+        labels, container = text("labelSelector"), text("container")
+        return cls(owner, labels, container, pattern, since, until, follow, deleted)
 
 
 class LogLine(msgspec.Struct, frozen=True, gc=False, rename="camel"):
@@ -91,6 +97,20 @@ class LogLine(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     restart: int
     stream: str
     text: str
+    namespace: str = ""
+    """Empty from an agent of an earlier version."""
+
+
+class Selected(msgspec.Struct, frozen=True):
+    """What a query's owner and labels select, whether or not a line matches.
+
+    Attributes:
+        pods: How many.
+        containers: The names of their containers that have a log.
+    """
+
+    pods: int = 0
+    containers: frozenset[str] = frozenset()
 
 
 class Batch(msgspec.Struct, frozen=True, rename="camel"):
@@ -101,12 +121,14 @@ class Batch(msgspec.Struct, frozen=True, rename="camel"):
         reached_ns: The node has sent the lines before this time.
         complete: The node has sent all that it has for now.
         problems: Files that could not be read.
+        selected: Counts in the first complete batch; an agent of an earlier version does not say.
     """
 
     lines: list[LogLine]
     reached_ns: int
     complete: bool = False
     problems: tuple[str, ...] = ()
+    selected: Selected | None = None
 
 
 def format_nano_time(time_ns: int) -> str:

@@ -30,11 +30,12 @@ from wherry.api.errors import (
     WherryError,
 )
 from wherry.api.kinds import POD
-from wherry.api.log_search import ALL_PODS, SECOND, Batch, LogLine, LogQuery
+from wherry.api.log_search import ALL_PODS, SECOND, Batch, LogLine, LogQuery, Selected
 from wherry.client.rest import RestApi
 
 Show = Callable[[Sequence[LogLine]], Awaitable[None]]
 Report = Callable[[str, str], None]
+CaughtUp = Callable[[Selected | None], Awaitable[None]]
 SILENCE_S: Final = 30.0
 """An agent sends a batch every few seconds, also without lines."""
 RETRY_S: Final = 2.0
@@ -53,11 +54,21 @@ class _Nodes(msgspec.Struct):
     nodes: list[str]
 
 
-async def search(api: RestApi, namespace: str, query: LogQuery, show: Show, report: Report) -> None:
+async def search(
+    api: RestApi,
+    namespace: str,
+    query: LogQuery,
+    show: Show,
+    report: Report,
+    *,
+    caught_up: CaughtUp | None = None,
+) -> None:
     """Pass the matching lines to `show`, oldest first; with `query.follow` until cancelled.
 
     `report` gets a node's name and the reason when lines of that node are missing. A followed search
-    asks the node again, and continues where it was.
+    asks the node again, and continues where it was. `caught_up` is awaited after the lines that
+    existed at the start, with what the answering nodes have selected; None if an agent does not say.
+    `namespace` may be `ALL_NAMESPACES`.
 
     Raises:
         StatusError: the user may not read these logs, the namespace is gone, or the query is invalid.
@@ -66,7 +77,7 @@ async def search(api: RestApi, namespace: str, query: LogQuery, show: Show, repo
     failure: BaseException | None = None
     try:
         async with asyncio.TaskGroup() as tasks:
-            await _Search(api, namespace, query, report, tasks).run(show)
+            await _Search(api, namespace, query, report, tasks).run(show, caught_up)
     except* (WherryError, OSError) as errors:
         failure = errors.exceptions[0]
     if failure is not None:
@@ -139,11 +150,14 @@ class _Search:
         self._tasks = tasks
         self._nodes: list[str] = []
         self._answers: dict[str, asyncio.Queue[Batch]] = {}
+        self._selected: dict[str, Selected | None] = {}
         self._connecting = asyncio.Semaphore(_CONNECTING)
 
-    async def run(self, show: Show) -> None:
+    async def run(self, show: Show, caught_up: CaughtUp | None) -> None:
         await self._find_nodes()
         await merge(list(self._answers.values()), show)
+        if caught_up is not None:
+            await caught_up(_sum(list(self._selected.values())))
         if self._query.follow:
             self._tasks.create_task(self._watch_nodes())
         while self._query.follow:
@@ -216,8 +230,10 @@ class _Search:
                     unread += piece
                     if b"\n" in piece:
                         *lines, unread = unread.split(b"\n")
-                        for line in lines:
-                            yield _decode(line)
+                        for batch in map(_decode, lines):
+                            if batch.complete:
+                                self._selected.setdefault(node, batch.selected)
+                            yield batch
         except TimeoutError as error:
             raise UnavailableError(f"no answer for {SILENCE_S:.0f} s") from error
         except msgspec.DecodeError as error:
@@ -226,6 +242,14 @@ class _Search:
             if not connected:
                 self._connecting.release()
         raise UnavailableError("the answer broke off")
+
+
+def _sum(answers: Sequence[Selected | None]) -> Selected | None:
+    known = [each for each in answers if each is not None]
+    if len(known) < len(answers):
+        return None
+    containers = frozenset(name for each in known for name in each.containers)
+    return Selected(sum(each.pods for each in known), containers)
 
 
 async def _next_piece(pieces: AsyncGenerator[bytes, None]) -> bytes:

@@ -30,7 +30,7 @@ from wherry.agent.runtime.log_files import LogFiles, rotate
 from wherry.agent.spec.views import Pod, decode_pod
 from wherry.agent.stats.inspector import Inspector
 from wherry.api.errors import BadRequestError
-from wherry.api.log_search import SECOND, LogQuery, format_nano_time
+from wherry.api.log_search import ALL_NAMESPACES, SECOND, LogQuery, Selected, format_nano_time
 from wherry.api.times import format_time
 from wherry.client.fake import FakeApi
 
@@ -106,6 +106,25 @@ def node(tmp_path: Path) -> Node:
 
 
 A, B = make_pod("a", labels={"app": "web"}), make_pod("b")
+
+
+def test_all_namespaces_and_what_was_selected_without_a_matching_line(node: Node) -> None:
+    other = make_pod("c", "other")
+    node.write(A, "one")
+    node.write(other, "two")
+    node.delete(other)
+    query = LogQuery()
+    search = Search(
+        node.archive, "n", ALL_NAMESPACES, selection(ALL_NAMESPACES, 0, query), query, node
+    )
+    assert [(x.namespace, x.text) for x in search.step().lines] == [
+        ("shop", "one"),
+        ("other", "two"),
+    ]
+    assert node.search(pattern="none", container="x").step().selected == Selected(
+        1, frozenset({"main"})
+    )
+    assert node.search(owner="Pod/c").step().selected == Selected()
 
 
 @given(steps=st.lists(st.tuples(st.sampled_from("wwwrdks"), st.sampled_from([A, B])), max_size=25))

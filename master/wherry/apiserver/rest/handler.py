@@ -113,7 +113,7 @@ class RestHandler:
         self._own = own or OwnRoutes(gate, metrics)
         self._documents = documents
         self._objects = Objects(verbs, clock, metrics, watch_s)
-        self._streams = PodStreams(verbs, dialer, metrics)
+        self._streams = PodStreams(verbs, dialer, metrics, gate)
         self._proxies = Proxies(verbs, dialer, direct or TcpDialer(), metrics, rng)
         self._reviews = Reviews(gate, clock)
         self._usage = NodeUsage(verbs, gate, dialer)

@@ -9,8 +9,9 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import BadGatewayError, BadRequestError, NotFoundError
-from wherry.api.log_search import ALL_PODS, LogQuery
+from wherry.api.log_search import ALL_NAMESPACES, ALL_PODS, LogQuery
 from wherry.api.objects import Decoder, ObjectMeta, View
+from wherry.apiserver.access.gate import Gate, authorize
 from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.tunnel.agent import (
     AgentAddress,
@@ -28,7 +29,7 @@ from wherry.apiserver.tunnel.pod import (
     node_of,
     websocket_protocols,
 )
-from wherry.apiserver.verbs import ApiRequest, ListOptions, User, Verbs, check_segment
+from wherry.apiserver.verbs import ApiRequest, Attributes, ListOptions, User, Verbs, check_segment
 from wherry.http.client import Answer, Connection
 from wherry.http.message import (
     NO_CACHE,
@@ -45,6 +46,8 @@ from wherry.kinds.catalogue import BUILT_IN
 _POD = BUILT_IN[kinds.POD]
 _NODE = BUILT_IN[kinds.NODE]
 _NAMESPACE = BUILT_IN[kinds.NAMESPACE]
+_ALL_LOGS = Attributes("get", version="v1", resource="pods", subresource="log")
+_EPOCH = "1970-01-01T00:00:00Z"
 _CHUNK = 64 * 1024
 _PASSED_ON = ("x-stream-protocol-version", "sec-websocket-key", "sec-websocket-version", "origin")
 """Headers of an upgrade request that the stream server needs; no credentials among them."""
@@ -60,7 +63,8 @@ _decode_metadata = Decoder(_Metadata)
 class PodStreams:
     """log, exec, attach and portforward of pods."""
 
-    def __init__(self, verbs: Verbs, dialer: Dialer, metrics: Metrics) -> None:
+    def __init__(self, verbs: Verbs, dialer: Dialer, metrics: Metrics, gate: Gate) -> None:
+        self._gate = gate
         self._verbs = verbs
         self._dialer = dialer
         self._metrics = metrics
@@ -79,16 +83,24 @@ class PodStreams:
 
     async def _search(self, request: ApiRequest, query: Query) -> Reply:
         """Return the names of the nodes, or one node's answer; see `wherry.api.log_search`."""
-        parameters = LogQuery.parse(query.text).parameters()
-        namespace = await self._namespace(request, "")
+        asked, everywhere = LogQuery.parse(query.text), request.namespace == ALL_NAMESPACES
+        namespace = None
+        if everywhere or asked.deleted:
+            # A right in a namespace says nothing about an earlier one of its name.
+            authorize(self._gate, request.user, _ALL_LOGS)
+        else:
+            namespace = await self._namespace(request, "")
         if not (node := query.text("node")):
             listing = ApiRequest("list", _NODE, user=request.user)
             nodes = (await self._verbs.list(listing, ListOptions())).items
             names = [decode_node(raw).metadata.name for raw in nodes]
             return Response(body=orjson.dumps({"nodes": names}), headers=[NO_CACHE])
         check_segment("node", node)
-        parameters |= {"node": node, "namespaceCreated": namespace.creation_timestamp or ""}
-        target = f"/logSearch/{quote(namespace.name)}?{urlencode(parameters)}"
+        created = _EPOCH if namespace is None else namespace.creation_timestamp or ""
+        parameters = asked.parameters() | {"node": node, "namespaceCreated": created}
+        # An older agent would take `-` for a namespace without pods, and report no error.
+        path = "/logSearch" if everywhere else f"/logSearch/{quote(request.namespace, safe='')}"
+        target = f"{path}?{urlencode(parameters)}"
         address = await self._address(node, request.user)
         answer = await ask_agent(self._dialer, address, "GET", target, [("Connection", "close")])
         if answer.status == 400:
@@ -96,6 +108,8 @@ class PodStreams:
         if answer.status != 200:  # a 403 or 404 of one agent must not end the whole search
             message = (await refusal(answer)).get("message", "")
             raise BadGatewayError(f"its agent cannot search logs, and may be older: {message}")
+        if namespace is None:
+            return Stream(self._copy(request, answer), headers=[NO_CACHE])
         return Stream(self._while_namespace(request, answer, namespace), headers=[NO_CACHE])
 
     async def _while_namespace(

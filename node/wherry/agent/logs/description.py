@@ -5,7 +5,7 @@ from collections.abc import Callable
 import msgspec
 
 from wherry.agent.spec.views import Pod
-from wherry.api.log_search import LogQuery
+from wherry.api.log_search import ALL_NAMESPACES, LogQuery
 from wherry.api.selectors import parse_labels
 from wherry.api.times import parse_time
 
@@ -38,7 +38,7 @@ def selection(
     """
     labels = parse_labels(query.labels)
     return lambda pod: (
-        pod.namespace == namespace
+        namespace in (pod.namespace, ALL_NAMESPACES)
         and pod.created >= namespace_created
         and query.owner in ("", f"Pod/{pod.name}", *pod.owners)
         and labels.matches(pod.labels)

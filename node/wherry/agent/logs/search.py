@@ -29,7 +29,7 @@ from wherry.agent.logs.segments import (
     parse_archived,
 )
 from wherry.api.clock import Clock
-from wherry.api.log_search import SECOND, Batch, LogLine, LogQuery
+from wherry.api.log_search import ALL_NAMESPACES, SECOND, Batch, LogLine, LogQuery, Selected
 
 BLOCK_BYTES: Final = 128 << 10
 _STEP_BLOCKS: Final = 64
@@ -75,7 +75,7 @@ class Search:
     ) -> None:
         self._archive = archive
         self._node = node
-        self._prefix = f"{namespace}_"
+        self._prefix = "" if namespace == ALL_NAMESPACES else f"{namespace}_"
         self._selected = selected
         self._query = query
         self._until_ns = query.until_ns or 1 << 63
@@ -83,6 +83,8 @@ class Search:
         self._pattern = Pattern(query.pattern)
         self._pods: dict[str, _Pod] = {}
         self._problems: list[str] = []
+        self._found_pods = 0
+        self._found_containers: set[str] = set()
         self._batches = self._passes()
         self._stepping = threading.Lock()
 
@@ -106,7 +108,9 @@ class Search:
                 ]
                 yield from self._merge(readers)
             problems, self._problems = tuple(self._problems), []
-            yield Batch([], began_ns, complete=True, problems=problems)
+            selected = Selected(self._found_pods, frozenset(self._found_containers))
+            self._found_pods, self._found_containers = 0, set()
+            yield Batch([], began_ns, complete=True, problems=problems, selected=selected)
 
     def _merge(
         self, readers: list[tuple[int, int, Description, Segment, _Blocks]]
@@ -126,7 +130,8 @@ class Search:
             for at, stream, text in found:
                 if self._query.since_ns <= at < self._until_ns:
                     texts = stream.decode(errors="replace"), text.decode(errors="replace")
-                    heapq.heappush(waiting, (at, next(order), LogLine(at, *source, *texts)))
+                    line = LogLine(at, *source, *texts, pod.namespace)
+                    heapq.heappush(waiting, (at, next(order), line))
             while waiting and (not readers or waiting[0][0] <= readers[0][0]):
                 ready.append(line := heapq.heappop(waiting)[2])
                 size += len(line.text)
@@ -154,6 +159,8 @@ class Search:
             growing, kept = live_segments(live), names(archived)
             state.settled = None if growing else kept
             files = {**growing, **dict.fromkeys(filter(None, map(parse_archived, kept)))}
+            self._found_pods += 1
+            self._found_containers.update(names(live), (segment.container for segment in files))
             attempts: dict[tuple[str, int], _Files] = defaultdict(list)
             for segment in sorted(files):
                 if self._query.container in ("", segment.container):

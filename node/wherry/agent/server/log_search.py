@@ -1,4 +1,4 @@
-"""`GET /logSearch/NAMESPACE`, the node's side of `wherry logs`.
+"""`GET /logSearch/NAMESPACE`, the node's side of `wherry logs`; `GET /logSearch` for all namespaces.
 
 The parameters and the answer are those of `wherry.api.log_search`. The API server has authorized the
 user, and adds `namespaceCreated`.
@@ -20,7 +20,7 @@ from wherry.agent.runtime.interface import ContainerState
 from wherry.agent.runtime.logs import LogOptions
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError
-from wherry.api.log_search import SECOND, Batch, LogLine, LogQuery
+from wherry.api.log_search import SECOND, Batch, LogLine, LogQuery, Selected
 from wherry.api.times import parse_time
 from wherry.http import Stream
 
@@ -89,10 +89,11 @@ class LogSearches:
         options = LogOptions(timestamps=True)
         while True:
             now, lines = self._clock.now(), []
+            workers = [w for w in agent.workers() if w.pod and selected(describe(w.pod, now))]
+            containers = frozenset(r.name for w in workers for r in w.runtime.containers)
             started = {
                 record.id: (worker.ref, record)
-                for worker in agent.workers()
-                if worker.pod is not None and selected(describe(worker.pod, now))
+                for worker in workers
                 for record in worker.runtime.containers
                 if record.state is not ContainerState.CREATED
                 and query.container in ("", record.name)
@@ -102,10 +103,12 @@ class LogSearches:
                     at, line = time_of(piece), piece.rstrip(b"\n").partition(b" ")[2]
                     if query.since_ns <= at < (query.until_ns or at + 1) and text.matches(line):
                         source = (agent.name, pod.name, pod.uid, record.name, record.attempt)
-                        lines.append(LogLine(at, *source, "stdout", line.decode()))
+                        lines.append(LogLine(at, *source, "stdout", line.decode(), pod.namespace))
             seen = set(started)
             lines.sort(key=lambda line: line.time_ns)
-            yield Batch(lines, int(now * SECOND), complete=True)
+            yield Batch(
+                lines, int(now * SECOND), complete=True, selected=Selected(len(workers), containers)
+            )
 
 
 async def _not_running() -> bool:

@@ -1,7 +1,7 @@
 """The agent's HTTPS server, with the kubelet's paths.
 
     GET  /containerLogs/{namespace}/{pod}/{container}  ?follow previous tailLines ...
-    GET  /logSearch/{namespace}  the lines of many pods, deleted ones included
+    GET  /logSearch[/{namespace}]  the lines of many pods, deleted ones included
     any  /exec/... /attach/... /portForward/{namespace}/{pod}  upgrades, passed on unchanged
     GET  /dial/{namespace}/{pod}  ?port; becomes a TCP connection to the pod's address
     POST /images  ?bytes; becomes the upload of an image archive
@@ -52,6 +52,7 @@ from wherry.api.errors import (
     StatusError,
     UnavailableError,
 )
+from wherry.api.log_search import ALL_NAMESPACES
 from wherry.api.times import parse_time
 from wherry.client.api import Api
 from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream, Upgrade
@@ -149,7 +150,8 @@ class AgentServer:
                 )
             case ["logs", *path] if self._has_var_log:
                 return await node_logs(VAR_LOG, path)
-            case ["logSearch", namespace]:
+            case ["logSearch", *named] if len(named) <= 1:
+                namespace = named[0] if named else ALL_NAMESPACES
                 return self._searches.answer(self._node(request), namespace, request.text)
             case [_, namespace, pod, *rest]:
                 return await self._pod_route(request, parts[0], namespace, pod, rest)
