@@ -1,6 +1,7 @@
 """Asks one store, of whatever cluster, who it is. The answer needs no leader and no majority."""
 
 import asyncio
+import contextlib
 import ssl
 from dataclasses import dataclass
 from enum import Enum
@@ -15,6 +16,7 @@ from wherry.store.rpc.net import Network
 
 ANSWER_S: Final = 3.0
 """A running store answers within this time, even without a majority."""
+_CLOSE_S: Final = 1.0
 _UNKNOWN_ISSUER: Final = (2, 7, 18, 19, 20, 21)
 """OpenSSL's X509_V_ERR codes for a certificate that no trusted authority has signed."""
 
@@ -35,9 +37,26 @@ class NotFound(Enum):
     REFUSED = "it listens, but one side does not accept the other's certificate"
 
 
+class _Once(Channel):
+    """A channel whose end can be awaited: TLS has to be shut down before the event loop closes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._ended = asyncio.Event()
+
+    def closed(self) -> None:
+        super().closed()
+        self._ended.set()
+
+    async def ended(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_CLOSE_S):
+                await self._ended.wait()
+
+
 async def probe(endpoint: str, network: Network) -> Found | NotFound:
     """Ask the store at `endpoint` once, on a connection of its own."""
-    channel, deadline = Channel(), asyncio.get_running_loop().time() + ANSWER_S
+    channel, deadline = _Once(), asyncio.get_running_loop().time() + ANSWER_S
     try:
         async with asyncio.timeout_at(deadline):
             channel.attach(await network.dial(endpoint, channel))
@@ -52,6 +71,7 @@ async def probe(endpoint: str, network: Network) -> Found | NotFound:
         return NotFound.SILENT
     finally:
         channel.close()
+    await channel.ended()
     if isinstance(status, messages.Member) and isinstance(listed, messages.Members):
         return Found(status, listed.members)
     return NotFound.SILENT
