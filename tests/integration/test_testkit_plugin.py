@@ -12,6 +12,7 @@ import pytest
 
 from support.clusters.hollow import until
 from support.clusters.kit import is_gone
+from wherry.testing import Cluster
 
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
@@ -42,6 +43,33 @@ def test_hangs(wherry_template, wherry_cluster):
     os.rename("new", "pids")
     time.sleep(1000)
 """
+USUAL = """
+import kubernetes, pytest
+
+kubernetes.config.load_kube_config()
+
+def write(name):
+    kubernetes.client.CoreV1Api().create_namespaced_secret("default", {"metadata": {"name": name}})
+
+@pytest.fixture(autouse=True)
+def clean_up(request):
+    yield
+    if "wherry_cluster" in request.fixturenames:
+        kubernetes.config.load_kube_config()
+        write("in-the-teardown")
+
+def test_loaded_at_the_import(wherry_cluster):
+    write("a")
+    assert wherry_cluster.get("secret/a")
+
+def test_loaded_in_the_test(wherry_cluster):
+    kubernetes.config.load_kube_config()
+    write("b")
+    assert wherry_cluster.get("secret/b")
+
+def test_without_a_cluster():
+    write("without-a-cluster")
+"""
 MANY = """
 import os, pytest, wherry.testing
 
@@ -65,6 +93,25 @@ def environment(tmp_path, **more):
     """No PATH of a virtual environment, and a folder of its own for temporary files."""
     (tmp_path / "tmp").mkdir(exist_ok=True)
     return {"PATH": "/usr/bin:/bin", "TMPDIR": str(tmp_path / "tmp"), "COLUMNS": "100", **more}
+
+
+def test_no_client_library_reaches_the_users_own_cluster(tmp_path):
+    (tmp_path / "test_a.py").write_text(USUAL)
+    (tmp_path / ".kube").mkdir()
+    with Cluster(nodes=0) as usual:
+        shutil.copy(usual.kubeconfig, tmp_path / ".kube/config")
+        ran = subprocess.run(
+            [sys.executable, *OURS_ONLY, "test_a.py"],
+            cwd=tmp_path,
+            env=environment(tmp_path, HOME=str(tmp_path), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1"),
+            capture_output=True,
+            text=True,
+            timeout=300,
+            check=False,
+        )
+        written = [each["metadata"]["name"] for each in usual.get("secrets")]
+    assert written == ["without-a-cluster"], ran.stdout
+    assert "3 passed" in ran.stdout, ran.stdout
 
 
 def test_the_manuals_test_passes_a_failure_is_explained_and_other_tests_pay_nothing(tmp_path):

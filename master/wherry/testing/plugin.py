@@ -29,11 +29,19 @@ def wherry_cluster(
     request: pytest.FixtureRequest, wherry_template: "Cluster"
 ) -> Iterator["Cluster"]:
     """A Kubernetes cluster of this test's own: a `wherry.testing.Cluster`."""
-    with wherry_template.fork() as cluster, pytest.MonkeyPatch.context() as environment:
-        environment.setenv("KUBECONFIG", str(cluster.kubeconfig))  # or kubectl finds a real cluster
+    from wherry.testing.default_cluster import default_cluster
+
+    with wherry_template.fork() as cluster, default_cluster(cluster.kubeconfig):
         request.node.stash[_CLUSTER] = cluster
         yield cluster
         del request.node.stash[_CLUSTER]
+
+
+@pytest.fixture(autouse=True)
+def _wherry_cluster_first(request: pytest.FixtureRequest) -> None:
+    """Make the cluster before the test's other fixtures, so that it outlasts their clean-up."""
+    if "wherry_cluster" in request.fixturenames:
+        request.getfixturevalue("wherry_cluster")
 
 
 @pytest.hookimpl(hookwrapper=True)  # the old style: Debian 12's pytest 7 loads this module, too

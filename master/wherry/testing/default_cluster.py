@@ -1,0 +1,49 @@
+"""Makes a test's cluster the default of client libraries, so that none reaches the user's own.
+
+Most clients read `$KUBECONFIG` when they connect. The official Python clients read it when they
+are imported, and keep the configuration that was loaded last. In a pod, kopf and lightkube prefer
+the cluster that `$KUBERNETES_SERVICE_HOST` names.
+"""
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+from typing import Final
+
+import pytest
+
+_OFFICIAL: Final = ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
+_LOCATION: Final = "KUBE_CONFIG_DEFAULT_LOCATION"
+
+
+@contextmanager
+def default_cluster(kubeconfig: Path) -> Iterator[None]:
+    """Within the block, a client that is given no configuration uses this one, or has none."""
+    usual = os.environ.get("KUBECONFIG") or str(Path.home() / ".kube/config")
+    imported = _config_modules()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("KUBECONFIG", str(kubeconfig))
+        for name in ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"):
+            patch.delenv(name, raising=False)
+        for module in imported:
+            patch.setattr(module, _LOCATION, str(kubeconfig), raising=False)
+        for library in _OFFICIAL:
+            if loaded := sys.modules.get(f"{library}.client.configuration"):
+                was_loaded = getattr(loaded.Configuration, "_default", None) is not None
+                patch.setattr(loaded.Configuration, "_default", None, raising=False)
+                if was_loaded and library == "kubernetes":  # the others load only in an event loop
+                    import_module("kubernetes.config").load_kube_config(str(kubeconfig))
+        try:
+            yield
+        finally:
+            for module in _config_modules() - imported:  # it has read this test's variable
+                setattr(module, _LOCATION, usual)
+
+
+def _config_modules() -> set[ModuleType]:
+    names = (f"{library}.config{part}" for library in _OFFICIAL for part in ("", ".kube_config"))
+    return {sys.modules[name] for name in names if name in sys.modules}
