@@ -3,6 +3,10 @@
 Liveness and readiness probes begin when the startup probe has succeeded. After a restart of the agent,
 a container that was ready according to the pod's status stays ready until a probe fails, so the pod
 stays in its Services.
+
+Until a startup or readiness probe has succeeded once, extra probes run between the regular ones.
+Only their success counts: it takes the place of a regular probe, and the next one follows a whole
+period later, as `successThreshold` expects.
 """
 
 import asyncio
@@ -16,6 +20,7 @@ from wherry.agent.probe.results import (
     all_probes,
     condemned,
     counter_of,
+    extra_pause_s,
 )
 from wherry.agent.probe.runner import ProbeRunner
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, newest
@@ -149,19 +154,29 @@ class Prober:
         early = (
             kind is not ProbeKind.READINESS and not probe.initial_delay_seconds and age_s < period_s
         )
+        hurries = kind is ProbeKind.STARTUP or (
+            kind is ProbeKind.READINESS and not self._ready.get(record.id)
+        )
+        first = due = self._clock.monotonic()
+        extra = False
         while True:
             began = self._clock.monotonic()
             result = await self._runner.run(pod, container, record, probe, self._pod_ip)
-            took_s = self._clock.monotonic() - began
-            self.counts.count(container.name, str(kind), _RESULTS[result.success], took_s)
-            excused, early = early and result.success is False, False
-            if not excused and (event := result.event(kind)):
-                self._report(container, "Warning", *event)
-            if not excused and result.success is not None:
-                counter, verdict = counter.step(result.success)
-                if verdict is not None and self._apply(container, record.id, kind, verdict):
-                    self._changed()
-            await asyncio.sleep(max(period_s - took_s, 0.0))
+            now = self._clock.monotonic()
+            if result.success or not extra:
+                due = began + period_s
+                self.counts.count(container.name, str(kind), _RESULTS[result.success], now - began)
+                excused, early = early and result.success is False, False
+                if not (excused or extra) and (event := result.event(kind)):
+                    self._report(container, "Warning", *event)
+                if not excused and result.success is not None:
+                    counter, verdict = counter.step(result.success)
+                    if verdict is not None and self._apply(container, record.id, kind, verdict):
+                        self._changed()
+            hurries = hurries and not result.success
+            soon = now + extra_pause_s(probe, now - first)
+            extra = hurries and soon < due
+            await asyncio.sleep(max((soon if extra else due) - now, 0.0))
 
     def _apply(self, container: Container, container_id: str, kind: ProbeKind, ok: bool) -> bool:  # noqa: FBT001
         """Record a verdict; return whether the container's state changed."""

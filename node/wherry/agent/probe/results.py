@@ -73,6 +73,17 @@ def counter_of(probe: Probe) -> ProbeCounter:
     return ProbeCounter(max(probe.success_threshold, 1), max(probe.failure_threshold, 1))
 
 
+def extra_pause_s(probe: Probe, waited_s: float) -> float:
+    """Return the pause before an extra probe of a container that has not passed for `waited_s`.
+
+    A server that listens after 3 s is found within 3.75 s, by about 14 connections. An exec probe
+    starts a process in the container, so its pauses double: 5 probes within the first 10 s.
+    """
+    if probe.exec is not None:
+        return max(0.5, waited_s)
+    return max(0.1, waited_s / 4)
+
+
 def probe_of(container: Container, kind: ProbeKind) -> Probe | None:
     """Return the container's probe of that kind."""
     match kind:
