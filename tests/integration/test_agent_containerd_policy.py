@@ -6,6 +6,7 @@ import pytest
 
 from support.agent.containerd_world import Play, World, container, settled, waiting
 from wherry.agent.plugins import policy_gate
+from wherry.api.kinds import POD
 from wherry.host.policy_request import CHECKPOINT, ENFORCED, PolicyRequest
 from wherry.proxy.policy.server import serve
 
@@ -38,5 +39,30 @@ def test_a_new_pod_waits_for_the_proxy(play: Play, monkeypatch: pytest.MonkeyPat
 
         (directory / CHECKPOINT).touch()  # the dead proxy knew of no policy
         await w.until(await w.run(), lambda pod: "running" in container(pod)["state"])
+
+    play(story)
+
+
+def test_the_proxy_is_told_of_a_sandbox_whose_pod_is_gone(play: Play) -> None:
+    async def story(w: World) -> None:
+        directory, agent = w.host.directory / "forced", w.agent.agent
+        agent.plugins.append(policy_gate.PolicyGate(directory, "n1", agent.pods, agent.addresses))
+        asked: list[PolicyRequest] = []
+
+        async def enforce(request: PolicyRequest) -> str:
+            asked.append(request)
+            return ENFORCED
+
+        async with asyncio.TaskGroup() as tasks:
+            proxy = tasks.create_task(serve(directory, enforce))
+            stubborn = "trap '' TERM; until [ -e /v/end ]; do sleep 1; done"
+            old = await w.run(stubborn, shares=True, terminationGracePeriodSeconds=600)
+            await w.until(old, lambda pod: "running" in container(pod)["state"])
+            await w.api.delete(POD, old, "default", grace_s=0)
+            await w.until(await w.run(), lambda pod: "running" in container(pod)["state"])
+            proxy.cancel()
+        (w.shared / "end").touch()
+        assert asked[0].pod.key not in asked[-1].present
+        assert asked[0].pod.addresses[0] in asked[-1].in_use
 
     play(story)

@@ -243,7 +243,9 @@ class NodeAgent:
         self._dra = self.storage.plugin_handlers["DRAPlugin"] = Drivers(api, identity.name)
         self.agent.plugins.append(ResourceClaims(config.root, api, self._dra, runtime))
         if config.proxy_state_dir is not None:
-            gate = PolicyGate(config.proxy_state_dir, identity.name, self.agent.pods)
+            gate = PolicyGate(
+                config.proxy_state_dir, identity.name, self.agent.pods, self.agent.addresses
+            )
             self.agent.plugins.append(gate)
         self._sidecars = Sidecars(config.root / "mesh", runtime, config.masters, rng)
         self.agent.plugins.extend((self._sidecars, self._certificates))

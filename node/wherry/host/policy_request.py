@@ -34,10 +34,17 @@ class PodIdentity(msgspec.Struct, frozen=True):
 
 
 class PolicyRequest(msgspec.Struct, frozen=True):
-    """A pod whose containers wait, and the keys of all pods that the node still has."""
+    """A pod whose containers wait.
+
+    Attributes:
+        present: The keys of the node's pods in the API.
+        in_use: The addresses of the node's sandboxes that have not ended. The pod of one may be
+            gone from the API, or its name may have passed to a successor.
+    """
 
     pod: PodIdentity
     present: frozenset[str]
+    in_use: frozenset[str] = frozenset()
 
 
 def identity(

@@ -123,6 +123,30 @@ def test_a_pod_waits_for_a_reused_address_and_for_nft() -> None:
     run(main())
 
 
+@pytest.mark.parametrize("successor", ["x/old", "x/other"])
+def test_a_pod_that_is_deleted_by_force_stays_isolated_until_it_has_stopped(successor: str) -> None:
+    async def isolated(node: Node, enforcer: Enforcer, *in_use: str) -> bool:
+        request = PolicyRequest(pod(successor, "10.0.0.10"), frozenset({successor}), {*in_use})
+        assert await enforcer.enforce(request) == ENFORCED
+        again = Node(node.file.data)
+        again.api.error = UnavailableError("dead")
+        async with again.running():  # it writes the whole table from the checkpoint
+            return ISOLATED in again.scripts[0]
+
+    async def main() -> None:
+        node = Node()
+        await create_pod(node.api, pod("x/old", "10.0.0.9"))  # older than the proxy
+        await create_policy(node.api, "x/deny", "")
+        async with node.running() as enforcer:
+            await asyncio.sleep(5)
+            await node.api.delete(kinds.POD, "old", "x", grace_s=0)
+            await asyncio.sleep(5)
+            assert await isolated(node, enforcer, "10.0.0.9")
+            assert not await isolated(node, enforcer)
+
+    run(main())
+
+
 def test_rules_return_from_the_checkpoint_and_after_a_flush_without_masters() -> None:
     async def main() -> None:
         node = Node()

@@ -176,6 +176,11 @@ class Agent:
         """Return the pods that are to run here."""
         return [w.pod for w in self._workers.values() if w.pod is not None]
 
+    def addresses(self) -> list[str]:
+        """Return the addresses of the pods that have not stopped, whether the API has them or not."""
+        sandboxes = (w.runtime.sandbox for w in self._workers.values() if not w.released.is_set())
+        return [ip for sandbox in sandboxes if sandbox is not None for ip in sandbox.ips]
+
     def active_pods(self) -> list[Pod]:
         """Return the pods that were admitted and have not ended; terminating ones are among them."""
         return [

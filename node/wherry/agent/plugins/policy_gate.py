@@ -22,12 +22,22 @@ _RETRY_S: Final = 0.2
 
 
 class PolicyGate(PodPlugin):
-    """The client of the proxy whose `--state-dir` is `directory`; `pods` are the node's."""
+    """The client of the proxy whose `--state-dir` is `directory`.
 
-    def __init__(self, directory: Path, node: str, pods: Callable[[], Iterable[Pod]]) -> None:
+    `pods` are the node's pods in the API, and `addresses` those of its sandboxes.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        node: str,
+        pods: Callable[[], Iterable[Pod]],
+        addresses: Callable[[], Iterable[str]] = tuple,
+    ) -> None:
         self._directory = directory
         self._node = node
         self._pods = pods
+        self._addresses = addresses
         self._enforced: dict[str, str] = {}  # the id of a sandbox, by the uid of its pod
 
     async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
@@ -45,7 +55,8 @@ class PolicyGate(PodPlugin):
             reader, writer = await self._connect()
             with closing(writer):
                 present = frozenset(each.metadata.key for each in self._pods())
-                writer.write(msgspec.json.encode(PolicyRequest(new, present)) + b"\n")
+                request = PolicyRequest(new, present, frozenset(self._addresses()))
+                writer.write(msgspec.json.encode(request) + b"\n")
                 async with asyncio.timeout(ANSWER_S):
                     answer = (await reader.readuntil()).decode().strip()
         except (OSError, EOFError):

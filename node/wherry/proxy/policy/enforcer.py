@@ -7,7 +7,7 @@ back to older ones. A node without isolated pods has no table.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
@@ -101,8 +101,12 @@ class Enforcer:
         """
         pod, addresses = request.pod, set(request.pod.addresses)
         others = request.present - {pod.key}
-        kept = (s for s in self._sandboxes if s.key in others and addresses.isdisjoint(s.addresses))
-        self._sandboxes = [*kept, pod]
+        living = (
+            s
+            for s in self._sandboxes
+            if s.key in others or request.in_use.intersection(s.addresses)
+        )
+        self._sandboxes = _replaced(living, [pod])
         remembered = self._known is not None or self._host.checkpoint.load() == b""
         if not await self._source.catch_up(pod.namespace, remembered=remembered):
             return "the proxy is still reading policies and pods"
@@ -124,6 +128,9 @@ class Enforcer:
             if known is None:
                 return
             if known.policies:
+                # A pod that is deleted by force runs on, with the labels that it had last.
+                own = [pod for pod in known.pods if pod.node == self._config.node]
+                self._sandboxes = _replaced(self._sandboxes, own)
                 known = replace(known, sandboxes=self._sandboxes)
             # In threads, because thousands of rules must not delay the announcer's heartbeat.
             if known != self._saved:
@@ -171,6 +178,12 @@ class Enforcer:
             if not isinstance(error.__cause__, FileNotFoundError):  # without nft there is no table
                 raise
         self._applied = Table()
+
+
+def _replaced(old: Iterable[PodIdentity], new: Sequence[PodIdentity]) -> list[PodIdentity]:
+    """Return the new pods, and the old ones whose addresses they have not taken."""
+    taken = {address for pod in new for address in pod.addresses}
+    return [*(pod for pod in old if taken.isdisjoint(pod.addresses)), *new]
 
 
 def _recall(checkpoint: File) -> Snapshot | None:
