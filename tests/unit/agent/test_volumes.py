@@ -297,6 +297,19 @@ def bound(path: Path, phase: str = "Bound", gid: str = "", **spec: Any) -> FakeA
     return asyncio.run(main())
 
 
+def test_a_read_write_once_pod_volume_serves_one_pod_at_a_time(tmp_path: Path) -> None:
+    api, first = bound(tmp_path, accessModes=["ReadWriteOncePod"]), using(CLAIMED)
+    meta = msgspec.structs.replace(first.metadata, uid="successor")
+    second = msgspec.structs.replace(first, metadata=meta)
+    mounted(volumes(tmp_path, api=api), first)
+    of = volumes(tmp_path, api=api)  # a new agent
+    with pytest.raises(MountError, match="already in use by another pod"):
+        mounted(of, second)
+    mounted(of, first)
+    asyncio.run(of.tear_down(first.metadata.uid))
+    assert mounted(of, second).host_path == str(tmp_path)
+
+
 def test_a_volume_gives_its_group_to_containers(tmp_path: Path) -> None:
     def groups(gid: str) -> tuple[int, ...]:
         storage, made = node_storage(tmp_path / gid, api=bound(tmp_path, gid=gid)), using(CLAIMED)

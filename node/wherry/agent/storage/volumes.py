@@ -2,7 +2,7 @@
 
     <root>/pods/<uid>/volumes/kubernetes.io~<plugin>/<name>/      belongs to the volume's driver
     <root>/pods/<uid>/volume-subpaths/<name>/<container>/<n>      the n-th mount, if it has a subPath
-    <root>/pods/<uid>/volume-state/                               the PersistentVolumes of claims
+    <root>/pods/<uid>/volume-state/                               the PersistentVolumes of claims; which are exclusive
     <root>/pods/<uid>/containers/<name>/<attempt>                 termination message
     <root>/pods/<uid>/etc-hosts
 
@@ -121,6 +121,7 @@ class Volumes:
             return
         try:
             request = await self._request(pod, volume)
+            self._reserve(request)
             driver = self._drivers[request.directory.parent.name]
             self._asked.setdefault(pod.metadata.uid, {})[volume.name] = request
             with timed(
@@ -132,6 +133,24 @@ class Volumes:
         ready[volume.name] = _Ready(driver, request, mounted)
         if request.directory.parent.name in kubelet_paths.SHOWN and not request.block:
             await self._show(request, mounted.path)
+
+    def _reserve(self, request: Request) -> None:
+        """Give a ReadWriteOncePod volume to one pod, until that pod's containers have ended.
+
+        The scheduler checks this too, but not for a pod with `nodeName`, and not against a pod that
+        was deleted by force. The mark is a file, so it outlasts the agent. This method does not
+        await, so two pods cannot both find the volume free.
+        """
+        volume = request.persistent
+        if volume is None or "ReadWriteOncePod" not in volume.spec.access_modes:
+            return
+        mark = Path(STATE) / f"{volume.metadata.uid}.exclusive"
+        own = self.pod_dir(request.pod.metadata.uid) / mark
+        if not own.exists() and any((self.pod_dir(uid) / mark).exists() for uid in self.pods()):
+            raise MountError(
+                "volume uses the ReadWriteOncePod access mode and is already in use by another pod"
+            )
+        own.touch()
 
     async def _show(self, request: Request, path: Path) -> None:
         """Mount the volume below `--kubelet-dir` too; the pod does not depend on that."""
