@@ -1,5 +1,6 @@
 """Deletion: grace, finalizers, propagation, namespaces, preconditions."""
 
+from contextlib import aclosing
 from typing import Any
 
 import orjson
@@ -45,6 +46,26 @@ def test_a_pod_on_a_node_waits_for_its_agent() -> None:
         assert unhurried["deletionTimestamp"] == "2026-09-21T14:13:25Z"
         await w.api.delete(kinds.POD, "p", "default", grace_s=0)
         assert not await exists(w, kinds.POD, "p")
+
+    in_world(run)
+
+
+@pytest.mark.parametrize("graceful_first", [False, True])
+def test_the_agent_sees_that_a_forced_deletion_leaves_no_time(graceful_first: bool) -> None:
+    async def run(w: World) -> None:
+        await scheduled_pod(w)
+        if graceful_first:
+            await w.api.delete(kinds.POD, "p", "default")
+        revision = int((await w.get(kinds.POD, "p", "default"))["metadata"]["resourceVersion"])
+        await w.api.delete(kinds.POD, "p", "default", grace_s=0)
+        seen = []
+        async with aclosing(w.api.watch(kinds.POD, "default", revision=revision)) as batches:
+            while not seen or seen[-1].type != "DELETED":
+                seen += await anext(batches)
+        graces = [
+            orjson.loads(e.object)["metadata"].get("deletionGracePeriodSeconds") for e in seen
+        ]
+        assert graces == [0, 0]
 
     in_world(run)
 

@@ -150,6 +150,12 @@ def grace_of(kind: Kind, old: Object, options: DeleteOptions) -> int:
     return 1 if grace_s < 0 else int(grace_s)
 
 
+def may_run(kind: Kind, old: Object) -> bool:
+    """Tell whether this is a pod whose containers may run, and have time left to stop."""
+    unhurried = old["metadata"].get("deletionGracePeriodSeconds") != 0
+    return unhurried and grace_of(kind, old, DeleteOptions(grace_s=1)) > 0
+
+
 def held(kind: Kind, obj: Object) -> bool:
     """Tell whether finalizers still have to agree."""
     if obj["metadata"].get("finalizers"):

@@ -10,6 +10,7 @@ from wherry.api.errors import NotFoundError, StatusError
 from wherry.api.kinds import POD
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Operation
+from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.plan import Current, Plan
 from wherry.apiserver.registry import deletion
 from wherry.apiserver.registry.change import plan_of
@@ -30,18 +31,44 @@ async def delete(
     told = deletion.warnings(request.resource.kind, options)
     request.warnings += [warning for warning in told if warning not in request.warnings]
 
+    # The agent learns from the pod that its grace period is 0. So a pod that is deleted by force is
+    # first stored with that mark, and then removed, as in Kubernetes. This is such a pod's uid.
+    forced: str | None = None
+
     async def transform(current: Current) -> Plan:
+        nonlocal forced
         old = current.decode()
         if listed and old["metadata"].get("uid") != listed:
             raise refusal.not_found(request.resource, request.name)
         attempt = Attempt(Operation.DELETE, request, old=old, fresh=current.fresh, deletion=options)
         await parts.admission.admit(attempt, parts)
-        return plan_deletion(parts, request, old, old, current, options)
+        plan = plan_deletion(parts, request, old, old, current, options)
+        forced = None
+        if (
+            plan.value is None
+            and not request.dry_run
+            and deletion.may_run(request.resource.kind, old)
+        ):
+            forced, meta = old["metadata"].get("uid", ""), dict(old["metadata"])
+            deletion.set_deadline(meta, 0, parts.clock.now())
+            return Plan(encode({**old, "metadata": meta}))
+        return plan
+
+    async def remove(current: Current) -> Plan:
+        old = current.decode()
+        if old["metadata"].get("uid", "") != forced:
+            raise refusal.not_found(request.resource, request.name)
+        return Plan(None)
 
     done = written(await parts.writer.change(request, transform))
+    if forced is not None:
+        try:
+            return written(await parts.writer.change(request, remove))
+        except NotFoundError:  # the agent has seen the mark, and was faster
+            return Written(done.object, deleted=True)
     if not done.deleted or request.resource.kind != POD:
         return done
-    # Kubernetes marks a pod before it removes it. Here that is one write, and the answer has the mark.
+    # A pod that cannot run is removed in one write; the answer has the mark, as in Kubernetes.
     pod = orjson.loads(done.object)
     deletion.set_deadline(pod["metadata"], 0, parts.clock.now())
     return Written(orjson.dumps(pod), deleted=True)
