@@ -87,5 +87,5 @@ async def _send(client: Tunnel, downstream: asyncio.StreamWriter) -> None:
         while data := await client.read():
             downstream.write(data)
             await downstream.drain()
-        if downstream.can_write_eof():
+        if downstream.can_write_eof() and not downstream.is_closing():
             downstream.write_eof()
