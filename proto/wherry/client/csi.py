@@ -4,6 +4,7 @@ import base64
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
+from wherry.api.errors import ConfigError
 from wherry.wire.csi import csi_pb2 as pb
 
 CALL_TIMEOUT_S: Final = 120.0
@@ -39,6 +40,19 @@ def capability(
 
 
 def credentials(secret: Mapping[str, Any]) -> dict[str, str]:
-    """Return the data of a Secret as the field `secrets` of a request."""
-    data = secret.get("data") or {}
-    return {key: base64.b64decode(text).decode(errors="replace") for key, text in data.items()}
+    """Return the data of a Secret as the field `secrets` of a request.
+
+    Raises:
+        ConfigError: a value is not UTF-8 text, which is all that CSI can carry.
+    """
+    found = {}
+    for key, text in (secret.get("data") or {}).items():
+        try:
+            found[key] = base64.b64decode(text).decode()
+        except UnicodeDecodeError:
+            meta = secret.get("metadata", {})
+            raise ConfigError(
+                f"key {key} of Secret {meta.get('namespace', '')}/{meta.get('name', '')} is not "
+                "UTF-8 text, which a CSI driver needs"
+            ) from None  # the cause holds the value
+    return found

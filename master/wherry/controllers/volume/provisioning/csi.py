@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from wherry.api.errors import ForbiddenError, NotFoundError
+from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError
 from wherry.api.kinds import CSI_NODE, NODE, SECRET, VOLUME_ATTACHMENT
 from wherry.api.objects.storage import CSISource, PersistentVolume, SecretReference
 from wherry.client.csi import CALL_TIMEOUT_S, capability, credentials
@@ -226,7 +226,7 @@ async def _secrets(ref: SecretReference | None, env: Environment) -> dict[str, s
         return {}
     try:
         return credentials(await env.fetch_object(SECRET, ref.name, ref.namespace))
-    except (NotFoundError, ForbiddenError) as error:
+    except (NotFoundError, ForbiddenError, ConfigError) as error:
         raise BackendError(
             f"error getting secret {ref.name} in namespace {ref.namespace}: {error}"
         ) from error

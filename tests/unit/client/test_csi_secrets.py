@@ -1,0 +1,18 @@
+"""A Secret as the `secrets` of a CSI call."""
+
+from base64 import b64encode
+
+import pytest
+
+from wherry.api.errors import ConfigError
+from wherry.client.csi import credentials
+
+
+def secret(value: bytes) -> dict:
+    return {"metadata": {"namespace": "a", "name": "disk"}, "data": {"key": b64encode(value)}}
+
+
+def test_text_is_passed_and_other_bytes_are_refused():
+    assert credentials(secret("grün".encode())) == {"key": "grün"}
+    with pytest.raises(ConfigError, match="key key of Secret a/disk is not UTF-8"):
+        credentials(secret(b"\x80\x81"))
