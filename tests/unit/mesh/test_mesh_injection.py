@@ -104,13 +104,53 @@ def test_what_would_not_work_is_refused_or_warned_of():
             for meta in (annotated(mesh.INBOUND_PORTS, None), {"labels": None}):
                 with pytest.raises(StatusError, match="cannot change"):
                     await change(meta)
-            _, [warning] = await create_pod(w, meta=annotated("sidecar.istio.io/proxyCPU"))
-            assert "sidecar.istio.io/proxyCPU has no effect" in warning
+            _, [warning] = await create_pod(w, meta=annotated("sidecar.istio.io/logLevel"))
+            assert "sidecar.istio.io/logLevel has no effect" in warning
 
             await w.api.delete(kinds.POD_TEMPLATE, "wherry-mesh-sidecar", "kube-system")
             await w.objects(kinds.POD_TEMPLATE)  # a list waits for the cache
             with pytest.raises(StatusError, match="wherry-mesh"):
                 await create_pod(w)
+
+    in_world(run)
+
+
+def test_owners_set_the_image_and_the_resources_of_a_sidecar():
+    app = {"name": "app", "image": "i"}
+    small = {"proxyCPULimit": "200m", "proxyMemoryLimit": "128Mi", "proxyCPU": "20m"}
+    limits = {"cpu": "200m", "memory": "128Mi"}
+
+    async def sidecar(w, annotations=None, **spec):
+        given = {f"sidecar.istio.io/{key}": value for key, value in (annotations or {}).items()}
+        pod, warnings = await create_pod(w, meta={"annotations": given}, **spec)
+        (found,) = pod["spec"]["initContainers"]
+        assert ([each["name"] for each in pod["spec"]["containers"]], in_mesh(pod)) == (
+            ["app"],
+            True,
+        )
+        return found["image"], found["resources"], warnings
+
+    async def run(w):
+        await prepare(w)
+        async with running(leader(w)):
+            own = {"name": mesh.SIDECAR, "image": "auto", "resources": {"limits": limits}}
+            both = {"requests": limits, "limits": limits}
+            assert await sidecar(w, containers=[own, app]) == ("envoy", both, [])
+            more = own | {"image": "mine", "args": ["-l"]}
+            image, resources, (warning,) = await sidecar(w, initContainers=[more])
+            assert (image, resources) == ("mine", both)
+            assert warning.endswith("only image and resources have an effect, not args")
+            assert (await sidecar(w, {"proxyImage": "newer"}))[::2] == ("newer", [])
+            with pytest.raises(StatusError, match="proxyMemory is no quantity"):
+                await sidecar(w, {"proxyMemory": "128 MB"})
+
+            bounds = [{"type": "Container", "max": {"cpu": "1", "memory": "512Mi"}}]
+            await w.create(kinds.LIMIT_RANGE, "shop", name="small", spec={"limits": bounds})
+            await asyncio.sleep(1)
+            with pytest.raises(StatusError, match="maximum cpu"):
+                await sidecar(w)
+            sized = {"requests": {"cpu": "20m", "memory": "128Mi"}, "limits": limits}
+            assert await sidecar(w, small) == ("envoy", sized, [])
 
     in_world(run)
 

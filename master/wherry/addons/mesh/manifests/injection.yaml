@@ -74,6 +74,8 @@ spec:
         object.metadata.?labels[?'sidecar.istio.io/inject']
           .or(object.metadata.?annotations[?'sidecar.istio.io/inject']).orValue('') != 'false'
   variables:
+    - name: annotations
+      expression: object.metadata.?annotations.orValue({})
     - name: at
       expression: object.spec.?initContainers.orValue([]).map(c, c.name).indexOf('istio-proxy')
     - name: drain  # validation refuses a sleep that outlasts the pod's grace period
@@ -83,6 +85,38 @@ spec:
     - name: injected  # also a copy of a pod, as `kubectl debug --copy-to` makes it
       expression: >-
         variables.at >= 0 && object.spec.?volumes.orValue([]).exists(v, v.name == 'wherry-identity')
+    # As in Istio, a container istio-proxy of the pod's own overrides the sidecar's settings.
+    - name: own
+      expression: >-
+        variables.injected ? [] : (object.spec.?containers.orValue([]) + object.spec.?initContainers.orValue([]))
+          .filter(c, c.name == 'istio-proxy')
+    - name: ownAt
+      expression: >-
+        variables.at >= 0 ? '/spec/initContainers/' + string(variables.at)
+        : '/spec/containers/' + string(object.spec.containers.map(c, c.name).indexOf('istio-proxy'))
+    - name: ignored  # but for the fields that defaults and the plugin ServiceAccount have set
+      expression: >-
+        variables.own.map(c, c.filter(field,
+          !(field in ['name', 'image', 'resources', 'restartPolicy', 'imagePullPolicy',
+                      'terminationMessagePath', 'terminationMessagePolicy'])
+          && !(field == 'volumeMounts' && c.volumeMounts.all(m, m.name.startsWith('kube-api-access-')))
+        )).flatten()
+    - name: images  # the last one holds
+      expression: >-
+        ([variables.annotations[?'sidecar.istio.io/proxyImage'].orValue('')]
+         + variables.own.map(c, c.?image.orValue(''))).filter(image, !(image in ['', 'auto']))
+    - name: overrides
+      expression: >-
+        variables.own.map(c, ['requests', 'limits'].map(side, c.?resources[?side].orValue({}).map(name,
+          {'place': side + '/' + jsonpatch.escapeKey(name), 'value': string(c.resources[side][name])}
+        ))).flatten(2)
+    - name: places
+      expression: >-
+        {'sidecar.istio.io/proxyCPU': 'requests/cpu', 'sidecar.istio.io/proxyMemory': 'requests/memory',
+         'sidecar.istio.io/proxyCPULimit': 'limits/cpu', 'sidecar.istio.io/proxyMemoryLimit': 'limits/memory'}
+    - name: sized  # the validating policy refuses what is no quantity
+      expression: >-
+        variables.places.filter(key, isQuantity(variables.annotations[?key].orValue('-')))
   mutations:
     - patchType: JSONPatch
       jsonPatch:
@@ -94,13 +128,26 @@ spec:
           + (variables.injected ? [
               JSONPatch{op: 'move', from: '/spec/initContainers/' + string(variables.at),
                         path: '/spec/initContainers/0'}
-            ] : [
+            ] : variables.own.map(c, JSONPatch{op: 'remove', path: variables.ownAt}) + [
               JSONPatch{op: 'add', path: '/spec/initContainers/0', value: params.template.spec.containers[0]},
               JSONPatch{op: 'add', path: '/spec/initContainers/0/restartPolicy', value: 'Always'},
               JSONPatch{op: 'add', path: '/spec/initContainers/0/lifecycle/preStop/sleep/seconds',
                         value: variables.drain},
               JSONPatch{op: 'add', path: '/spec/volumes/-', value: params.template.spec.volumes[0]}
-            ])
+            ]
+            + variables.images.map(image,
+                JSONPatch{op: 'add', path: '/spec/initContainers/0/image', value: image})
+            + (size(variables.sized) == 0 ? [] : ['requests', 'limits'].map(side,
+                JSONPatch{op: 'add', path: '/spec/initContainers/0/resources/' + side, value: {}}))
+            + variables.sized.map(key, JSONPatch{op: 'add', value: variables.annotations[key],
+                path: '/spec/initContainers/0/resources/' + variables.places[key]})
+            + variables.overrides.map(each, JSONPatch{op: 'add', value: each.value,
+                path: '/spec/initContainers/0/resources/' + string(each.place)})
+            + (size(variables.ignored) == 0 ? [] : [
+                JSONPatch{op: 'add', path: '/metadata/annotations', value: variables.annotations},
+                JSONPatch{op: 'add', path: '/metadata/annotations/wherry.io~1sidecar-ignores',
+                          value: variables.ignored.map(field, string(field)).sort().join(', ')}
+              ]))
           + [JSONPatch{op: 'add', path: '/metadata/labels/wherry.io~1sidecar', value: 'true'}]
     - patchType: ApplyConfiguration
       applyConfiguration:
@@ -122,7 +169,14 @@ spec:
           key.startsWith('traffic.sidecar.istio.io/')
           && !key.endsWith('/excludeOutboundPorts') && !key.endsWith('/excludeOutboundIPRanges')
           && !(key.endsWith('/includeInboundPorts') && object.metadata.annotations[key] in ['', '*']))
+    - name: unsized
+      expression: >-
+        object.metadata.?annotations.orValue({}).filter(key,
+          key.matches('^sidecar.istio.io/proxy(CPU|Memory)(Limit)?$')
+          && !isQuantity(object.metadata.annotations[key]))
   validations:
+    - expression: size(variables.unsized) == 0
+      messageExpression: "'the annotation ' + variables.unsized[0] + ' is no quantity, such as 200m or 128Mi'"
     - expression: >-
         (object.spec.containers + object.spec.?initContainers.orValue([])).all(c,
           c.name == 'istio-proxy'
@@ -169,11 +223,16 @@ spec:
   variables:
     - name: unserved
       expression: >-
-        object.metadata.?annotations.orValue({}).filter(key, key != 'sidecar.istio.io/inject'
+        object.metadata.?annotations.orValue({}).filter(key,
+          !key.matches('^sidecar.istio.io/(inject|proxyImage|proxy(CPU|Memory)(Limit)?)$')
           && (key.startsWith('sidecar.istio.io/') || key.startsWith('proxy.istio.io/')))
   validations:
     - expression: size(variables.unserved) == 0
       messageExpression: "'the annotation ' + variables.unserved[0] + ' has no effect in this mesh'"
+    - expression: "!('wherry.io/sidecar-ignores' in object.metadata.?annotations.orValue({}))"
+      messageExpression: >-
+        'of the container istio-proxy only image and resources have an effect, not '
+        + object.metadata.annotations['wherry.io/sidecar-ignores']
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
