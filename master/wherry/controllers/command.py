@@ -1,5 +1,6 @@
 """`wherry controller-manager`: creates the component from flags."""
 
+import asyncio
 import re
 import ssl
 from dataclasses import asdict, dataclass
@@ -14,6 +15,7 @@ from wherry.controllers.autoscaler.replica_calculator import StartUp
 from wherry.controllers.catalogue import CONTROLLERS, choose
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
+from wherry.controllers.manifests.mesh_off import MeshOff
 from wherry.controllers.node.ipam import PodRange
 from wherry.controllers.node.zones import EvictionRates
 from wherry.pki.subject import KeyPair
@@ -265,7 +267,13 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         runtime.health.add_check("caches", manager.not_ready)
         collect_regularly()
         try:
-            await manager.run()
+            async with asyncio.TaskGroup() as tasks:
+                if flags.manifests is not None:
+                    deployer = api.acting_as("system:serviceaccount:kube-system:deploy-controller")
+                    mesh_off = MeshOff(flags.manifests, deployer, runtime.clock)
+                    runtime.health.add_problem("mesh", mesh_off.problem)
+                    tasks.create_task(mesh_off.run())
+                await manager.run()
         finally:
             await api.close()
 

@@ -47,6 +47,7 @@ from wherry.explain.autoscaler import explain_autoscaler
 from wherry.explain.claim import explain_claim
 from wherry.explain.cron import explain_cron_job
 from wherry.explain.deletion import dependents, held_by
+from wherry.explain.mesh import with_sidecar
 from wherry.explain.missing import missing
 from wherry.explain.other import (
     UNREPORTED,
@@ -140,6 +141,8 @@ def ask(
         told = complaints(obj.conditions) if view is AnyObject else []
         return replace(held, cause="; ".join([held.cause, *told]))
     answer = explain(obj, reader)
+    if kind == POD:
+        answer = with_sidecar(answer, obj, reader)
     if obj.metadata.deleting or (answer.state == FINE and not lint):
         return answer
     answer = _with_webhooks(answer, reader)

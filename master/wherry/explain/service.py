@@ -18,11 +18,11 @@ from wherry.api.kinds import (
 )
 from wherry.api.load_balancer import condition_of
 from wherry.api.objects import EndpointSlice, Service, ServicePort, View
-from wherry.api.objects.service import SERVICE_NAME_LABEL
+from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL
 from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
 from wherry.controllers.views import DaemonSet, Deployment, StatefulSet
 from wherry.explain.answer import Answer, Table
-from wherry.explain.packet import policy
+from wherry.explain.packet import link, policy
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod, Workload
 from wherry.explain.workload import (
@@ -88,6 +88,8 @@ def _leads_nowhere(service: Service, reader: CachedReader) -> Answer:
     about, spec = Ref.of(SERVICE, service.metadata), service.spec
     if service.metadata.key in _WITHOUT_PODS:
         return Answer(about, FINE, "Ready", _WITHOUT_PODS[service.metadata.key])
+    if IMPORT_LABEL in service.metadata.labels:
+        return Answer(about, BROKEN, "NoEndpoints", *link.why_no_endpoints(service, reader))
     if not spec.selector:
         return Answer(
             about,

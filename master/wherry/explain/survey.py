@@ -19,7 +19,7 @@ from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Meta
 from wherry.control.explanation import BROKEN, FINE, Json, Ref
-from wherry.explain import leader
+from wherry.explain import leader, mesh
 from wherry.explain.answer import Answer, plain, ref_json, sentence, to_json
 from wherry.explain.ask import ask
 from wherry.explain.pod import silent_node
@@ -94,6 +94,8 @@ def survey(reader: CachedReader, namespace: str = "") -> Survey:
             owner = each.metadata.controller
             if not (owner and owner.kind in (k.DEPLOYMENT.kind, k.CRON_JOB.kind)):
                 found.explain([Ref.of(kind, each.metadata)])
+    for each in mesh.leftovers(reader, namespace):
+        found.note(each)
     return Survey(found.problems(), refused)
 
 

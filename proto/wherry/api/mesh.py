@@ -3,9 +3,10 @@
 Ports, the user and the container's name are Istio's, so that its users' tools and habits fit.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
+from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 
 SIDECAR: Final = "istio-proxy"
@@ -34,11 +35,41 @@ ALPN: Final = "wherry-mesh"
 """Tells a sidecar's TLS from an application's own."""
 TRUST_DOMAIN: Final = "cluster.local"
 SIGNER: Final = "wherry.io/mesh"
+CONTROLLER: Final = "wherry.io/mesh"
+"""In the status of an HTTPRoute."""
+BINDING: Final = "wherry:mesh"
+"""The ClusterRoleBinding that exists while the add-on is on."""
 INJECTION: Final = "wherry-mesh"
 """The MutatingAdmissionPolicy, and its binding, which exists while pods get sidecars."""
 NAMESPACE_LABEL: Final = "istio-injection"
 INJECT_LABEL: Final = "sidecar.istio.io/inject"
+SIDECAR_LABEL: Final = "wherry.io/sidecar"
 INBOUND_PORTS: Final = "traffic.sidecar.istio.io/includeInboundPorts"
+
+NETWORKING: Final = "networking.istio.io"
+SECURITY: Final = "security.istio.io"
+VIRTUAL_SERVICE: Final = Kind(NETWORKING, "v1", "VirtualService", "virtualservices")
+DESTINATION_RULE: Final = Kind(NETWORKING, "v1", "DestinationRule", "destinationrules")
+PEER_AUTHENTICATION: Final = Kind(SECURITY, "v1", "PeerAuthentication", "peerauthentications")
+AUTHORIZATION_POLICY: Final = Kind(SECURITY, "v1", "AuthorizationPolicy", "authorizationpolicies")
+DEFINITION_LABELS: Final = {"app.kubernetes.io/managed-by": "wherry-mesh"}
+OFF: Final = "MeshOff"
+"""The reason in statuses and in `wherry why` while the add-on is off."""
+OFF_REMEDY: Final = (
+    "start the masters with --enable mesh, or delete the policies and replace the pods that have a "
+    f"sidecar (kubectl get pods -A -l {SIDECAR_LABEL})"
+)
+
+
+def is_own_definition(definition: ObjectMeta) -> bool:
+    """Tell whether a definition is the add-on's, and real Istio's has not been applied over it."""
+    labels = definition.labels
+    return DEFINITION_LABELS.items() <= labels.items() and "release" not in labels
+
+
+def is_off(bindings: Collection[str]) -> bool:
+    """Tell by the names of all ClusterRoleBindings; if none is known, nothing is."""
+    return bool(bindings) and BINDING not in bindings
 
 
 def spiffe_id(namespace: str, account: str) -> str:

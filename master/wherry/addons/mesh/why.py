@@ -2,14 +2,17 @@
 
 from collections.abc import Sequence
 
-from wherry.api import mesh
-from wherry.control.explanation import Connection, Json, Read, Route, Step
+from wherry.api import kinds, mesh
+from wherry.api.errors import ForbiddenError
+from wherry.control.explanation import WAITING, Connection, Json, Read, Ref, Route, Step
 
 
 def leave(connection: Connection, read: Read) -> Route | None:
     """Say what the client's sidecar does."""
     if not _concerns(connection, connection.client):
         return None
+    if _is_off(read):
+        return Route((_stale(connection.client, "may use endpoints that are gone"),))
     from wherry.addons.mesh.explain import Explainer
 
     return Explainer(connection, read).leave()
@@ -19,9 +22,27 @@ def arrive(connection: Connection, read: Read) -> Sequence[Step]:
     """Say what the server's sidecar does."""
     if not _concerns(connection, connection.server or {}):
         return ()
+    if _is_off(read):
+        return (_stale(connection.server or {}, "enforces the policies of that time"),)
     from wherry.addons.mesh.explain import Explainer
 
     return Explainer(connection, read).arrive()
+
+
+def _is_off(read: Read) -> bool:
+    try:
+        return mesh.is_off([each["metadata"]["name"] for each in read(kinds.CLUSTER_ROLE_BINDING)])
+    except ForbiddenError:
+        return False
+
+
+def _stale(pod: Json, effect: str) -> Step:
+    """No object tells what configuration the sidecar got last."""
+    ref = Ref(kinds.POD, pod["metadata"]["name"], pod["metadata"]["namespace"])
+    text = (
+        f"the add-on mesh is off: the sidecar of {ref} keeps its last configuration, and {effect}"
+    )
+    return Step("mesh", WAITING, mesh.OFF, text, mesh.OFF_REMEDY, (ref,))
 
 
 def _concerns(connection: Connection, pod: Json) -> bool:

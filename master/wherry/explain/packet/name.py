@@ -10,11 +10,12 @@ from wherry.agent.spec import views as agent
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NAMESPACE, POD, SERVICE
 from wherry.api.objects import Meta, Service
+from wherry.api.objects.service import derived_name
 from wherry.control.explanation import BROKEN, FINE, WAITING, Ref, State, Step
-from wherry.dns.answer import Domain, Type, answer, name_of
+from wherry.dns.answer import CLUSTERSET, Domain, Type, answer, name_of
 from wherry.dns.zone import Zone, service_record
 from wherry.explain.answer import deepest
-from wherry.explain.packet import policy
+from wherry.explain.packet import link, policy
 from wherry.explain.packet.ends import End
 from wherry.explain.reader import CachedReader
 from wherry.explain.service import explain_service, slices_of
@@ -90,6 +91,13 @@ def _elsewhere(name: str, pod: agent.Pod, servers: Sequence[str]) -> Step:
 
 
 def _look_up(full: str, pod: Pod, reader: CachedReader, aliases: int) -> Resolved | None:
+    labels = name_of(full)
+    if labels[-3:] == ("svc", *CLUSTERSET) and len(labels) >= 5:
+        return _imported(full, reader)
+    return _in_cluster(full, pod, reader, aliases)
+
+
+def _in_cluster(full: str, pod: Pod, reader: CachedReader, aliases: int) -> Resolved | None:
     """Ask a zone that holds the one Service which the name could mean; None for no such name."""
     labels = name_of(full)
     below = labels[: -len(_ZONE.name)] if labels[-len(_ZONE.name) :] == _ZONE.name else ()
@@ -126,6 +134,24 @@ def _look_up(full: str, pod: Pod, reader: CachedReader, aliases: int) -> Resolve
     return Resolved(_step(BROKEN, cause.reason, text, cause.helps, cause.about))
 
 
+def _imported(full: str, reader: CachedReader) -> Resolved:
+    """Resolve NAME.NAMESPACE.svc.clusterset.local, which the Service of a ServiceImport answers."""
+    labels = name_of(full)
+    name, namespace = labels[-5:-3]
+    service = reader.one(SERVICE, Service, derived_name(name), namespace)
+    if service is None:
+        why, helps = link.why_not_imported(name, namespace, reader)
+        return Resolved(_step(BROKEN, "NotImported", f"{full} does not resolve: {why}", helps))
+    ref = Ref(link.SERVICE_IMPORT, name, namespace)
+    found = answer(labels, Type.A, Zone([service_record(service, ())]), _ZONE)
+    if found is None or not found.records:
+        text = f"{full} does not exist: the pods behind {ref} have no names of their own"
+        return Resolved(_step(BROKEN, "NameNotFound", text, f"connect to {'.'.join(labels[-5:])}"))
+    address = str(found.records[0].data)
+    text = f"{full} is {address}, the address of {ref}"
+    return Resolved(_step(FINE, "Resolved", text, "", ref), (address,), service)
+
+
 def _has_family(pod: Pod, wanted: Type) -> bool:
     return any((":" in each.ip) == (wanted == Type.AAAA) for each in pod.status.pod_ips)
 
@@ -134,7 +160,7 @@ def _alias(
     full: str, to: str, pod: Pod, reader: CachedReader, aliases: int, refs: tuple[Ref, ...]
 ) -> Resolved:
     said = f"{full} is an alias of {to}"
-    if not to.endswith(f".{DOMAIN}"):
+    if not to.endswith((f".{DOMAIN}", ".svc.clusterset.local")):
         if "." in to and not to.endswith(".svc") and not to.replace(".", "").isdigit():
             return Resolved(
                 _step(WAITING, "OutsideCluster", f"{said}, outside of the cluster", "", *refs)

@@ -2,6 +2,7 @@
 
     client -> dns -> [add-ons] -> service -+-> egress -> overlay -> ingress -> [add-ons] -> port
                                            +-> the same for each other endpoint
+                                           +-> egress -> overlay -> link, for a ServiceImport's peer
 
 Each step calls the code that decides it on the nodes, with the objects that the API has. It
 therefore shows the rules that the nodes would write, and not those that their kernels have.
@@ -41,7 +42,7 @@ from wherry.control.explanation import (
 )
 from wherry.dns.address import parse_address
 from wherry.explain.answer import deepest
-from wherry.explain.packet import overlay, policy
+from wherry.explain.packet import link, overlay, policy
 from wherry.explain.packet.ends import End, address_of, end_at, with_port
 from wherry.explain.packet.hooks import hooks, read_for_hooks
 from wherry.explain.packet.name import DOMAIN, resolve
@@ -360,6 +361,9 @@ class _Way:
     def _branch(self, server: End, port: int, connection: Connection) -> Iterator[Step]:
         reader, pod = self._reader, self._pod
         client = End(address_of(pod, server.address), pod)
+        if server.pod is None and self._service and link.is_peer(self._service, server, reader):
+            yield from link.cross(client, server.address, port, self._protocol, reader)
+            return
 
         def guard(direction: str) -> list[Step]:
             seen = client

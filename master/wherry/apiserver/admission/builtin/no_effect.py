@@ -31,7 +31,8 @@ _HELM: Final = Product("a Helm controller", ("helm-controller",))
 _MULTICLUSTER: Final = Product(
     "a multicluster controller", ("cilium/operator-generic", "lighthouse-agent")
 )
-_ADDONS: Final = {_HELM: "wherry:helm", _MULTICLUSTER: "wherry:multicluster"}
+_MESH: Final = Product("a service mesh", ("istio/pilot", "istio-release/pilot"))
+_ADDONS: Final = {_HELM: "wherry:helm", _MULTICLUSTER: "wherry:multicluster", _MESH: mesh.BINDING}
 """The ClusterRoleBinding that exists while an add-on is on; its definitions outlive it."""
 _K3S: Final = Product("k3s", ())
 _POOL: Final = "the one pool is the key addresses of ConfigMap kube-system/wherry-load-balancer"
@@ -43,6 +44,8 @@ _GROUPS: Final = {
     "metallb.io": (METALLB, _POOL),
     "helm.cattle.io": (_HELM, "start the masters with --enable helm"),
     "multicluster.x-k8s.io": (_MULTICLUSTER, "start the masters with --enable multicluster"),
+    mesh.SECURITY: (_MESH, "start the masters with --enable mesh"),
+    mesh.NETWORKING: (_MESH, "start the masters with --enable mesh"),
     "k3s.cattle.io": (_K3S, "delete it"),
 }
 """Custom kinds, whose definitions may have been copied without their controller."""

@@ -1,0 +1,50 @@
+"""What is left of the service mesh while its add-on is off. Pure."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+
+from wherry.api import kinds, mesh
+from wherry.api.errors import ForbiddenError, NotFoundError
+from wherry.api.objects import Meta
+from wherry.control.explanation import BROKEN, FINE, Ref
+from wherry.explain.answer import Answer
+from wherry.explain.reader import CachedReader
+from wherry.explain.views import AnyObject, Pod
+
+
+def _stale_sidecar(pod: Pod, reader: CachedReader) -> Answer | None:
+    if mesh.SIDECAR_LABEL not in pod.metadata.labels or pod.finished:
+        return None
+    with suppress(ForbiddenError, NotFoundError):
+        if mesh.is_off([e.metadata.name for e in reader.all(kinds.CLUSTER_ROLE_BINDING, Meta)]):
+            cause = (
+                "has a sidecar, but the add-on mesh is off: the sidecar keeps its last "
+                "configuration, and gets no new certificate"
+            )
+            return Answer(Ref.of(kinds.POD, pod.metadata), BROKEN, mesh.OFF, cause, mesh.OFF_REMEDY)
+    return None
+
+
+def with_sidecar(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
+    """Add to a pod's answer that nothing serves its sidecar."""
+    if (stale := _stale_sidecar(pod, reader)) is None:
+        return answer
+    if answer.state == FINE:
+        return replace(stale, details=answer.details)
+    return replace(answer, because=(*answer.because, stale))
+
+
+def leftovers(reader: CachedReader, namespace: str) -> Iterator[Answer]:
+    """Yield the first such pod of each namespace, and the policies that are not enforced."""
+    with suppress(ForbiddenError):
+        pods = sorted(reader.all(kinds.POD, Pod, namespace), key=lambda each: each.metadata.key)
+        stale = filter(None, (_stale_sidecar(each, reader) for each in reversed(pods)))
+        yield from {each.about.namespace: each for each in stale}.values()
+    for kind in (mesh.PEER_AUTHENTICATION, mesh.AUTHORIZATION_POLICY):
+        with suppress(ForbiddenError, NotFoundError):
+            for each in reader.all(kind, AnyObject, namespace):
+                if any(condition.reason == mesh.OFF for condition in each.conditions):
+                    cause = "protects no new pod, because the add-on mesh is off"
+                    about = Ref.of(kind, each.metadata)
+                    yield Answer(about, BROKEN, mesh.OFF, cause, mesh.OFF_REMEDY)
