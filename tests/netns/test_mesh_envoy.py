@@ -2,8 +2,11 @@
 
 import asyncio
 import logging
+import socket
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, suppress
+from functools import partial
+from itertools import product
 
 import pytest
 import yaml
@@ -253,6 +256,88 @@ def test_routes(run):
         edges = graph.edges([(graph.read(caller, metrics, 0), graph.read(caller, later, 1))])
         assert {f"web-{e.subset}": e.requests_per_s for e in edges if e.subset} == counts
         assert all(0 < e.median_ms <= e.p99_ms for e in edges if e.subset)
+
+    run(story)
+
+
+AS_IN_ISTIO = """
+hosts: [web]
+http:
+- match: [{uri: {prefix: /secret}}]
+  fault: {abort: {httpStatus: 418, percentage: {value: 100}}}
+  route: [{destination: {host: web}}]
+- match: [{uri: {prefix: /public}}]
+  headers: {request: {set: {host: other, who: "%REQ(user)% 100%%", all: "VARIABLES"}}}
+  route: [{destination: {host: web}}]
+- route: [{destination: {host: web}, headers: {request: {set: {":authority": own}}}}]
+"""
+VARIABLES = [
+    *("REQ(:method)", "REQ(a?b)", "RESP(a)", "START_TIME", "HOSTNAME", "PROTOCOL"),
+    *("RESPONSE_CODE", "RESPONSE_FLAGS", "UPSTREAM_HOST"),
+    *map(
+        "_".join,
+        product(
+            ("DOWNSTREAM", "UPSTREAM"),
+            ("LOCAL", "REMOTE"),
+            ("ADDRESS", "ADDRESS_WITHOUT_PORT", "PORT"),
+        ),
+    ),
+]
+
+
+def test_paths_and_headers_mean_what_they_mean_to_istio(run):
+    async def story(s):
+        spec = AS_IN_ISTIO.replace("VARIABLES", " ".join(f"%{each}%" for each in VARIABLES))
+        await s.rig.put(obj("VirtualService", "web", spec))
+        seen = await s.until({">host": "other", ">who": "ann 100%"}, "/public", user="ann")
+        assert seen[">all"].startswith("GET ")
+        await s.until({">host": "own"})
+        for path in ("/public/../secret", "/%73ecret", "/public/%2e%2e/secret"):
+            assert (await s.client.ask(WEB, path))["status"] == "418"
+        deny = "{action: DENY, rules: [{when: [{key: 'request.headers[a]', values: ['*']}]}]}"
+        await s.rig.put(obj("AuthorizationPolicy", "a", deny))
+        await s.until({"status": "403"}, a="")
+        await s.until({"status": "200"})
+
+    run(story)
+
+
+def test_a_policy_closes_the_connections_of_its_port_only(run):
+    async def repeat(reader, writer):
+        with closing(writer), suppress(OSError):
+            while data := await reader.read(1):
+                writer.write(data)
+
+    async def answers(stream):
+        with suppress(OSError):
+            stream[1].write(b"x")
+            return await stream[0].read(1) == b"x"
+        return False
+
+    async def has(pod, text):
+        return text in await pod.page(mesh.ADMIN_PORT, "/config_dump?resource=dynamic_listeners")
+
+    async def story(s):
+        db = service("db", "10.96.0.3", [(f"tcp-{n}", n, n) for n in (7000, 7001)])
+        db["spec"]["selector"] = {"app": "web"}
+        await s.rig.put(db, endpoints(db, [s.v1.body]))
+        streams = {}
+        for port in (7000, 7001):
+            await s.v1.listen(port, repeat)
+            await eventually(partial(has, s.client, f"10.96.0.3_{port}"), within_s=30)
+            await eventually(partial(has, s.v1, f'"destination_port": {port}'), within_s=30)
+            sock = await s.client.place.call(socket.create_connection, ("10.96.0.3", port), 30)
+            streams[port] = await asyncio.open_connection(sock=sock)
+            s.rig.stack.callback(streams[port][1].close)
+            assert await answers(streams[port])
+        rule = "{to: [{operation: {ports: ['7001']}}], from: [{source: {namespaces: [shop]}}]}"
+        await s.rig.put(obj("AuthorizationPolicy", "a", f"{{action: DENY, rules: [{rule}]}}"))
+
+        async def is_closed():
+            return not await answers(streams[7001])
+
+        await eventually(is_closed, within_s=30)
+        assert await answers(streams[7000])
 
     run(story)
 

@@ -7,6 +7,7 @@ import pytest
 from support.objects.mesh import Translated, endpoints, obj, pod, service, settings
 from wherry.addons.mesh.encode import encode
 from wherry.api import mesh
+from wherry.api.objects.service import derived_name
 from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, Key
 
 WEB = service("web", "10.96.0.1", [("http", 80, 8080), ("db", 3306, 3306)])
@@ -145,7 +146,7 @@ def test_a_tcp_port_keeps_out_before_the_first_byte_whom_no_rule_allows(spec, ex
         ([virtual(TO_WEB, "a"), virtual(TO_WEB, "b")], "Conflicted", "VirtualService a"),
         ([virtual("route: [{destination: {host: web, subset: v9}}]")], "DestinationNotFound", "subset v9"),
         ([virtual(f"{TO_WEB}, match: [{{uri: {{regex: '(?=a)'}}}}]")], "Invalid", "http[0]: regular expression"),
-        ([virtual(f"{TO_WEB}, headers: {{request: {{set: {{Host: a}}}}}}")], "Invalid", "Host"),
+        ([virtual(f"{TO_WEB}, headers: {{request: {{remove: [Host]}}}}")], "Invalid", "Host"),
         ([virtual(f"{TO_WEB}, headers: {{request: {{set: {{'a b': a}}}}}}")], "Invalid", "'a b'"),
         ([virtual(f"{TO_WEB}, mirror: {{}}")], "Invalid", "`mirror`"),
         ([obj("DestinationRule", "a", "{host: web, subsets: [{name: a}, {name: a}]}")], "Invalid", "same name"),
@@ -154,6 +155,14 @@ def test_a_tcp_port_keeps_out_before_the_first_byte_whom_no_rule_allows(spec, ex
         ([obj("AuthorizationPolicy", "a", metadata={"annotations": {"istio.io/dry-run": "true"}})], "DryRun", "not enforced"),
         ([BARE, obj("PeerAuthentication", "a", STRICT)], "PodsWithoutSidecar", "web-bare"),
         ([obj("PeerAuthentication", name, STRICT) for name in "ab"], "Conflicted", "PeerAuthentication a"),
+        ([obj("PeerAuthentication", name, f"{{{FOR_V1}, {mode}}}") for name, mode in (("a", OPEN), ("b", STRICT))], "Conflicted", "a holds instead for pod web-v1"),
+        ([obj("AuthorizationPolicy", "a", "action: DENY")], "Invalid", "has no effect"),
+        ([obj("AuthorizationPolicy", "a", "selector: {matchLabels: {app: web*}}")], "Invalid", "has no effect"),
+        ([obj("AuthorizationPolicy", "a", "selector: {matchLabels: {app: wep}}")], "NoMatchingPods", "no pod"),
+        ([obj("AuthorizationPolicy", "istio-system/a", "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}")], "PortNotHTTP", "port 3306 of pod shop/web-v1 is not declared as HTTP, so rule 0 closes"),
+        ([obj("AuthorizationPolicy", "a", "rules: [{to: [{operation: {methods: [GET], ports: ['8080']}}, {operation: {ports: ['3306']}}]}]")], "PortNotHTTP", "rule 0 never matches"),
+        ([service("web", "10.96.0.1", [("tcp-db", 80, 80)]), virtual(TO_WEB)], "NoMatchingHost", "name the port http"),
+        ([virtual(TO_WEB, host="web.shop.svc.clusterset.local")], "NoMatchingHost", "ServiceImport shop/web is not found"),
         ([virtual(TO_WEB), obj("HTTPRoute", "a", PARENT)], "Conflicted", "VirtualService web"),
         ([obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{backendRefs: [{{name: web, port: 9}}]}}]}}")], "BackendNotFound", "port 9"),
         ([obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{filters: [{{type: CORS}}]}}]}}")], "UnsupportedValue", "CORS"),
@@ -163,6 +172,105 @@ def test_the_status_says_why_an_object_does_not_act(bodies, reason, words):
     found, meta = Translated(*SHOP, *bodies), bodies[-1]["metadata"]
     ((said, message),) = found.verdicts(bodies[-1]["kind"], f"{meta['namespace']}/{meta['name']}")
     assert (said, words in message) == (reason, True), message
+
+
+def accepted(found: Translated, kind: str) -> bool:
+    (verdicts,) = found.units["object", kind, "shop/web"].report.verdicts.values()
+    return next(each.holds for each in verdicts if each.type == "Accepted")
+
+
+BROKEN_RULE = f"{{{TO_WEB}, headers: {{request: {{remove: [Host]}}}}}}"
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "acts"),
+    [
+        ("HTTPRoute", f"{{{PARENT}, rules: [{{filters: [{{type: RequestMirror}}]}}]}}", False),
+        ("HTTPRoute", f"{{{PARENT}, rules: [{{sessionPersistence: {{}}}}]}}", False),
+        ("HTTPRoute", f"{{{PARENT}, rules: [{{sessionPersistence: {{}}}}, {{}}]}}", True),
+        ("HTTPRoute", "{parentRefs: [{group: '', kind: Service, name: web, port: 3306}], rules: [{}]}", False),
+        ("VirtualService", f"{{hosts: [web], http: [{BROKEN_RULE}]}}", False),
+        ("VirtualService", f"{{hosts: [web], http: [{BROKEN_RULE}, {{{TO_WEB}}}]}}", True),
+        ("VirtualService", f"{{hosts: [gone, web], http: [{{{TO_WEB}}}]}}", True),
+        ("VirtualService", "{hosts: [web], http: [{route: [{destination: {host: gone}}]}]}", True),
+    ],
+)  # fmt: skip
+def test_a_route_acts_if_and_only_if_it_is_accepted(kind, spec, acts):
+    found = Translated(*SHOP, obj(kind, "web", spec))
+    assert (accepted(found, kind), found.resources != Translated(*SHOP).resources) == (acts, acts)
+
+
+@pytest.mark.parametrize(
+    ("name", "number", "is_http"),
+    [("", 80, True), ("web", 80, True), ("tcp-redis", 80, False), ("https", 443, False), ("", 3306, False)],
+)  # fmt: skip
+def test_a_route_makes_the_only_port_http_unless_it_has_another_protocol(name, number, is_http):
+    found = Translated(service("web", "10.96.0.1", [(name, number, 80)]), virtual(TO_WEB))
+    assert any(key.type == ROUTES for key in found.resources) == is_http
+
+
+@pytest.mark.parametrize("kind", ["VirtualService", "HTTPRoute"])
+def test_a_name_of_the_clusterset_is_the_import(kind):
+    host, ref = (
+        "web.shop.svc.clusterset.local",
+        "group: multicluster.x-k8s.io, kind: ServiceImport, name: web",
+    )
+    spec = {
+        "VirtualService": f"{{hosts: [{host}], http: [{{route: [{{destination: {{host: {host}}}}}]}}]}}",
+        "HTTPRoute": f"{{parentRefs: [{{{ref}}}], rules: [{{backendRefs: [{{{ref}, port: 80}}]}}]}}",
+    }[kind]
+    found = Translated(*SHOP, service(derived_name("web"), "10.96.0.9"))
+    before, imported = found.resources, f"outbound|80||shop/{derived_name('web')}"
+    found.put(obj(kind, "web", spec))
+    ((key, table),) = [(k, v) for k, v in found.resources.items() if before[k] != v]
+    assert key.name == table["virtual_hosts"][0]["routes"][0]["route"]["cluster"] == imported
+    assert found.verdicts(kind, "web") == []
+
+
+def test_header_values_have_variables_and_the_host_is_rewritten():
+    changes = (
+        "{request: {set: {Host: other, a: '%REQ(b)% 1%%', c: '1%', d: '%ENVIRONMENT(HOME)%'}}}"
+    )
+    table = Translated(*SHOP, virtual(f"{TO_WEB}, headers: {changes}")).resources[
+        Key("", ROUTES, HTTP)
+    ]
+    route = table["virtual_hosts"][0]["routes"][0]
+    values = [each["header"]["value"] for each in route["request_headers_to_add"]]
+    assert values == ["%REQ(b)% 1%%", "1%%", "%%ENVIRONMENT(HOME)%%"]
+    assert route["route"]["host_rewrite_literal"] == "other"
+
+
+def on(*ports: int, more: str = "") -> str:
+    return f"{{to: [{{operation: {{ports: {list(map(str, ports))}, {more}}}}}]}}"
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "closed"),
+    [
+        ("", f"action: DENY, rules: [{on(8080, more='methods: [POST]')}]", {0}),
+        ("", f"action: DENY, rules: [{on(8080, more='paths: [/a]')}]", {0, 8080}),
+        ("", f"action: DENY, rules: [{on(3306)}]", {0, 3306}),
+        ("", f"action: DENY, rules: [{on(7000)}]", {7000}),
+        ("", "action: DENY, rules: [{to: [{operation: {notPorts: ['3306']}}]}]", {0, 7000}),
+        ("", f"rules: [{on(3306)}]", {0, 7000}),
+        (f"rules: [{on(3306, 1)}]", f"rules: [{on(7000)}, {on(2, 3306)}]", {0, 7000}),
+    ],
+)
+def test_a_policy_changes_only_the_chains_of_its_ports(before, after, closed):
+    """Envoy closes the connections of a chain that changes. 0 stands for undeclared ports."""
+
+    def listed(spec):
+        server = pod("web-v1", "10.1.0.1")
+        server["spec"]["containers"][0]["ports"] = [{"containerPort": 7000}]
+        policies = [obj("AuthorizationPolicy", "a", f"{{{spec}}}")] if spec else []
+        found = Translated(WEB, server, *policies).resources[Key("web-v1", LISTENER, "inbound")]
+        return found["filter_chains"]
+
+    old, new = listed(before), listed(after)
+    gone = {
+        each["filter_chain_match"].get("destination_port", 0) for each in old if each not in new
+    }
+    assert gone == closed
 
 
 def test_another_namespace_cannot_redirect_a_service():

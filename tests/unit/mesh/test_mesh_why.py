@@ -37,9 +37,10 @@ def said(steps) -> str:
         ("/a?b", "", "fine Routed: rule 2 of virtualservice/web sends 90% to subset v1 of service/web:80, 10% to"),
         ("/a", "jason", "broken FaultInjected: rule 0 of virtualservice/web answers 100% of the requests with 555"),
         ("/new", "", "broken NoHealthyUpstream: rule 1 of virtualservice/web sends it to subset v3"),
+        ("/new/../%61", "", "fine Routed: rule 2"),
         ("/1", "", "broken NoRouteMatches: the sidecar answers 404: no rule of virtualservice/web matches GET /1"),
     ],
-    ids=["weights", "fault", "empty subset", "no match"],
+    ids=["weights", "fault", "empty subset", "normalized", "no match"],
 )  # fmt: skip
 def test_the_route_that_decides(path, user, expected):
     asked = Connection(CLIENT, WEB, 80, path=path, headers=(("user", user),))
@@ -91,6 +92,37 @@ def test_the_policy_that_decides(client, kind, spec, expected):
     assert said(why.arrive(asked, Translated(*SHOP, obj(kind, "p", spec)).read)[-1:]).startswith(
         expected
     )
+
+
+def test_the_advice_for_a_denied_caller_lets_it_in():
+    asked = Connection(CLIENT, WEB, 80, server=V1, server_port=8080)
+    found = Translated(*SHOP, obj("AuthorizationPolicy", "p", "{}"))
+    steps = why.arrive(asked, found.read)
+    assert "spiffe" not in said(steps)
+    found.put(
+        obj("AuthorizationPolicy", "q", f"rules: [{{{steps[-1].helps.partition('with ')[2]}}}]")
+    )
+    assert why.arrive(asked, found.read)[-1].reason == "AuthorizationPolicyAllows"
+
+
+def test_a_wildcard_matches_an_empty_header():
+    spec = "{action: DENY, rules: [{when: [{key: 'request.headers[a]', values: ['*']}]}]}"
+    read = Translated(*SHOP, obj("AuthorizationPolicy", "p", spec)).read
+    for headers, state in (((("a", ""),), "broken"), ((), "fine")):
+        asked = Connection(CLIENT, WEB, 80, headers=headers, server=V1, server_port=8080)
+        assert why.arrive(asked, read)[-1].state == state
+
+
+@pytest.mark.parametrize(("binding", "is_off"), [("wherry:mesh", False), ("cluster-admin", True)])
+def test_no_sidecar_is_vouched_for_while_the_add_on_is_off(binding, is_off):
+    def read(kind, namespace=""):
+        if kind.kind == "ClusterRoleBinding":
+            return [{"metadata": {"name": binding}}]
+        return Translated(*SHOP).read(kind, namespace)
+
+    asked = Connection(CLIENT, WEB, 80, server=V1, server_port=8080)
+    for steps in (why.leave(asked, read).steps, why.arrive(asked, read)):
+        assert said(steps).startswith("waiting MeshOff") == is_off
 
 
 def test_pods_without_a_sidecar_cost_no_read():

@@ -5,5 +5,6 @@
                                  |  inbound.py: a pod; policy.py
                                  -> status.py
 
-`views.py` has the fields of Istio's kinds that are served; `definitions.py` refuses all others.
+`views.py` has the fields of Istio's kinds that are served; `definitions.py` refuses all others,
+and the values that break `rules.py`.
 """

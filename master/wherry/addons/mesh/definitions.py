@@ -3,13 +3,20 @@
 An API server drops the fields that a schema lacks, and tells only clients that ask. An
 AuthorizationPolicy would then allow more than its author wrote. So the schemas keep unknown fields, and
 a ValidatingAdmissionPolicy refuses them by name. Both are made from the classes in `views.py`.
+
+The same policy has the rules for values, from `rules.py`. It judges only a spec that is new or has
+changed, so an object from before a rule can still get a status, lose its finalizers and be deleted.
 """
 
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from msgspec import inspect
 
+from wherry.addons.mesh import rules
+from wherry.addons.mesh.policy import DRY_RUN
 from wherry.addons.mesh.views import (
     AUTHORIZATION_POLICY,
     DESTINATION_RULE,
@@ -19,12 +26,12 @@ from wherry.addons.mesh.views import (
     VIRTUAL_SERVICE,
     Filled,
 )
-from wherry.api import kinds
+from wherry.api import kinds, mesh
+from wherry.api.gateway import HTTP_ROUTE, RouteSpec
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 from wherry.xds.resource import Json
 
-_LABELS: Final = {"app.kubernetes.io/managed-by": "wherry-mesh"}
 _KEEP: Final = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
 _SHORT_NAME_AND_COLUMN: Final = {
     VIRTUAL_SERVICE: ("vs", "Hosts", ".spec.hosts"),
@@ -43,15 +50,14 @@ _SCALARS: Final[dict[type, str]] = {
 
 def is_istios(definition: ObjectMeta) -> bool:
     """Tell whether real Istio has installed a definition, also if it was applied over ours."""
-    ours = _LABELS.items() <= definition.labels.items() and "release" not in definition.labels
-    return definition.name.endswith(".istio.io") and not ours
+    return definition.name.endswith(".istio.io") and not mesh.is_own_definition(definition)
 
 
 def definitions() -> Iterator[Json]:
     """Yield the definition of each kind."""
     for kind, spec in SPECS.items():
         short, column, path = _SHORT_NAME_AND_COLUMN[kind]
-        accepted = '.status.conditions[?(@.type=="Accepted")]'
+        first = ".status.conditions[0]"
         schema = {
             "type": "object",
             "description": spec.__doc__,
@@ -64,12 +70,12 @@ def definitions() -> Iterator[Json]:
             "subresources": {"status": {}},
             "additionalPrinterColumns": [
                 {"name": column, "type": "string", "jsonPath": path},
-                {"name": "Status", "type": "string", "jsonPath": f"{accepted}.reason"},
+                {"name": "Status", "type": "string", "jsonPath": f"{first}.reason"},
                 {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"},
                 {
                     "name": "Message",
                     "type": "string",
-                    "jsonPath": f"{accepted}.message",
+                    "jsonPath": f"{first}.message",
                     "priority": 1,
                 },
             ],
@@ -77,7 +83,7 @@ def definitions() -> Iterator[Json]:
         names = ["v1", "v1beta1", *(["v1alpha3"] if kind.group == NETWORKING else [])]
         yield _object(
             kinds.CUSTOM_RESOURCE_DEFINITION,
-            kind,
+            kind.qualified,
             group=kind.group,
             scope="Namespaced",
             names={
@@ -91,42 +97,76 @@ def definitions() -> Iterator[Json]:
 
 
 def guards() -> Iterator[tuple[Kind, Json]]:
-    """Yield an admission policy and its binding for each kind."""
+    """Yield the admission policies and their bindings; `manifests/pilot.yaml` has their names."""
     for kind, spec in SPECS.items():
-        unknown = _unknown(inspect.type_info(spec), "dyn(object).spec", "spec", 0)
+        unknown = _listed(_unknown, spec)
         message = "Wherry's mesh does not serve "
         hint = f"; kubectl explain {kind.kind.lower()}.spec --recursive lists what it serves"
-        rule = {
-            "apiGroups": [kind.group],
-            "apiVersions": ["*"],
-            "resources": [kind.plural],
-            "operations": ["CREATE", "UPDATE"],
+        served = {
+            "expression": "size(variables.unknown) == 0",
+            "messageExpression": f'"{message}" + variables.unknown.join(", ") + "{hint}"',
+            "message": f"{message}one of these fields{hint}",
         }
-        policy = _object(
-            kinds.VALIDATING_ADMISSION_POLICY,
-            kind,
-            matchConstraints={"resourceRules": [rule]},
-            # An object from before must be able to lose its finalizers.
-            matchConditions=[{"name": "new-spec", "expression": _NEW_SPEC}],
-            variables=[{"name": "unknown", "expression": unknown}],
-            validations=[
-                {
-                    "expression": "size(variables.unknown) == 0",
-                    "messageExpression": f'"{message}" + variables.unknown.join(", ") + "{hint}"',
-                    "message": f"{message}one of these fields{hint}",
-                }
-            ],
-        )
-        yield kinds.VALIDATING_ADMISSION_POLICY, policy
-        binding = kinds.VALIDATING_ADMISSION_POLICY_BINDING
-        yield binding, _object(binding, kind, policyName=kind.qualified, validationActions=["Deny"])
+        checks = _checks(spec, rules.RULES[kind])
+        checks["variables"].insert(0, {"name": "unknown", "expression": unknown})
+        checks["validations"].insert(0, served)
+        yield from _guard(kind.qualified, [kind], _NEW_SPEC, checks)
+    condition = f"{_NEW_SPEC} && {rules.HAS_SERVICE_PARENT}"
+    yield from _guard(
+        "wherry-mesh-httproutes", [HTTP_ROUTE], condition, _checks(RouteSpec, rules.HTTP_ROUTE)
+    )
+    warnings = _checks(SPECS[AUTHORIZATION_POLICY], rules.WARNINGS)
+    yield from _guard("wherry-mesh-advice", [AUTHORIZATION_POLICY], _NEW_SPEC, warnings, "Warn")
+    yield from _guard("wherry-mesh-dry-run", list(SPECS), _NEW_DRY_RUN, {"validations": [_DRY_RUN]})
 
 
 _NEW_SPEC: Final = "has(object.spec) && (oldObject == null || oldObject.?spec != object.?spec)"
+_ANNOTATION: Final = f"metadata.?annotations[?'{DRY_RUN}']"
+_NEW_DRY_RUN: Final = (
+    f"object.{_ANNOTATION}.hasValue()"
+    f" && (oldObject == null || oldObject.{_ANNOTATION} != object.{_ANNOTATION})"
+)
+_DRY_RUN: Final = {
+    "expression": f"object.kind == '{AUTHORIZATION_POLICY.kind}' && object.{_ANNOTATION}.value()"
+    " in ['true', 'True', 'TRUE', 'false', 'False', 'FALSE']",
+    "message": f"only an AuthorizationPolicy takes the annotation {DRY_RUN}, as true or false",
+}
 
 
-def _object(kind: Kind, about: Kind, **spec: Any) -> Json:
-    meta = {"name": about.qualified, "labels": _LABELS}
+def _guard(
+    name: str, of: list[Kind], condition: str, checks: Json, action: str = "Deny"
+) -> Iterator[tuple[Kind, Json]]:
+    writes = {"apiVersions": ["*"], "operations": ["CREATE", "UPDATE"]}
+    resources = [writes | {"apiGroups": [each.group], "resources": [each.plural]} for each in of]
+    policy, binding = kinds.VALIDATING_ADMISSION_POLICY, kinds.VALIDATING_ADMISSION_POLICY_BINDING
+    matches = {
+        "matchConstraints": {"resourceRules": resources},
+        "matchConditions": [{"name": "new-spec", "expression": condition}],
+    }
+    yield policy, _object(policy, name, **matches, **checks)
+    yield binding, _object(binding, name, policyName=name, validationActions=[action])
+
+
+def _checks(spec: type, given: tuple[rules.Rule, ...]) -> Json:
+    """Return a validation for each rule, and a variable with the paths and values that break it."""
+    found: Json = {"variables": [], "validations": []}
+    for rule in given:
+        path, value = (f"string(variables.{rule.name}[{n}])" for n in (0, 1))
+        said = f"""{path} + ({value} == '' ? ' ' : ': ' + strings.quote({value}) + ' ')"""
+        listed = _listed(partial(_broken, rule), spec)
+        found["variables"].append({"name": rule.name, "expression": listed})
+        found["validations"].append(
+            {
+                "expression": f"size(variables.{rule.name}) == 0",
+                "messageExpression": f"{said} + {rules.quoted(rule.message)}",
+                "message": f"a value {rule.message}",
+            }
+        )
+    return found
+
+
+def _object(kind: Kind, name: str, **spec: Any) -> Json:
+    meta = {"name": name, "labels": mesh.DEFINITION_LABELS}
     return {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": meta, "spec": spec}
 
 
@@ -164,20 +204,58 @@ def _schema(given: inspect.Type) -> Json:
     return found
 
 
-def _unknown(given: inspect.Type, value: str, path: str, depth: int) -> str:
-    """Return CEL for the paths of all unknown fields in `value`; "" if there can be none."""
-    of, item = _bare(given)[0], f"v{depth}"
-    if isinstance(of, inspect.ListType):
-        inner = _unknown(of.item_type, item, f"{path}[]", depth + 1)
-    elif isinstance(of, inspect.DictType):
-        inner = _unknown(of.value_type, f"{value}[{item}]", f"{path}.*", depth + 1)
-    elif isinstance(of, inspect.StructType):
-        names = [each.encode_name for each in of.fields]
-        lists = [f"{value}.map(k, !(k in {names}), '{path}.' + k)"]
-        for each, name in zip(of.fields, names, strict=True):
-            if inner := _unknown(each.type, f"{value}['{name}']", f"{path}.{name}", depth):
-                lists.append(f"('{name}' in {value} ? {inner} : [])")
-        return " + ".join(lists)
-    else:
+_Visit = Callable[[inspect.Type, str, str], str]
+"""Gets a type, CEL for a value of it, and its path; returns CEL for a list of strings, or ""."""
+
+
+def _unknown(of: inspect.Type, value: str, path: str) -> str:
+    """List the paths of the unknown fields."""
+    if not isinstance(of, inspect.StructType):
         return ""
-    return inner and f"{value}.map({item}, {inner}).flatten()"
+    names = [each.encode_name for each in of.fields]
+    return f"{value}.map(k, !(k in {names}), '{path}.' + k)"
+
+
+def _broken(rule: rules.Rule, of: inspect.Type, value: str, path: str) -> str:
+    """List the path and the value, if a rule is for this path and the value breaks it."""
+    if not re.search(f"({rule.paths})$", path):
+        return ""
+    shown = value if isinstance(of, inspect.StrType) else "''"
+    holds = re.sub(r"\bself\b", lambda _: value, rule.holds)
+    return f"(({holds}) ? [] : ['{path.removesuffix(rules.KEYS)}', string({shown})])"
+
+
+def _listed(visit: _Visit, spec: type) -> str:
+    """Return CEL for one list with all strings that `visit` lists in an object's spec."""
+    nested = _collect(visit, inspect.type_info(spec), "dyn(object).spec", "spec")
+    return f"dyn({nested}).flatten(32)"
+
+
+def _collect(visit: _Visit, given: inspect.Type, value: str, path: str, depth: int = 0) -> str:
+    """Return CEL for the nested lists of `visit` for a value and all in it; "" if there are none.
+
+    In a path, `[]` stands for the items of a list, `.*` for the values of a map, `{}` for its keys.
+    """
+    of, item = _bare(given)[0], f"v{depth}"
+    lists, each_item = [visit(of, value, path)], []
+    if isinstance(of, inspect.ListType):
+        each_item = [_collect(visit, of.item_type, item, f"{path}[]", depth + 1)]
+    elif isinstance(of, inspect.DictType):
+        each_item = [
+            visit(of.key_type, item, path + rules.KEYS),
+            _collect(visit, of.value_type, f"{value}[{item}]", f"{path}.*", depth + 1),
+        ]
+    elif isinstance(of, inspect.StructType):
+        for each in of.fields:
+            field, below = f"{value}.{each.encode_name}", f"{path}.{each.encode_name}"
+            if inner := _collect(visit, each.type, field, below, depth):
+                lists.append(f"(has({field}) ? {inner} : [])")
+    if inner := _nested(each_item):
+        lists.append(f"{value}.map({item}, {inner})")
+    return _nested(lists)
+
+
+def _nested(lists: list[str]) -> str:
+    """Joining lists with + would take the API server several times as long to compile."""
+    given = [each for each in lists if each]
+    return f"[{', '.join(f'dyn({each})' for each in given)}]" if given[1:] else "".join(given)

@@ -14,6 +14,9 @@ RETRY_HEADER: Final = "x-wherry-retry"
 """Marks the 503 of a server's sidecar for a request that can safely go to another pod."""
 REPEATABLE: Final = {"name": ":method", "string_match": {"safe_regex": {"regex": "GET|HEAD"}}}
 _HTTP: Final = ("http", "http2", "grpc", "kubernetes.io/h2c", "kubernetes.io/ws")
+_OPAQUE: Final = ("tcp", "udp", "tls", "https", "mongo", "mysql", "redis", "kubernetes.io/wss")
+_OPAQUE_PORTS: Final = (25, 53, 3306, 27017)
+"""SMTP, DNS, MySQL and MongoDB, which Istio takes for TCP if they name no protocol."""
 _NO_LIMIT: Final = dict.fromkeys(
     ("max_connections", "max_pending_requests", "max_requests", "max_retries"), 2**32 - 1
 )
@@ -22,7 +25,16 @@ _NO_LIMIT: Final = dict.fromkeys(
 
 def is_http(port: ServicePort) -> bool:
     """Tell whether a port is declared as HTTP. Nothing is sniffed: a server may speak first."""
-    return (port.app_protocol or port.name.partition("-")[0]).lower() in _HTTP
+    return _protocol(port) in _HTTP
+
+
+def is_opaque(port: ServicePort) -> bool:
+    """Tell whether a port has another protocol than HTTP, so that no route may turn it into that."""
+    return not is_http(port) and (_protocol(port) in _OPAQUE or port.port in _OPAQUE_PORTS)
+
+
+def _protocol(port: ServicePort) -> str:
+    return (port.app_protocol or port.name).partition("-")[0].lower()
 
 
 def secrets() -> list[Json]:
@@ -119,6 +131,7 @@ def http(direction: str, routes: str, options: Options, *filters: Json, **fields
         stat_prefix=direction,
         rds={"route_config_name": routes, "config_source": ADS},
         stream_idle_timeout="0s",
+        normalize_path=True,  # routes and policies see the path that the application gets
         upgrade_configs=[{"upgrade_type": "websocket"}],
         server_header_transformation="PASS_THROUGH",
         http_protocol_options={"accept_http_10": True, "default_host_for_http_10": "localhost"},

@@ -1,7 +1,5 @@
 """Which route and which policy decide about one request, by Pilot's own translation. Pure."""
 
-import posixpath
-import re
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -12,7 +10,7 @@ from typing import Any, Final
 import orjson
 
 from wherry.addons.mesh import inbound, outbound
-from wherry.addons.mesh.matching import Request, policy_matches, route_matches
+from wherry.addons.mesh.matching import Request, normalized, policy_matches, route_matches
 from wherry.addons.mesh.objects import DECODERS, Objects
 from wherry.addons.mesh.policy import Authentication, Authorization
 from wherry.addons.mesh.routes import table
@@ -64,6 +62,11 @@ class _OnDemand(Objects):
         return super().find(*topic)
 
 
+def _principal(identity: str) -> str:
+    """Return an identity as policies name it."""
+    return identity.removeprefix("spiffe://")
+
+
 def _view(kind: Kind, obj: Json) -> Any:
     return DECODERS[kind](orjson.dumps(obj))
 
@@ -88,7 +91,7 @@ class Explainer:
         self._objects = _OnDemand(read, meta.namespace)
         headers = dict(connection.headers)
         own = {":method": connection.method, ":authority": headers.get("host", meta.name)}
-        self._request = Request(path=connection.path, headers=headers | own)
+        self._request = Request(path=normalized(connection.path), headers=headers | own)
         self._asked = f"{connection.method} {connection.path}"
 
     def leave(self) -> Route | None:
@@ -215,12 +218,10 @@ class Explainer:
         first = self._authenticate(server, port, mutual=mutual)
         if first.state == BROKEN:
             return [first]
-        path, mark, query = self._request.path.partition("?")
-        normal = posixpath.normpath(re.sub("/+", "/", path)).rstrip("/") + "/" * path.endswith("/")
         request = replace(
             self._request,
             port=port,
-            path=(normal or "/") + mark + query,
+            path=normalized(self._request.path, merge_slashes=True),
             destination=server.addresses[0],
             source=next(iter(client.addresses), ""),
             identity=client.identity if mutual else "",
@@ -231,7 +232,7 @@ class Explainer:
         mode, config = Authentication.of(self._objects, server).mode(port)
         about = tuple(Ref.of(each.kind, each.metadata) for each in [config] if each)
         if mutual:
-            text = f"the sidecars use mutual TLS; the caller is {self._client.identity}"
+            text = f"the sidecars use mutual TLS; the caller is {_principal(self._client.identity)}"
             return _step(FINE, "MutualTLS", text, objects=about)
         if mode != "STRICT":
             return _step(
@@ -248,7 +249,7 @@ class Explainer:
     def _authorize(self, server: Workload, request: Request, *, http: bool) -> Step:
         policies = Authorization.of(self._objects, server, http=http)
         asked = self._asked if http else f"connections to TCP port {request.port}"
-        asked += f" from {request.identity or 'a caller without an identity'}"
+        asked += f" from {_principal(request.identity) or 'a caller without an identity'}"
         for action, rules in policies.rules.items():
             for name in (name for name, each in rules.items() if policy_matches(each, request)):
                 namespace, policy, index = name.split("/")
@@ -267,6 +268,11 @@ class Explainer:
         if not allowing:
             return _step(FINE, "NoAuthorizationPolicy", "no AuthorizationPolicy denies it")
         text = f"no rule of {', '.join(map(str, allowing))} allows {asked}"
-        helps = "add a rule for this caller"
+        helps = (
+            "give the caller a sidecar, and with it an identity; or add a rule with its ipBlocks"
+        )
+        if request.identity:
+            source = f"{{source: {{principals: [{_principal(request.identity)}]}}}}"
+            helps = f"add a rule for this caller, with from: [{source}]"
         helps += "" if http else "; rules about HTTP match only if the Service names the port http"
         return _step(BROKEN, "AuthorizationPolicyDenies", text, helps, allowing)

@@ -3,6 +3,9 @@
 Each port of the inbound listener has two filter chains. The first takes what a sidecar sends, known by
 its ALPN. The second takes the rest: as it is under PERMISSIVE, as mutual TLS under STRICT. A change of
 the mode thus leaves the connections between sidecars alone.
+
+Envoy closes the connections of a chain that changes. So each declared port always has chains of its
+own, with only those rules that can match it. All other ports share one pair.
 """
 
 from collections.abc import Iterator
@@ -52,12 +55,13 @@ def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
     for port in sorted({0, *declared, *authentication.ports} - {mesh.INBOUND_PORT}):
         strict = authentication.mode(port)[0] == "STRICT"
         if declared.get(port):
-            http = _http_filter(settings, exact_paths=for_http.reads_paths)
+            http = _http_filter(settings, exact_paths=for_http.on_port(port).reads_paths)
             chains += _chains(port, [http], None, strict=strict)
-        elif not port or for_tcp.rules or port in authentication.ports:
-            chains += _chains(
-                port, _tcp_filters(for_tcp), for_tcp.callers(pod, port), strict=strict
-            )
+        else:
+            # A connection in the shared chains may be older than the Service that declares its
+            # port, so these keep the rules for such a port. A containerPort is declared from the start.
+            own = for_tcp.on_port(port) if port else for_tcp.beside({n for n, _ in pod.ports})
+            chains += _chains(port, _tcp_filters(own), own.callers(pod, port), strict=strict)
     has_ipv6 = any(":" in each for each in pod.addresses)
     yield from _listeners(INBOUND, "0.0.0.0", "outbound", "127.0.0.1", chains)  # noqa: S104
     if has_ipv6:
@@ -141,7 +145,6 @@ def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
         INBOUND,
         settings,
         *(extension(name, "filters.http.rbac.v3.RBAC") for name in ("deny", "allow")),
-        normalize_path=True,
         merge_slashes=exact_paths,
         path_with_escaped_slashes_action="REJECT_REQUEST" if exact_paths else "KEEP_UNCHANGED",
         forward_client_cert_details="SANITIZE_SET",

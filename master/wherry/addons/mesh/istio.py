@@ -3,17 +3,18 @@
 import logging
 from collections.abc import Iterator
 from importlib.resources import files
-from typing import Final
+from typing import Any, Final
 
 from wherry.addons.mesh import definitions
 from wherry.api import kinds
+from wherry.api.errors import NotFoundError
 from wherry.api.gateway import GROUP, HTTP_ROUTE
-from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from wherry.api.objects import Meta
 from wherry.api.yaml_text import decode
 from wherry.client.api import Api
 from wherry.control.driver import fetch_all
-from wherry.control.framework import Action, Apply, Delete, Environment, Result, Source
+from wherry.control.framework import Action, Apply, Delete, Environment, Json, Result, Source
 from wherry.control.guarded import warning
 
 log = logging.getLogger(__name__)
@@ -34,6 +35,23 @@ async def real_istio(api: Api) -> bool:
 def _concerning(_caches: object, old: Meta | None, new: Meta | None) -> Iterator[str]:
     if any(each and each.metadata.name.endswith((".istio.io", GROUP)) for each in (old, new)):
         yield KEY
+
+
+async def _is_stored(env: Environment, kind: Kind, body: Json) -> bool:
+    """Each write of a policy has the API server compile its expressions, which takes a second."""
+    try:
+        return _is_part(body, await env.fetch_object(kind, body["metadata"]["name"], ""))
+    except NotFoundError:
+        return False
+
+
+def _is_part(part: Any, whole: Any) -> bool:
+    """Tell whether two JSON values are equal but for fields that only `whole` has, as defaults."""
+    if isinstance(part, dict) and isinstance(whole, dict):
+        return all(_is_part(value, whole.get(key)) for key, value in part.items())
+    if isinstance(part, list) and isinstance(whole, list):
+        return len(part) == len(whole) and all(map(_is_part, part, whole))
+    return bool(part == whole)
 
 
 class Definitions:
@@ -63,7 +81,8 @@ class Definitions:
         owner = {"apiVersion": kinds.CLUSTER_ROLE.api_version, "kind": kinds.CLUSTER_ROLE.kind}
         for kind, body in definitions.guards():
             body["metadata"]["ownerReferences"] = [owner | {"name": _OWNER, "uid": role["uid"]}]
-            actions.append(Apply(kind, "", body["metadata"]["name"], body))
+            if not await _is_stored(env, kind, body):
+                actions.append(Apply(kind, "", body["metadata"]["name"], body))
         bodies = list(definitions.definitions())
         if not any(e.name == HTTP_ROUTE.qualified and _UPSTREAMS in e.annotations for e in found):
             document, _ = decode((files("wherry.api") / "gateway-api.yaml").read_bytes())

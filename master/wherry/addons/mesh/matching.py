@@ -3,11 +3,12 @@
 `wherry why` thereby explains the real configuration, and not a second reading of the objects.
 """
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_network
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, unquote
 
 import re2
 
@@ -24,6 +25,26 @@ class Request:
     identity: str = ""
     path: str = "/"
     headers: Mapping[str, str] = field(default_factory=dict)
+
+
+def normalized(target: str, *, merge_slashes: bool = False) -> str:
+    """Return a path and its query as a sidecar passes them on (RFC 3986, section 6.2.2)."""
+    path, mark, query = target.partition("?")
+    path = re.sub("%[0-9a-fA-F]{2}", _unreserved, path).replace("\\", "/")
+    given, kept = path.split("/")[1:], list[str]()
+    for segment in given:
+        if segment == "..":
+            del kept[-1:]
+        elif segment != ".":
+            kept.append(segment)
+    if given[-1:] in (["."], [".."]):
+        kept.append("")
+    path = "/" + "/".join(kept)
+    return (re.sub("/+", "/", path) if merge_slashes else path) + mark + query
+
+
+def _unreserved(escape: re.Match[str]) -> str:
+    return plain if re.fullmatch("[-._~0-9A-Za-z]", plain := unquote(escape[0])) else escape[0]
 
 
 def route_matches(match: Json, request: Request) -> bool:

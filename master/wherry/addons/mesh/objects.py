@@ -21,9 +21,10 @@ from wherry.api import kinds
 from wherry.api.gateway import HTTP_ROUTE, HttpRoute, Reference
 from wherry.api.kinds import Kind
 from wherry.api.objects import Decoder, EndpointSlice, Service
-from wherry.api.objects.service import SERVICE_NAME_LABEL
+from wherry.api.objects.service import SERVICE_NAME_LABEL, derived_name
 
 Topic = tuple[str, ...]
+_IMPORT: Final = ("multicluster.x-k8s.io", "ServiceImport")
 DECODERS: Final[Mapping[Kind, Callable[[bytes], Any]]] = {
     kinds.POD: Workload.decode,
     kinds.SERVICE: Decoder(Service),
@@ -89,16 +90,37 @@ def _age(view: Any) -> tuple[str, str]:
 
 
 def service_key(host: str, namespace: str) -> str:
-    """Return `namespace/name` for a host of Istio's kinds that is written in `namespace`."""
-    name, *rest = host.split(".")
+    """Return `namespace/name` for a host of Istio's kinds that is written in `namespace`.
+
+    A name in `clusterset.local` stands for the Service that has the ServiceImport's address.
+    """
+    name, *rest = host.removesuffix(".").split(".")
+    if rest[2:] == ["clusterset", "local"]:
+        name = derived_name(name)
     return f"{rest[0] if rest else namespace}/{name}"
 
 
+def reference_key(ref: Reference, namespace: str) -> str:
+    """Return the same for a reference of Gateway API; "" if it is to no Service or ServiceImport."""
+    if (ref.group, ref.kind) == _IMPORT:
+        return f"{ref.namespace or namespace}/{derived_name(ref.name)}"
+    return f"{ref.namespace or namespace}/{ref.name}" if ref.is_a(kinds.SERVICE) else ""
+
+
+def named(key: str, name: str) -> str:
+    """Return what messages call the Service `key`, for which the user wrote `name` or a host."""
+    namespace, _, stored = key.partition("/")
+    short = name.partition(".")[0]
+    return f"{'Service' if short == stored else 'ServiceImport'} {namespace}/{short}"
+
+
 def service_parents(route: HttpRoute) -> Iterator[tuple[Reference, str]]:
-    """Yield those parents of a route that are Services, each with its key."""
+    """Yield those parents of a route that are Services or ServiceImports, each with its key."""
     for ref in route.spec.parent_refs:
         if ref.kind == "Service" and ref.group in ("", "core"):
             yield ref, f"{ref.namespace or route.metadata.namespace}/{ref.name}"
+        elif (ref.group, ref.kind) == _IMPORT:
+            yield ref, reference_key(ref, route.metadata.namespace)
 
 
 def _topics(view: Any) -> Iterator[Topic]:
@@ -111,6 +133,7 @@ def _topics(view: Any) -> Iterator[Topic]:
             yield from (("address", each) for each in view.addresses)
             if view.guarded:
                 yield "identity", view.identity
+                yield from (("pods with sidecar", each) for each in (meta.namespace, ""))
             elif view.addresses:
                 yield "pods without sidecar", meta.namespace
         case Service():

@@ -9,11 +9,13 @@ ALLOW rule that names one then never matches, and a DENY rule matches by its oth
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import ip_network
 from typing import Final
+
+from msgspec import structs
 
 from wherry.addons.mesh.matching import Request, holds
 from wherry.addons.mesh.objects import Objects
@@ -33,6 +35,7 @@ from wherry.xds.resource import Json
 
 DRY_RUN: Final = "istio.io/dry-run"
 _ANY: Final = {"any": True}
+_NEVER: Final = {"not_rule": _ANY}
 _EVERYTHING: Final = {"permissions": [_ANY], "principals": [_ANY]}
 
 
@@ -51,7 +54,7 @@ class Authentication:
             objects.oldest_first(PEER_AUTHENTICATION.kind, namespace),
             objects.oldest_first(PEER_AUTHENTICATION.kind, ROOT_NAMESPACE),
         )
-        return cls(tuple(min(each, key=lambda one: not one.problem) for each in scopes if each))
+        return cls(tuple(winner(each) for each in scopes if each))
 
     @property
     def ports(self) -> set[int]:
@@ -67,6 +70,11 @@ class Authentication:
                 if given and given.mode != "UNSET":
                     return given.mode, each
         return "PERMISSIVE", None
+
+
+def winner(oldest_first: Iterable[Config]) -> Config:
+    """Return the PeerAuthentication that holds among those of one scope; an invalid one closes."""
+    return min(oldest_first, key=lambda each: not each.problem)
 
 
 @dataclass(slots=True)
@@ -92,6 +100,31 @@ class Authorization:
     def reads_paths(self) -> bool:
         """Tell whether a decision depends on the path."""
         return '"url_path":' in json.dumps(self.rules)
+
+    def on_port(self, port: int) -> "Authorization":
+        """Return what decides on one port, in a form that rules for other ports do not change."""
+        return self._reduced(lambda permission: _on_port(permission, port))
+
+    def beside(self, ports: Set[int]) -> "Authorization":
+        """Return the rules that can match a port which is none of these."""
+
+        def kept(permission: Json) -> Json:
+            others = {0, *_named_ports(permission)} - ports  # 0 stands for those not named
+            matches = any(_on_port(permission, each) != _NEVER for each in others)
+            return permission if matches else _NEVER
+
+        return self._reduced(kept)
+
+    def _reduced(self, change: Callable[[Json], Json]) -> "Authorization":
+        """Rules are named by their content's order: an index changes when a rule is put before."""
+        found = Authorization()
+        for action, rules in self.rules.items():
+            changed = (e | {"permissions": [change(e["permissions"][0])]} for e in rules.values())
+            left = {json.dumps(each): each for each in changed if each["permissions"] != [_NEVER]}
+            decides = _EVERYTHING not in left.values() if action == "ALLOW" else bool(left)
+            if decides:
+                found.rules[action] = {str(n): left[key] for n, key in enumerate(sorted(left))}
+        return found
 
     def callers(self, pod: Workload, port: int) -> list[Json] | None:
         """Return names of which a caller of a TCP port needs one; None if some caller needs none.
@@ -123,6 +156,54 @@ class Authorization:
             action, rules = "DENY", {f"{config.metadata.key}/invalid": _EVERYTHING}
         self.rules.setdefault(action, {}).update(rules)
         self.sources.setdefault(action, []).append(config)
+
+
+def _on_port(permission: Json, port: int) -> Json:
+    """Return a permission with its conditions on the port decided; `_NEVER` if it cannot match."""
+    ((kind, value),) = permission.items()
+    if kind == "destination_port":
+        return _ANY if value == port else _NEVER
+    if kind == "not_rule":
+        inner = _on_port(value, port)
+        return _ANY if inner == _NEVER else {kind: inner}
+    if kind not in ("and_rules", "or_rules"):
+        return permission
+    parts = [_on_port(each, port) for each in value["rules"]]
+    if kind == "and_rules":
+        return _NEVER if _NEVER in parts else _all("rules", parts)
+    possible = [each for each in parts if each != _NEVER]
+    return _ANY if _ANY in parts else _one("rules", possible) if possible else _NEVER
+
+
+def _named_ports(permission: Json) -> Iterator[int]:
+    ((kind, value),) = permission.items()
+    if kind == "destination_port":
+        yield value
+    elif kind == "not_rule":
+        yield from _named_ports(value)
+    elif kind in ("and_rules", "or_rules"):
+        for each in value["rules"]:
+            yield from _named_ports(each)
+
+
+def is_about_http(rule: PolicyRule) -> bool:
+    """Tell whether a valid rule names a host, a method, a path or a header."""
+    builder = _Rule("", http=False)
+    builder.build(rule)
+    return builder.skipped
+
+
+def http_rule_on(config: Config, port: int) -> int | None:
+    """Return the index of the first rule that has a condition about HTTP and is for this port."""
+    for index, rule in enumerate(config.spec.rules):
+        # One such condition voids a whole ALLOW rule; a DENY rule matches by each operation alone.
+        apart = rule.to if config.spec.action == "DENY" else None
+        for part in [structs.replace(rule, to=[to]) for to in apart or ()] or [rule]:
+            builder = _Rule(config.metadata.namespace, http=False)
+            built = builder.build(part)
+            if builder.skipped and _on_port(built["permissions"][0], port) != _NEVER:
+                return index
+    return None
 
 
 def _needed_names(principal: Json) -> list[Json] | None:
@@ -270,8 +351,9 @@ def _port(value: str) -> Json:
 
 
 def _header(name: str, value: str, *, ignore_case: bool = False) -> Json:
-    folded = {"ignore_case": ignore_case and value != "*"}  # Envoy refuses it beside an expression
-    return {"header": {"name": name, "string_match": _text(value) | folded}}
+    if value == "*":  # also an empty one
+        return {"header": {"name": name, "present_match": True}}
+    return {"header": {"name": name, "string_match": _text(value) | {"ignore_case": ignore_case}}}
 
 
 def _path(value: str) -> Json:

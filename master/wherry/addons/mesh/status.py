@@ -2,32 +2,39 @@
 
 Istio's kinds get the condition Accepted; an HTTPRoute gets Gateway API's conditions for each parent
 that is a Service; the settings, which have no status, get an Event.
+
+A route with Accepted=False has no effect. One that acts with a flaw is accepted, and has
+ResolvedRefs=False or PartiallyInvalid=True. Istio's kinds have that condition first, where
+`kubectl get` shows it.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from wherry.addons.mesh import policy
-from wherry.addons.mesh.objects import Objects, service_key, service_parents
+from wherry.addons.mesh import inbound, policy
+from wherry.addons.mesh.objects import Objects, named, service_key, service_parents
 from wherry.addons.mesh.routes import http_route, parts, table, virtual_service
 from wherry.addons.mesh.routes.parts import Target, Translation
 from wherry.addons.mesh.settings import options
 from wherry.addons.mesh.views import (
     AUTHORIZATION_POLICY,
     DESTINATION_RULE,
+    ROOT_NAMESPACE,
     VIRTUAL_SERVICE,
     Config,
+    Workload,
 )
+from wherry.api import mesh
 from wherry.api.conditions import transition_time
 from wherry.api.gateway import HTTP_ROUTE, HttpRoute, Reference
 from wherry.api.kinds import CONFIG_MAP, Kind
 from wherry.control.framework import Emit, Json, Patch
 from wherry.control.guarded import patch_status, warning
 
-CONTROLLER: Final = "wherry.io/mesh"
+CONTROLLER: Final = mesh.CONTROLLER
 _NOT_HTTP: Final = "has no such HTTP port; name the port http, or give it appProtocol: http"
 
 
@@ -110,63 +117,149 @@ def of_object(objects: Objects, view: Config | HttpRoute) -> Report:
             HTTP_ROUTE, view, {ref: _parent(objects, view, ref, of) for ref, of in parents}
         )
     if view.kind not in (VIRTUAL_SERVICE, DESTINATION_RULE):
-        verdict = _policy(objects, view)
+        verdicts = [_policy(objects, view)]
     elif view.problem:
-        verdict = _refused("Invalid", view.problem)
+        verdicts = [_refused("Invalid", view.problem)]
+    elif view.kind == DESTINATION_RULE:
+        verdicts = [_destination_rule(objects, view)]
     else:
-        verdict = next(_routing(objects, view), _ACCEPTED)
-    return Report(view.kind, view, {None: [verdict]})
+        verdicts = _virtual_service(objects, view)
+    return Report(view.kind, view, {None: verdicts})
 
 
 def _policy(objects: Objects, config: Config) -> Verdict:
-    authorizes = config.kind == AUTHORIZATION_POLICY
+    authorizes, namespace = config.kind == AUTHORIZATION_POLICY, config.metadata.namespace
     if authorizes and policy.is_dry_run(config):
         return _refused("DryRun", f"not enforced, as {policy.DRY_RUN} asks; nothing is logged")
-    if config.problem and not authorizes:
-        return _refused("Invalid", f"counts as STRICT: {config.problem}")
-    if authorizes:
-        try:
-            policy.translate(config, http=True)
-        except ValueError as error:
-            return _refused("Invalid", f"denies all requests to the pods that it selects: {error}")
-    elif not config.labels:
-        first = objects.oldest_first(config.kind.kind, config.metadata.namespace)[0].metadata
-        if first.name != config.metadata.name:
-            return _refused("Conflicted", f"the older PeerAuthentication {first.name} holds")
-    bare = objects.find("pods without sidecar", config.metadata.namespace)
-    if names := [each.metadata.name for each in bare if each.has(config.labels)]:
-        message = f"does not protect pods without a sidecar, such as {min(names)}"
+    if refusal := _invalid(config):
+        return refusal
+    everywhere = namespace == ROOT_NAMESPACE and (authorizes or not config.labels)
+    pods, bare = (
+        sorted((each for each in found if each.has(config.labels)), key=lambda e: e.metadata.key)
+        for found in (
+            objects.find("pods with sidecar", "" if everywhere else namespace),
+            objects.find("pods without sidecar", namespace),
+        )
+    )
+    if flaw := (_http_on_tcp if authorizes else _conflict)(objects, config, pods):
+        return flaw
+    if bare:
+        message = f"does not protect pods without a sidecar, such as {bare[0].metadata.name}"
         return _ACCEPTED._replace(reason="PodsWithoutSidecar", message=message)
+    if config.labels and not pods:
+        return _ACCEPTED._replace(reason="NoMatchingPods", message="its selector matches no pod")
     return _ACCEPTED
 
 
-def _routing(objects: Objects, config: Config) -> Iterator[Verdict]:
+def _invalid(config: Config) -> Verdict | None:
+    """Judge a policy that was stored before admission refused its like."""
+    if any(not key or "*" in key + value for key, value in config.labels.items()):
+        return _refused("Invalid", "has no effect: a selector takes no wildcard and no empty key")
+    if config.kind != AUTHORIZATION_POLICY:
+        why = config.problem
+        return _refused("Invalid", f"counts as STRICT: {why}") if why else None
+    try:
+        policy.translate(config, http=True)
+    except ValueError as error:
+        return _refused("Invalid", f"denies all requests to the pods that it selects: {error}")
+    if config.spec.action == "DENY" and not config.spec.rules:
+        return _refused("Invalid", "has no effect: DENY needs rules; the rule {} matches all")
+    return None
+
+
+def _conflict(objects: Objects, config: Config, pods: Sequence[Workload]) -> Verdict | None:
+    """Of the PeerAuthentications of one scope, only one holds for a pod."""
     kind, meta = config.kind, config.metadata
-    for host in config.spec.hosts if kind == VIRTUAL_SERVICE else [config.spec.host]:
-        key = service_key(host, meta.namespace)
-        service = objects.service(key)
-        if why := _why_not_parent(objects, meta.namespace, key, routes=kind == VIRTUAL_SERVICE):
-            yield _refused("NoMatchingHost", why)
-        elif (first := objects.oldest_first(kind.kind, key)[0].metadata).name != meta.name:
-            yield _refused("Conflicted", f"the older {kind.kind} {first.name} holds for {key}")
-        elif kind == VIRTUAL_SERVICE and service:
-            ports = [each.port for each in service.spec.ports if table.takes_routes(service, each)]
-            if not ports:
-                yield _refused("NoMatchingHost", f"Service {key} {_NOT_HTTP}")
-            for found in (virtual_service.translate(objects, config, each) for each in ports):
-                yield from (
-                    _refused("Invalid", f"http[{n}]: {why}") for n, why in found.invalid.items()
-                )
-                yield from (_refused("DestinationNotFound", why) for why in found.unresolved)
+    if not config.labels:
+        first = policy.winner(objects.oldest_first(kind.kind, meta.namespace)).metadata.name
+        why = f"PeerAuthentication {first} holds instead"
+        return _refused("Conflicted", why) if first != meta.name else None
+    lost = [
+        f"PeerAuthentication {first} holds instead for pod {pod.metadata.name}"
+        for pod in pods
+        if (first := policy.winner(objects.selecting(kind, meta.namespace, pod)).metadata.name)
+        != meta.name
+    ]
+    if not lost:
+        return None
+    return _refused("Conflicted", lost[0])._replace(holds=len(lost) < len(pods))
+
+
+def _http_on_tcp(objects: Objects, config: Config, pods: Sequence[Workload]) -> Verdict | None:
+    """Find a rule about HTTP that meets a port on which the sidecar sees none."""
+    if not any(map(policy.is_about_http, config.spec.rules)):
+        return None  # so that the Services of its pods are not read
+    seen = {mesh.METRICS_PORT}
+    for pod in pods:
+        for port in sorted(
+            {n for n, http in inbound.ports(objects, pod).items() if not http} - seen
+        ):
+            seen.add(port)
+            if (index := policy.http_rule_on(config, port)) is None:
+                continue
+            does = "never matches there"
+            if config.spec.action == "DENY":
+                does = "closes connections there whatever their host, method, path and headers"
+            message = (
+                f"port {port} of pod {pod.metadata.key} is not declared as HTTP, so rule {index} "
+                f"{does}; name the Service's port http, or limit the rule with ports"
+            )
+            return _ACCEPTED._replace(reason="PortNotHTTP", message=message)
+    return None
+
+
+def _destination_rule(objects: Objects, config: Config) -> Verdict:
+    meta, host = config.metadata, config.spec.host
+    key = service_key(host, meta.namespace)
+    if why := _why_not_parent(objects, meta.namespace, key, routes=False):
+        return _refused("NoMatchingHost", f"{named(key, host)} {why}")
+    if (first := objects.oldest_first(config.kind.kind, key)[0].metadata).name != meta.name:
+        return _refused("Conflicted", f"the older DestinationRule {first.name} holds for {host}")
+    return _ACCEPTED
+
+
+def _virtual_service(objects: Objects, config: Config) -> list[Verdict]:
+    """It is accepted if it acts on a port of one of its hosts."""
+    found = [each for host in config.spec.hosts for each in _of_host(objects, config, host)]
+    flaw = next((each for each in found if each != _ACCEPTED), None)
+    if flaw is None:
+        return [_ACCEPTED]
+    if _ACCEPTED not in found:
+        return [flaw]
+    if flaw.type == "Accepted":
+        flaw = flaw._replace(type="PartiallyInvalid", holds=True)
+    return [flaw, _ACCEPTED]
+
+
+def _of_host(objects: Objects, config: Config, host: str) -> Iterator[Verdict]:
+    meta = config.metadata
+    key = service_key(host, meta.namespace)
+    service = objects.service(key)
+    why = _why_not_parent(objects, meta.namespace, key, routes=True)
+    ports = [e for e in service.spec.ports if table.takes_routes(service, e)] if service else []
+    if why or service is None or not ports:
+        yield _refused("NoMatchingHost", f"{named(key, host)} {why or _NOT_HTTP}")
+        return
+    for port in ports:
+        found = virtual_service.translate(objects, config, port.port)
+        yield from (_refused("Invalid", f"http[{n}]: {why}") for n, why in found.invalid.items())
+        holder = table.virtual_service_of(objects, service, port)
+        if holder is None or found.is_void(len(config.spec.http)):
+            continue
+        if (first := holder[0].metadata.name) != meta.name:
+            yield _refused("Conflicted", f"the older VirtualService {first} holds for {host}")
+            continue
+        yield _ACCEPTED
+        for why in found.unresolved:
+            yield Verdict("ResolvedRefs", holds=False, reason="DestinationNotFound", message=why)
 
 
 def _why_not_parent(objects: Objects, namespace: str, key: str, *, routes: bool) -> str:
     if not key.startswith(f"{namespace}/"):
-        return f"Service {key} is in another namespace; only its own can configure it"
+        return "is in another namespace; only its own can configure it"
     if (service := objects.service(key)) is None:
-        return f"Service {key} is not found"
-    why = table.why_no_listener(service) if routes else ""
-    return why and f"Service {key} {why}"
+        return "is not found"
+    return table.why_no_listener(service) if routes else ""
 
 
 def _parent(objects: Objects, route: HttpRoute, ref: Reference, key: str) -> list[Verdict]:
@@ -178,19 +271,19 @@ def _parent(objects: Objects, route: HttpRoute, ref: Reference, key: str) -> lis
         )
     why = _why_not_parent(objects, route.metadata.namespace, key, routes=True)
     if why or service is None:
-        return [_refused("NoMatchingParent", why), resolved]
+        return [_refused("NoMatchingParent", f"{named(key, ref.name)} {why}"), resolved]
     tcp = (each for each in service.spec.ports if each.port in parts.tcp_ports(service))
     ports = [each for each in tcp if table.attaches(ref, service, each)]
     if not ports:
-        return [_refused("NoMatchingParent", f"Service {key} {_NOT_HTTP}"), resolved]
-    others = objects.oldest_first(VIRTUAL_SERVICE.kind, key)
-    if others and any(table.takes_routes(service, each) for each in ports):
-        why = f"VirtualService {others[0].metadata.name} holds for {key}"
+        return [_refused("NoMatchingParent", f"{named(key, ref.name)} {_NOT_HTTP}"), resolved]
+    holders = [table.virtual_service_of(objects, service, each) for each in ports]
+    if holders[0] and all(holders):
+        why = f"VirtualService {holders[0][0].metadata.name} holds for {named(key, ref.name)}"
         return [_refused("Conflicted", why), resolved]
     dropped = "; ".join(f"Dropped Rule {n}: {why}" for n, why in sorted(found.invalid.items()))
     if not dropped:
         return [_ACCEPTED, resolved]
     unsupported = _refused("UnsupportedValue", dropped)
-    if len(found.invalid) == len(route.spec.rules):
+    if found.is_void(len(route.spec.rules)):
         return [unsupported, resolved]
     return [_ACCEPTED, resolved, unsupported._replace(type="PartiallyInvalid", holds=True)]

@@ -13,12 +13,12 @@ from wherry.api import mesh
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta, Pod, View
 
-NETWORKING: Final = "networking.istio.io"
-SECURITY: Final = "security.istio.io"
-VIRTUAL_SERVICE: Final = Kind(NETWORKING, "v1", "VirtualService", "virtualservices")
-DESTINATION_RULE: Final = Kind(NETWORKING, "v1", "DestinationRule", "destinationrules")
-PEER_AUTHENTICATION: Final = Kind(SECURITY, "v1", "PeerAuthentication", "peerauthentications")
-AUTHORIZATION_POLICY: Final = Kind(SECURITY, "v1", "AuthorizationPolicy", "authorizationpolicies")
+NETWORKING: Final = mesh.NETWORKING
+SECURITY: Final = mesh.SECURITY
+VIRTUAL_SERVICE: Final = mesh.VIRTUAL_SERVICE
+DESTINATION_RULE: Final = mesh.DESTINATION_RULE
+PEER_AUTHENTICATION: Final = mesh.PEER_AUTHENTICATION
+AUTHORIZATION_POLICY: Final = mesh.AUTHORIZATION_POLICY
 ROOT_NAMESPACE: Final = "istio-system"
 """Its policies hold in the whole mesh."""
 

@@ -30,6 +30,9 @@ rules:
       - destinationrules.networking.istio.io
       - peerauthentications.security.istio.io
       - authorizationpolicies.security.istio.io
+      - wherry-mesh-httproutes
+      - wherry-mesh-advice
+      - wherry-mesh-dry-run
     verbs: [get, create, patch, delete]
   - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles], resourceNames: ["wherry:mesh"], verbs: [get]}
 ---

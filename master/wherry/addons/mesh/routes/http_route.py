@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from wherry.addons.mesh.objects import Objects
+from wherry.addons.mesh.objects import Objects, reference_key
 from wherry.addons.mesh.routes import parts
 from wherry.addons.mesh.routes.parts import Target, Translation
 from wherry.addons.mesh.views import Strict
@@ -26,7 +26,6 @@ from wherry.api.gateway import (
     UrlModifier,
     Value,
 )
-from wherry.api.kinds import SERVICE
 from wherry.xds.resource import Json
 
 _FAILURE: Final = {"direct_response": {"status": 500}}
@@ -78,8 +77,8 @@ def precedence(route: Json) -> tuple[int, ...]:
 
 
 def _cluster(objects: Objects, found: Translation, namespace: str, ref: BackendRef) -> str:
-    if ref.is_a(SERVICE):
-        return found.cluster(objects, Target(f"{ref.namespace or namespace}/{ref.name}", ref.port))
+    if key := reference_key(ref, namespace):
+        return found.cluster(objects, Target(key, ref.port), ref.name)
     found.unresolved.append(f"{ref.kind} {ref.name} is not a Service")
     return parts.UNRESOLVED
 
@@ -162,7 +161,7 @@ def _headers(filters: Sequence[Filter]) -> Json:
 
 
 def _modifier(side: str, of: HeaderModifier) -> Json:
-    set_, add = ([(each.name, each.value) for each in given] for given in (of.set, of.add))
+    set_, add = ([(e.name, parts.literal(e.value)) for e in given] for given in (of.set, of.add))
     return parts.header_changes(side, set_, add, of.remove)
 
 

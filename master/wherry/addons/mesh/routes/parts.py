@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 import re2
 
 from wherry.addons.mesh.envoy import REPEATABLE, RETRY_HEADER
-from wherry.addons.mesh.objects import Objects
+from wherry.addons.mesh.objects import Objects, named
 from wherry.addons.mesh.views import DESTINATION_RULE, DestinationRule
 from wherry.api.duration import parse_duration
 from wherry.api.kinds import Kind
@@ -20,7 +20,7 @@ UNRESOLVED: Final = "unresolved"
 """A cluster that does not exist, for the share of a destination that does not."""
 SAFE_RETRIES: Final = "connect-failure,refused-stream,reset-before-request,retriable-headers"
 """Failures after which no application has seen the request."""
-_TOKEN: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}")
+FIELD_NAME: Final = "[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}"
 _LONGEST_S: Final = 365 * 86400
 
 
@@ -61,8 +61,12 @@ class Translation:
     invalid: dict[int, str] = field(default_factory=dict)
     unresolved: list[str] = field(default_factory=list)
 
-    def cluster(self, objects: Objects, target: Target) -> str:
-        """Return the cluster of a destination; take note if there is none."""
+    def is_void(self, rules: int) -> bool:
+        """Tell whether all of the object's rules are invalid: it is then not accepted, and unused."""
+        return 0 < rules == len(self.invalid)
+
+    def cluster(self, objects: Objects, target: Target, written: str = "") -> str:
+        """Return the cluster of a destination, which is `written` so; take note if there is none."""
         service, rule = objects.service(target.service), destination_rule(objects, target.service)
         if service is None:
             why = "is not found"
@@ -76,7 +80,8 @@ class Translation:
             why = f"has no DestinationRule with the subset {target.subset}"
         else:
             return str(target)
-        self.unresolved.append(f"Service {target.service} {why}")
+        name = named(target.service, written or target.service.partition("/")[2])
+        self.unresolved.append(f"{name} {why}")
         return UNRESOLVED
 
 
@@ -167,7 +172,7 @@ def token(name: str) -> str:
     Raises:
         ValueError: HTTP does not allow it.
     """
-    if not _TOKEN.fullmatch(name):
+    if not re.fullmatch(FIELD_NAME, name):
         raise ValueError(f"{name[:80]!r} is not the name of a header or parameter")
     return name
 
@@ -183,17 +188,24 @@ def line(text: str) -> str:
     return text
 
 
+def literal(text: str) -> str:
+    """Return the format string that gives this text."""
+    return text.replace("%", "%%")
+
+
 def header_changes(
     side: str, set_: Iterable[tuple[str, str]], add: Iterable[tuple[str, str]], remove: list[str]
 ) -> Json:
     """Return the fields that change the headers of a `request` or a `response`.
+
+    Values are Envoy's format strings; see `literal`.
 
     Raises:
         ValueError: a name or a value is not allowed.
     """
     added = [
         {
-            "header": {"key": _changeable(name), "value": line(value).replace("%", "%%")},
+            "header": {"key": _changeable(name), "value": line(value)},
             "append_action": how,
             "keep_empty_value": True,
         }

@@ -1,14 +1,14 @@
 """Which objects give a port of a Service its routes. Pure.
 
 The oldest VirtualService comes before HTTPRoutes, which are merged. A request that no rule matches
-gets 404. A port that is declared as nothing counts as HTTP if it is the Service's only one and has
-routes, or if an HTTPRoute names it.
+gets 404. An object none of whose rules is valid is left out. A port that is declared as nothing counts
+as HTTP if it is the Service's only one and has routes, or if an HTTPRoute names it.
 """
 
 from wherry.addons.mesh import envoy
 from wherry.addons.mesh.objects import Objects, service_parents
 from wherry.addons.mesh.routes import http_route, parts, virtual_service
-from wherry.addons.mesh.views import VIRTUAL_SERVICE
+from wherry.addons.mesh.views import VIRTUAL_SERVICE, Config
 from wherry.api.gateway import HTTP_ROUTE, Reference
 from wherry.api.objects import Service
 from wherry.api.objects.service import ServicePort
@@ -27,28 +27,42 @@ def why_no_listener(service: Service) -> str:
 def attaches(ref: Reference, service: Service, port: ServicePort) -> bool:
     """Tell whether a route with this parent is for the port; without a number or name, by `takes_routes`."""
     if ref.port or ref.section_name:
-        return ref.port in (0, port.port) and ref.section_name in ("", port.name)
+        is_named = ref.port in (0, port.port) and ref.section_name in ("", port.name)
+        return is_named and not envoy.is_opaque(port)
     return takes_routes(service, port)
 
 
 def takes_routes(service: Service, port: ServicePort) -> bool:
     """Tell whether routes for a whole Service are for this port."""
-    return envoy.is_http(port) or (len(service.spec.ports) == 1 and not port.app_protocol)
+    undeclared = not port.app_protocol and not envoy.is_opaque(port)
+    return envoy.is_http(port) or (len(service.spec.ports) == 1 and undeclared)
+
+
+def virtual_service_of(
+    objects: Objects, service: Service, port: ServicePort
+) -> tuple[Config, parts.Translation] | None:
+    """Return the VirtualService that holds for a port, and its routes."""
+    if takes_routes(service, port):
+        for each in objects.oldest_first(VIRTUAL_SERVICE.kind, service.metadata.key):
+            found = virtual_service.translate(objects, each, port.port)
+            if not found.is_void(len(each.spec.http)):
+                return each, found
+    return None
 
 
 def routes(objects: Objects, service: Service, port: ServicePort) -> list[Json] | None:
     """Return the port's routes in the order in which they are tried; None if it is plain TCP."""
     key = service.metadata.key
-    if takes_routes(service, port) and (found := objects.oldest_first(VIRTUAL_SERVICE.kind, key)):
-        return virtual_service.translate(objects, found[0], port.port).routes
+    if holder := virtual_service_of(objects, service, port):
+        return holder[1].routes
     attached = [
-        route
+        found
         for route in objects.oldest_first(HTTP_ROUTE.kind, key)
         if any(of == key and attaches(ref, service, port) for ref, of in service_parents(route))
+        and not (found := http_route.translate(objects, route)).is_void(len(route.spec.rules))
     ]
     if attached:
-        merged = (one for each in attached for one in http_route.translate(objects, each).routes)
-        return sorted(merged, key=http_route.precedence)
+        return sorted((one for each in attached for one in each.routes), key=http_route.precedence)
     if not envoy.is_http(port):
         return None
     action = parts.action([{"name": str(parts.Target(key, port.port)), "weight": 1}])

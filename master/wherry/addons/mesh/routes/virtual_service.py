@@ -1,5 +1,8 @@
 """Translates a VirtualService. Rules keep their order; one that is invalid answers 500. Pure."""
 
+import re
+from typing import Final
+
 from wherry.addons.mesh.objects import Objects, service_key
 from wherry.addons.mesh.routes import parts
 from wherry.addons.mesh.routes.parts import Target, Translation
@@ -17,6 +20,19 @@ from wherry.addons.mesh.views import (
 )
 from wherry.xds.resource import Json, typed
 
+AUTHORITY: Final = ("host", ":authority")
+_VARIABLE: Final = (
+    "(REQ|RESP)[(]:?[-_A-Za-z0-9]{1,256}([?]:?[-_A-Za-z0-9]{1,256})?[)]"
+    "|START_TIME|HOSTNAME|PROTOCOL|RESPONSE_CODE|RESPONSE_FLAGS|UPSTREAM_HOST"
+    "|(DOWNSTREAM|UPSTREAM)_(LOCAL|REMOTE)_(ADDRESS|ADDRESS_WITHOUT_PORT|PORT)"
+)
+FORMAT: Final = f"([^%]|%%|%({_VARIABLE})%)*"
+"""A header's value with those of Envoy's variables that are served.
+
+Envoy refuses a whole route table for a variable that it does not know. Others that it knows would
+send the environment or the files of the caller's sidecar to whoever wrote the route.
+"""
+
 
 def translate(objects: Objects, config: Config, port: int) -> Translation:
     """Return the routes for requests to that port of the VirtualService's hosts."""
@@ -31,8 +47,11 @@ def translate(objects: Objects, config: Config, port: int) -> Translation:
         if not matches:
             continue
         try:
-            targets = [_target(objects, config, each.destination, port) for each in rule.route]
-            what = _handling(rule, [found.cluster(objects, each) for each in targets])
+            clusters = [
+                found.cluster(objects, _target(objects, config, to, port), to.host)
+                for to in (each.destination for each in rule.route)
+            ]
+            what = _handling(rule, clusters)
         except ValueError as error:
             found.invalid[index] = str(error)
             what = {"direct_response": {"status": 500}}
@@ -82,21 +101,25 @@ def _text(given: StringMatch) -> Json:
 
 
 def _handling(rule: HttpRule, clusters: list[str]) -> Json:
+    rewrite = _authority(rule.headers)
+    if rule.rewrite:
+        new = {"prefix_rewrite": rule.rewrite.uri, "host_rewrite_literal": rule.rewrite.authority}
+        rewrite |= {key: parts.line(value) for key, value in new.items() if value}
+    # As in Istio, the rule's host comes before that of its only destination.
+    own_host = len(clusters) > 1 or "host_rewrite_literal" not in rewrite
     shares = [
         {"name": cluster, "weight": each.weight or 1, **_headers(each.headers)}
+        | (_authority(each.headers) if own_host else {})
         for cluster, each in zip(clusters, rule.route, strict=True)
         if each.weight or len(clusters) == 1
     ]
     if not shares:
         raise ValueError("all destinations have the weight 0")
-    action = parts.action(shares)
+    action = parts.action(shares) | rewrite
     if rule.timeout:
         action["timeout"] = parts.seconds(rule.timeout)
     if rule.retries:
         action["retry_policy"] = _retries(rule.retries)
-    if rule.rewrite:
-        new = {"prefix_rewrite": rule.rewrite.uri, "host_rewrite_literal": rule.rewrite.authority}
-        action |= {key: parts.line(value) for key, value in new.items() if value}
     faults = {"typed_per_filter_config": {"fault": _fault(rule.fault)}} if rule.fault else {}
     return {"route": action, **faults, **_headers(rule.headers)}
 
@@ -104,8 +127,25 @@ def _handling(rule: HttpRule, clusters: list[str]) -> Json:
 def _headers(given: Headers) -> Json:
     found: Json = {}
     for side, of in (("request", given.request), ("response", given.response)):
-        found |= parts.header_changes(side, of.set.items(), of.add.items(), of.remove)
+        apart = AUTHORITY if side == "request" else ()
+        set_, add = (
+            [(name, _format(value)) for name, value in each.items() if name.lower() not in apart]
+            for each in (of.set, of.add)
+        )
+        found |= parts.header_changes(side, set_, add, of.remove)
     return found
+
+
+def _format(value: str) -> str:
+    """Admission refuses a value that is no such format; a stored one is sent as it is."""
+    return value if re.fullmatch(FORMAT, value) else parts.literal(value)
+
+
+def _authority(given: Headers) -> Json:
+    """Envoy changes the header Host only by a rewrite; `set` comes before `add`."""
+    changes = (*given.request.set.items(), *given.request.add.items())
+    host = next((value for name, value in changes if name.lower() in AUTHORITY), "")
+    return {"host_rewrite_literal": parts.line(host)} if host else {}
 
 
 def _retries(given: Retries) -> Json | None:

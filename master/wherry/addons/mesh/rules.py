@@ -1,0 +1,356 @@
+"""The rules for values in routes and policies, as CEL. `definitions.py` enforces them. Pure.
+
+A rule is here for one of two reasons: Istio's validation refuses the value (its
+`pkg/config/validation`, `pkg/config/security`, and the rules in its definitions), or Pilot could not
+translate it. Pilot keeps its own checks for the objects that were stored before a rule.
+"""
+
+import json
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Final, NamedTuple
+
+from wherry.addons.mesh.routes.parts import FIELD_NAME
+from wherry.addons.mesh.routes.virtual_service import AUTHORITY, FORMAT
+from wherry.addons.mesh.views import (
+    AUTHORIZATION_POLICY,
+    DESTINATION_RULE,
+    PEER_AUTHENTICATION,
+    VIRTUAL_SERVICE,
+)
+from wherry.api.kinds import Kind
+
+KEYS: Final = "{}"
+"""Ends the path of a map's keys."""
+
+
+class Rule(NamedTuple):
+    """One rule.
+
+    Attributes:
+        name: Of its variable in the admission policy.
+        paths: A regular expression for the end of the paths that it is for; see `definitions._collect`.
+        holds: CEL about `self`, the value there.
+        message: Follows the path, and the value if that is a string.
+    """
+
+    name: str
+    paths: str
+    holds: str
+    message: str
+
+
+def quoted(text: str) -> str:
+    """Return a string literal of CEL."""
+    return json.dumps(text)
+
+
+def _fits(pattern: str, value: str = "self") -> str:
+    return f"{value}.matches({quoted(f'^({pattern})$')})"
+
+
+def _has_any(*fields: str, of: str = "self") -> str:
+    return f"({' || '.join(f'has({of}.{each})' for each in fields)})"
+
+
+def _compiles(regex: str) -> str:
+    """CEL cannot catch the error of `find`, so that error is the message for a wrong syntax."""
+    return f"''.find({regex}) == ''"
+
+
+_LABELS: Final = r"\.(matchLabels|labels)"
+_LABEL_RULES: Final = (
+    Rule(
+        "labelKeys",
+        _LABELS + r"\{\}",
+        "!format.qualifiedName().validate(self).hasValue()",
+        "is not the key of a label; labels take no wildcard",
+    ),
+    Rule(
+        "labelValues",
+        _LABELS + r"\.\*",
+        "!format.labelValue().validate(self).hasValue()",
+        "is not the value of a label; labels take no wildcard",
+    ),
+    Rule("labelCount", _LABELS, "size(self) <= 4096", "has more than 4096 labels"),
+)
+_PORT: Final = f"{_fits('[0-9]{1,5}')} && int(self) > 0 && int(self) < 65536"
+_NOT_A_PORT: Final = "is not a port from 1 to 65535"
+
+_PEER_AUTHENTICATION: Final = (
+    *_LABEL_RULES,
+    Rule(
+        "portsNeedSelector",
+        "^spec",
+        "!has(self.portLevelMtls) || size(self.?selector.?matchLabels.orValue({})) > 0",
+        "has portLevelMtls, which needs a selector",
+    ),
+    Rule("somePort", "portLevelMtls", "size(self) > 0", "needs at least one port"),
+    Rule("ports", r"portLevelMtls\{\}", f"{_PORT} && !self.startsWith('0')", _NOT_A_PORT),
+)
+
+
+def _of_field_and_condition(rule: Rule, *keys: str) -> tuple[Rule, Rule]:
+    """Return a rule for the values of a field, and the same for those of `when` with these keys."""
+    values = "(self.?values.orValue([]) + self.?notValues.orValue([]))"
+    holds = f"!(self.key in {list(keys)}) || {values}.all(x, {rule.holds.replace('self', 'x')})"
+    message = f"has a value for {' or '.join(keys)} that {rule.message}"
+    return rule, Rule(f"{rule.name}InConditions", r"when\[\]", holds, message)
+
+
+_AUTHORIZATION_POLICY: Final = (
+    *_LABEL_RULES,
+    Rule(
+        "denyNeedsRules",
+        "^spec",
+        "self.?action.orValue('') != 'DENY' || size(self.?rules.orValue([])) > 0",
+        "has the action DENY and no rules, so it would deny nothing; rules: [{}] denies everything",
+    ),
+    Rule("lengths", r"\.(rules|from)", "size(self) <= 512", "has more than 512 items"),
+    *_of_field_and_condition(
+        Rule(
+            "addresses",
+            r"[iI]pBlocks\[\]",
+            "(self.contains('/') ? isCIDR(self) : isIP(self))",
+            "is neither an IP address nor a CIDR",
+        ),
+        "source.ip",
+        "destination.ip",
+    ),
+    *_of_field_and_condition(
+        Rule("ports", r"[pP]orts\[\]", _PORT, _NOT_A_PORT), "destination.port"
+    ),
+    *_of_field_and_condition(
+        Rule(
+            "principals",
+            r"[pP]rincipals\[\]",
+            "!self.startsWith('spiffe://')",
+            "must be written without spiffe://",
+        ),
+        "source.principal",
+    ),
+    *_of_field_and_condition(
+        Rule(
+            "namespaces",
+            r"[nN]amespaces\[\]",
+            _fits("[-a-z0-9*]{1,64}"),
+            "is not the name of a namespace",
+        ),
+        "source.namespace",
+    ),
+    Rule(
+        "accounts",
+        r"[sS]erviceAccounts\[\]",
+        f"{_fits('([^*/]+/)?[^*/]+')} && size(self) <= 320",
+        "is not NAME or NAMESPACE/NAME, without a wildcard and of at most 320 characters",
+    ),
+    Rule("accountCount", "[sS]erviceAccounts", "size(self) <= 16", "has more than 16 items"),
+    Rule(
+        "accountsAlone",
+        r"\.source",
+        f"!({_has_any('serviceAccounts', 'notServiceAccounts')}"
+        f" && {_has_any('principals', 'notPrincipals', 'namespaces', 'notNamespaces')})",
+        "cannot have serviceAccounts beside principals or namespaces; write NAMESPACE/NAME",
+    ),
+    Rule("conditions", r"when\[\]", _has_any("values", "notValues"), "needs values or notValues"),
+)
+
+_HTTP_FIELDS: Final = ("hosts", "notHosts", "methods", "notMethods", "paths", "notPaths")
+_ON_HEADER: Final = "rule.?when.orValue([]).exists(w, w.key.startsWith('request.'))"
+WARNINGS: Final = (
+    Rule(
+        "denyWithoutPorts",
+        "^spec",
+        "self.?action.orValue('') != 'DENY' || self.?rules.orValue([]).all(rule,"
+        " rule.?when.orValue([]).exists(w, w.key == 'destination.port')"
+        f" || (has(rule.to) ? rule.to.all(to, {_has_any('ports', 'notPorts', of='to.operation')}"
+        f" || !({_has_any(*_HTTP_FIELDS, of='to.operation')} || {_ON_HEADER})) : !{_ON_HEADER}))",
+        "has a DENY rule with a host, method, path or header but no ports, which also closes "
+        "connections to all ports that are not declared as HTTP; give it ports",
+    ),
+)
+"""For AuthorizationPolicies, which are stored all the same."""
+
+_DNS_LABEL: Final = "[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
+_HOST: Final = Rule(
+    "hosts",
+    r"\.host|\.hosts\[\]",
+    _fits(f"{_DNS_LABEL}([.]{_DNS_LABEL}[.]svc([.](cluster|clusterset)[.]local[.]?)?)?"),
+    "is not NAME, NAME.NAMESPACE.svc, or that with .cluster.local or .clusterset.local",
+)
+_DESTINATION_RULE: Final = (
+    _HOST,
+    *_LABEL_RULES,
+    Rule("policies", "trafficPolicy", "size(self) > 0", "needs loadBalancer or tls"),
+    Rule(
+        "subsets",
+        r"\.subsets",
+        "size(self.map(x, x.name).distinct()) == size(self)",
+        "has two subsets of one name",
+    ),
+)
+
+_LINE: Final = _fits(r"[^\x00-\x08\x0a-\x1f\x7f]*")
+_NOT_A_LINE: Final = "has a control character"
+_NOT_A_NAME: Final = "is not the name of a header or parameter"
+_CHANGEABLE: Final = f"{_fits(FIELD_NAME)} && self.lowerAscii() != 'host'"
+_NOT_CHANGEABLE: Final = "is not the name of a header that can be changed here"
+_MATCHES: Final = r"\.method|\.authority|(\.headers|withoutHeaders|queryParams)\.\*"
+_HOSTS_SET: Final = " + ".join(
+    f"size(self.?headers.?request.?{how}.orValue({{}}).filter(x, x.lowerAscii() in {list(AUTHORITY)}))"
+    for how in ("set", "add")
+)
+_STATUSES: Final = "|".join(str(each.value) for each in HTTPStatus)
+_VIRTUAL_SERVICE: Final = (
+    _HOST,
+    Rule("hostsOnce", r"\.hosts", "size(self.distinct()) == size(self)", "has a host twice"),
+    Rule("http", "^spec", "has(self.http)", "needs http"),
+    Rule("routes", r"http\[\]", "has(self.route)", "needs a route"),
+    Rule(
+        "weights",
+        r"\.route",
+        "size(self) == 1 || self.exists(x, x.?weight.orValue(0) > 0)",
+        "has several destinations, and none with a weight",
+    ),
+    Rule(
+        "oneMatch",
+        rf"match\[\](\.uri|{_MATCHES})",
+        "size(self) <= 1",
+        "has more than one of exact, prefix and regex",
+    ),
+    Rule("prefixes", rf"({_MATCHES})\.prefix", "self != ''", "is an empty prefix"),
+    Rule(
+        "regexes",
+        r"\.regex",
+        f"self != '' && size(bytes(self)) <= 1024 && {_compiles('self')}",
+        "is not a regular expression of 1 to 1024 bytes",
+    ),
+    Rule(
+        "matchedNames",
+        r"(\.headers|withoutHeaders|queryParams)\{\}",
+        _fits(FIELD_NAME),
+        _NOT_A_NAME,
+    ),
+    Rule(
+        "requestNames",
+        r"request\.(set|add)\{\}",
+        f"{_fits(FIELD_NAME)} || self.lowerAscii() == ':authority'",
+        _NOT_CHANGEABLE,
+    ),
+    Rule("otherNames", r"response\.(set|add)\{\}|remove\[\]", _CHANGEABLE, _NOT_CHANGEABLE),
+    Rule("lines", r"\.(set|add)\.\*|rewrite\.(uri|authority)", _LINE, _NOT_A_LINE),
+    Rule(
+        "variables",
+        r"\.(set|add)\.\*",
+        f"!self.contains('%') || {_fits(FORMAT)}",
+        "has a % that is neither written as %% nor part of a variable that the mesh serves, "
+        "such as %REQ(NAME)%",
+    ),
+    Rule(
+        "headerCount",
+        r"headers\.(request|response)",
+        "size(self.?set.orValue({})) + size(self.?add.orValue({})) <= 1000",
+        "changes more than 1000 headers",
+    ),
+    Rule(
+        "oneAuthority",
+        r"http\[\]",
+        f"{_HOSTS_SET} + (self.?rewrite.?authority.hasValue() ? 1 : 0) <= 1",
+        "sets the host more than once, in rewrite.authority and headers.request",
+    ),
+    Rule(
+        "durations",
+        r"\.(timeout|perTryTimeout|fixedDelay)",
+        "duration(self) >= duration('1ms') && duration(self) <= duration('8760h') && "
+        + _fits("[0-9]+([.][0-9]{1,3})?s", "string(duration(self))"),
+        "is not a whole number of milliseconds from 1ms to a year; leave it out for none",
+    ),
+    Rule(
+        "attempts",
+        r"\.retries",
+        f"self.?attempts.orValue(0) > 0 || !{_has_any('perTryTimeout', 'retryOn')}",
+        "has perTryTimeout or retryOn, which need attempts above 0",
+    ),
+    Rule(
+        "retryOn",
+        r"\.retryOn",
+        f"self.split(',').all(x, {_fits(f'5xx|[a-z][-a-z4]*|{_STATUSES}', 'x')})",
+        "has a space, or a number that is no HTTP status",
+    ),
+    Rule(
+        "percentages",
+        r"percentage\.value",
+        "double(self) == 0.0 || double(self) >= 0.0001",
+        "is neither 0 nor at least 0.0001",
+    ),
+)
+
+RULES: Final[Mapping[Kind, tuple[Rule, ...]]] = {
+    VIRTUAL_SERVICE: _VIRTUAL_SERVICE,
+    DESTINATION_RULE: _DESTINATION_RULE,
+    PEER_AUTHENTICATION: _PEER_AUTHENTICATION,
+    AUTHORIZATION_POLICY: _AUTHORIZATION_POLICY,
+}
+
+HAS_SERVICE_PARENT: Final = (
+    "object.spec.?parentRefs.orValue([]).exists(p,"
+    " p.?group.orValue('-') + '/' + p.?kind.orValue('')"
+    " in ['/Service', 'core/Service', 'multicluster.x-k8s.io/ServiceImport'])"
+)
+_NOT_SERVED: Final = "is not served for a route whose parent is a Service"
+_MODIFIERS: Final = ["RequestHeaderModifier", "ResponseHeaderModifier"]
+_IS_REGEX: Final = "self.?type.orValue('') == 'RegularExpression'"
+HTTP_ROUTE: Final = (
+    Rule(
+        "filters",
+        r"rules\[\]\.filters\[\]\.type",
+        f"self in {[*_MODIFIERS, 'RequestRedirect', 'URLRewrite']}",
+        _NOT_SERVED,
+    ),
+    Rule(
+        "backendFilters",
+        r"backendRefs\[\]\.filters\[\]\.type",
+        f"self in {_MODIFIERS}",
+        _NOT_SERVED,
+    ),
+    Rule("sessions", "sessionPersistence", "false", _NOT_SERVED),
+    Rule(
+        "regexes",
+        r"matches\[\]\.(path|headers\[\]|queryParams\[\])",
+        f"!({_IS_REGEX}) || {_compiles('self.value')}",
+        "is not a regular expression",
+    ),
+    Rule(
+        "paths",
+        r"matches\[\]\.path",
+        f"{_IS_REGEX} || {_fits('/[^?#]*', 'self.value')}",
+        "is not a path: it has a ? or a #",
+    ),
+    Rule("matchedNames", r"(headers|queryParams)\[\]\.name", _fits(FIELD_NAME), _NOT_A_NAME),
+    Rule("changedNames", r"(set|add)\[\]\.name|remove\[\]", _CHANGEABLE, _NOT_CHANGEABLE),
+    Rule("lines", r"((set|add)\[\]|path)\.value|path\.replace\w+", _LINE, _NOT_A_LINE),
+    Rule(
+        "prefixes",
+        r"rules\[\]",
+        "self.?matches.orValue([]).all(m, m.?path.?type.orValue('PathPrefix') == 'PathPrefix')"
+        " || self.?filters.orValue([]).all(f,"
+        " f.?urlRewrite.?path.or(f.?requestRedirect.?path).orValue({'replaceFullPath': ''})"
+        ".exists(x, x == 'replaceFullPath'))",
+        "has replacePrefixMatch, which needs matches of the type PathPrefix",
+    ),
+    Rule("timeouts", r"timeouts\.\*", "duration(self) <= duration('8760h')", "is more than a year"),
+    Rule(
+        "retries",
+        r"\.retry",
+        "self.all(x, x in ['attempts', 'codes', 'backoff'])"
+        " && type(self.?attempts.orValue(0)) == int"
+        " && self.?attempts.orValue(0) >= 0 && self.?attempts.orValue(0) <= 100"
+        " && type(self.?codes.orValue([])) == list"
+        " && self.?codes.orValue([]).all(x, type(x) == int && x >= 400 && x <= 599)"
+        " && type(self.?backoff.orValue('')) == string && "
+        + _fits("([0-9]{1,5}(h|m|s|ms)){1,4}", "self.?backoff.orValue('0s')")
+        + " && duration(self.?backoff.orValue('0s')) <= duration('8760h')",
+        "takes attempts from 0 to 100, codes from 400 to 599, and a backoff such as 25ms",
+    ),
+)
+"""For HTTPRoutes with `HAS_SERVICE_PARENT`."""
