@@ -46,6 +46,7 @@ def quoted(text: str) -> str:
 
 
 def _fits(pattern: str, value: str = "self") -> str:
+    """Each call compiles the pattern, which takes milliseconds with a count such as {1,256}."""
     return f"{value}.matches({quoted(f'^({pattern})$')})"
 
 
@@ -54,8 +55,8 @@ def _has_any(*fields: str, of: str = "self") -> str:
 
 
 def _compiles(regex: str) -> str:
-    """CEL cannot catch the error of `find`, so that error is the message for a wrong syntax."""
-    return f"''.find({regex}) == ''"
+    """CEL cannot catch the error of `matches`, so that error is the message for a wrong syntax."""
+    return f"''.matches({regex}) in [true, false]"
 
 
 _LABELS: Final = r"\.(matchLabels|labels)"
@@ -133,7 +134,7 @@ _AUTHORIZATION_POLICY: Final = (
         Rule(
             "namespaces",
             r"[nN]amespaces\[\]",
-            _fits("[-a-z0-9*]{1,64}"),
+            f"{_fits('[-a-z0-9*]+')} && size(self) <= 64",
             "is not the name of a namespace",
         ),
         "source.namespace",
@@ -171,11 +172,12 @@ WARNINGS: Final = (
 )
 """For AuthorizationPolicies, which are stored all the same."""
 
-_DNS_LABEL: Final = "[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
+_DNS_LABEL: Final = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _HOST: Final = Rule(
     "hosts",
     r"\.host|\.hosts\[\]",
-    _fits(f"{_DNS_LABEL}([.]{_DNS_LABEL}[.]svc([.](cluster|clusterset)[.]local[.]?)?)?"),
+    _fits(f"{_DNS_LABEL}([.]{_DNS_LABEL}[.]svc([.](cluster|clusterset)[.]local[.]?)?)?")
+    + " && self.split('.').all(x, size(x) < 64)",
     "is not NAME, NAME.NAMESPACE.svc, or that with .cluster.local or .clusterset.local",
 )
 _DESTINATION_RULE: Final = (
@@ -192,8 +194,9 @@ _DESTINATION_RULE: Final = (
 
 _LINE: Final = _fits(r"[^\x00-\x08\x0a-\x1f\x7f]*")
 _NOT_A_LINE: Final = "has a control character"
+_NAME: Final = f"({_fits(FIELD_NAME)} && size(self) <= 256)"
 _NOT_A_NAME: Final = "is not the name of a header or parameter"
-_CHANGEABLE: Final = f"{_fits(FIELD_NAME)} && self.lowerAscii() != 'host'"
+_CHANGEABLE: Final = f"{_NAME} && self.lowerAscii() != 'host'"
 _NOT_CHANGEABLE: Final = "is not the name of a header that can be changed here"
 _MATCHES: Final = r"\.method|\.authority|(\.headers|withoutHeaders|queryParams)\.\*"
 _HOSTS_SET: Final = " + ".join(
@@ -228,13 +231,13 @@ _VIRTUAL_SERVICE: Final = (
     Rule(
         "matchedNames",
         r"(\.headers|withoutHeaders|queryParams)\{\}",
-        _fits(FIELD_NAME),
+        _NAME,
         _NOT_A_NAME,
     ),
     Rule(
         "requestNames",
         r"request\.(set|add)\{\}",
-        f"{_fits(FIELD_NAME)} || self.lowerAscii() == ':authority'",
+        f"{_NAME} || self.lowerAscii() == ':authority'",
         _NOT_CHANGEABLE,
     ),
     Rule("otherNames", r"response\.(set|add)\{\}|remove\[\]", _CHANGEABLE, _NOT_CHANGEABLE),
@@ -326,7 +329,7 @@ HTTP_ROUTE: Final = (
         f"{_IS_REGEX} || {_fits('/[^?#]*', 'self.value')}",
         "is not a path: it has a ? or a #",
     ),
-    Rule("matchedNames", r"(headers|queryParams)\[\]\.name", _fits(FIELD_NAME), _NOT_A_NAME),
+    Rule("matchedNames", r"(headers|queryParams)\[\]\.name", _NAME, _NOT_A_NAME),
     Rule("changedNames", r"(set|add)\[\]\.name|remove\[\]", _CHANGEABLE, _NOT_CHANGEABLE),
     Rule("lines", r"((set|add)\[\]|path)\.value|path\.replace\w+", _LINE, _NOT_A_LINE),
     Rule(

@@ -20,7 +20,7 @@ UNRESOLVED: Final = "unresolved"
 """A cluster that does not exist, for the share of a destination that does not."""
 SAFE_RETRIES: Final = "connect-failure,refused-stream,reset-before-request,retriable-headers"
 """Failures after which no application has seen the request."""
-FIELD_NAME: Final = "[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}"
+FIELD_NAME: Final = "[-!#$%&'*+.^_`|~0-9A-Za-z]+"
 _LONGEST_S: Final = 365 * 86400
 
 
@@ -172,7 +172,7 @@ def token(name: str) -> str:
     Raises:
         ValueError: HTTP does not allow it.
     """
-    if not re.fullmatch(FIELD_NAME, name):
+    if not re.fullmatch(FIELD_NAME, name) or len(name) > 256:
         raise ValueError(f"{name[:80]!r} is not the name of a header or parameter")
     return name
 

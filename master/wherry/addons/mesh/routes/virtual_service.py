@@ -22,7 +22,7 @@ from wherry.xds.resource import Json, typed
 
 AUTHORITY: Final = ("host", ":authority")
 _VARIABLE: Final = (
-    "(REQ|RESP)[(]:?[-_A-Za-z0-9]{1,256}([?]:?[-_A-Za-z0-9]{1,256})?[)]"
+    "(REQ|RESP)[(]:?[-_A-Za-z0-9]+([?]:?[-_A-Za-z0-9]+)?[)]"
     "|START_TIME|HOSTNAME|PROTOCOL|RESPONSE_CODE|RESPONSE_FLAGS|UPSTREAM_HOST"
     "|(DOWNSTREAM|UPSTREAM)_(LOCAL|REMOTE)_(ADDRESS|ADDRESS_WITHOUT_PORT|PORT)"
 )
