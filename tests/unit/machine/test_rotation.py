@@ -190,7 +190,7 @@ def test_a_master_starts_after_a_crash_between_the_authoritys_two_files(machine:
     new, pairs = create_ca("wherry-ca", now_s=NOW), Pairs(machine.pki)
     pairs.path("ca", "crt.next").write_bytes(new.certificate + pairs.read("ca"))
     pairs.path("ca", "key").write_bytes(new.key)
-    prepare(machine, "m1", SystemClock())
+    asyncio.run(prepare(machine, "m1", SystemClock()))
     assert entries(pairs.read("ca"))[0] == new.certificate
 
 

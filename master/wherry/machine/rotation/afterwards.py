@@ -19,6 +19,7 @@ def afterwards(
     """
     data_dir, nodes = f"--data-dir {directory}", ", ".join(behind)
     tasks: list[str] = []
+    result = ""
     match credential:
         case Credential.TOKEN:
             result = f"Every master refuses the old join token. The new one is in {directory}/join.token."

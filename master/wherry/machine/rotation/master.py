@@ -15,14 +15,12 @@ import orjson
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnauthorizedError, UnavailableError, WherryError
-from wherry.api.kinds import ENDPOINTS
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine.certificates.pairs import PRIVATE, Pairs
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.server import Address, RestServer
-from wherry.machine.machine_file import addresses_of
 from wherry.machine.plan import Machine
 from wherry.machine.rotation.files import RECORD, change_master
 from wherry.machine.rotation.processes import Restart, check_flags, restart_all
@@ -33,16 +31,16 @@ from wherry.pki.certificates import issue
 from wherry.pki.request import belongs
 from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write
-from wherry.store.kv import DeleteRange, Store
+from wherry.store.kv import DeleteRange, Range, Store, prefix_end
 from wherry.system.text import read_text
 
 log = logging.getLogger(__name__)
 IDLE_S: Final = 3.0
 BUSY_S: Final = 0.5
-_LEAVE_S: Final = 15.0
-"""API servers write the Endpoints every 5 s."""
-_PROXIES_S: Final = 2.0
-"""The nodes' proxies follow the Endpoints within this time."""
+_SERVING: Final = b"/registry/masterleases/"
+"""The API servers' keys, from which they write the Service's endpoints (`serving/bootstrap.py`)."""
+_LEAVE_S: Final = 10.0
+"""API servers write the endpoints every 5 s; the rest is for the proxies of busy nodes."""
 _PROBE: Final = Subject("wherry:rotation-probe")
 
 
@@ -171,19 +169,12 @@ class MasterRotation:
     async def _leave(self) -> None:
         """Have pods use the other API servers; this one enters the Service again when it starts."""
         address, port = self._machine.host.address, self._machine.ports["secure"]
-        with suppress(WherryError, TimeoutError):
-            async with asyncio.timeout(_LEAVE_S):
-                if address not in (serving := await self._serving()) or len(serving) < 2:
-                    return
-                key = f"/registry/masterleases/{address}:{port}".encode()
+        key = _SERVING + f"{address}:{port}".encode()
+        with suppress(WherryError):
+            serving = await self._store.range(Range(_SERVING, prefix_end(_SERVING)))
+            if any(other.key != key for other in serving.kvs):
                 await self._store.txn((), [DeleteRange(key)])
-                while address in await self._serving():  # noqa: ASYNC110  # another process' work
-                    await asyncio.sleep(BUSY_S)
-            await asyncio.sleep(_PROXIES_S)
-
-    async def _serving(self) -> list[str]:
-        raw = await self._get(ENDPOINTS.path("default", "kubernetes"))
-        return list(addresses_of(orjson.loads(raw)))
+                await asyncio.sleep(_LEAVE_S)
 
     async def _check_refused(self, credential: Credential, record: _Record) -> None:
         """Ask this master's API server whether it has given up the old credential.

@@ -28,7 +28,7 @@ from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.masters.stores import RemoteStores
+from wherry.machine.masters.stores import stores_of
 from wherry.machine.rotation import objects
 from wherry.machine.rotation.afterwards import afterwards
 from wherry.machine.rotation.files import RECORD, create_credential
@@ -55,6 +55,7 @@ from wherry.store.rpc.net import Sockets
 LOOK_S: Final = 0.5
 PATIENCE_S: Final = 8.0
 """A reason to wait is printed once it has lasted this long; machines look every 3 s."""
+_USUAL_S: Final = 45.0
 _NOTICED_S: Final = 15.0
 Say = Callable[[str], None]
 
@@ -120,7 +121,7 @@ class Rotation:
                     raise ConfigError(
                         f"still waiting: {reason}\n{state.unfinished(self._directory)}"
                     )
-                if now_s - began_s >= PATIENCE_S:
+                if now_s - began_s >= (_USUAL_S if wait.usual else PATIENCE_S):
                     self._once(state, f"  waiting: {reason}")
             await asyncio.sleep(LOOK_S)
         raise ConfigError("another command has finished or aborted this rotation")
@@ -298,11 +299,9 @@ class Rotation:
 
     async def _down(self, masters: Sequence[Host]) -> set[str]:
         """Return the masters whose store does not answer, or whose API server is not ready."""
-        pairs = self._pairs
+        pairs, pki = self._pairs, self._pairs.directory
         cluster = ClusterFile(tuple(masters), read_masters(self._directory).flags)
-        tls = TlsFiles(
-            *(pairs.path("apiserver", e) for e in ("crt", "key")), pairs.path("ca", "crt")
-        )
+        tls = TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
 
         async def is_ready(master: Host) -> bool:
             try:
@@ -312,7 +311,7 @@ class Rotation:
             return True
 
         ready = await asyncio.gather(*map(is_ready, masters))
-        _, answering = await RemoteStores(tls, rng=self._rng).members(cluster)
+        _, answering = await stores_of(self._directory, tls, rng=self._rng).members(cluster)
         well = {m.name for m, is_well in zip(masters, ready, strict=True) if is_well} & answering
         return {master.name for master in masters} - well
 

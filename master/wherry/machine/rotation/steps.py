@@ -166,6 +166,8 @@ class Wait:
     """Nothing can be done now; each reason names a machine and the remedy."""
 
     reasons: tuple[str, ...]
+    usual: bool = False
+    """Machines are at work, which takes its time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +197,7 @@ def next_for_masters(
     if problems:
         return Wait(tuple(problems))
     if state.turn in pending:
-        return Wait((f"master {state.turn} takes this step; {_IF_LONG}",))
+        return Wait((f"master {state.turn} takes this step; {_IF_LONG}",), usual=True)
     if down:  # a restart beside a master that is down may cost the majority
         return Wait(tuple(_is_down(name) for name in masters if name in down))
     if not pending:
@@ -238,9 +240,8 @@ class NodeProgress:
 def next_for_nodes(state: State, nodes: Sequence[NodeProgress]) -> Wait | None:
     """Return the nodes that the step waits for, None if there are none."""
     reasons = []
-    for node in nodes:
-        if node.done == state.mark or node.name in state.skipped:
-            continue
+    pending = [n for n in nodes if n.done != state.mark and n.name not in state.skipped]
+    for node in pending:
         skip = f"or go on without it: --skip-node {node.name}"
         if not node.ready:
             reasons.append(f"node {node.name} is not Ready; start it, {skip}")
@@ -253,4 +254,5 @@ def next_for_nodes(state: State, nodes: Sequence[NodeProgress]) -> Wait | None:
             )
         else:
             reasons.append(f"node {node.name} takes this step; {_IF_LONG}, {skip}")
-    return Wait(tuple(reasons)) if reasons else None
+    usual = state.step is not Step.PREPARE and all(n.ready and not n.problem for n in pending)
+    return Wait(tuple(reasons), usual) if reasons else None
