@@ -34,15 +34,15 @@ class EtcdProcesses(Processes):
                 env={**os.environ, "ETCD_UNSUPPORTED_ARCH": "arm64"},
             )
 
-    def pinned(self, name: str, **options: float) -> EtcdStore:  # type: ignore[override]  # the same verbs
+    def pinned(self, name: str, *, timeout_s: float = 10.0) -> EtcdStore:  # type: ignore[override]  # the same verbs
         """Return a client that asks this member only."""
-        return EtcdStore([self.etcd(name)], Random(), tls=self.tls("admin"), **options)
+        return EtcdStore([self.etcd(name)], Random(), tls=self.tls("admin"), timeout_s=timeout_s)
 
-    def client(self, first: str | None = None, **options: float) -> EtcdStore:  # type: ignore[override]  # the same verbs
+    def client(self, first: str | None = None, *, timeout_s: float = 10.0) -> EtcdStore:  # type: ignore[override]  # the same verbs
         """Return a client that prefers a member."""
         names = sorted(self.names, key=lambda name: name != first)
         addresses = [self.etcd(name) for name in names]
-        return EtcdStore(addresses, Random(), tls=self.tls("admin"), **options)
+        return EtcdStore(addresses, Random(), tls=self.tls("admin"), timeout_s=timeout_s)
 
     async def member_ready(self, name: str, within_s: float = 90) -> None:
         """Wait until a member answers what takes a majority."""

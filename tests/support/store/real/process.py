@@ -191,16 +191,18 @@ class Processes:
         del self.processes[name]
         return code
 
-    def pinned(self, name: str, **options: float) -> StoreClient:
+    def pinned(self, name: str, *, timeout_s: float = 10.0) -> StoreClient:
         """Return a client that asks this member only."""
         network = Sockets(client_tls=client_context(self.tls("admin")))
-        return StoreClient([self.socket(name)], network, Random(), **options)
+        return StoreClient([self.socket(name)], network, Random(), timeout_s=timeout_s)
 
-    def client(self, first: str | None = None, **options: float) -> StoreClient:
+    def client(self, first: str | None = None, *, timeout_s: float = 10.0) -> StoreClient:
         """Return a client that prefers a member."""
         names = sorted(self.names, key=lambda name: name != first)
         network = Sockets(client_tls=client_context(self.tls("admin")))
-        return StoreClient([self.socket(name) for name in names], network, Random(), **options)
+        return StoreClient(
+            [self.socket(name) for name in names], network, Random(), timeout_s=timeout_s
+        )
 
     def log(self, name: str) -> str:
         return (self.directory / f"{name}.log").read_text()
