@@ -13,7 +13,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 
@@ -163,6 +163,25 @@ def damaged_certificate(o: Owner) -> Story:
     (o.made.data("m3") / "pki/scheduler.crt").write_text("")
     assert "restart 'wherry up'" in (yield)
     o.restart("m3")
+
+
+@state("m3's disk is full")
+def disk_full(o: Owner) -> Story:
+    store = o.made.data("m3") / "store"
+    o.made.stop("m3")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", store], check=True)
+    try:
+        o.start("m3")
+        o.well("m3")
+        o.made.shell("m3", f"fallocate -l {shutil.disk_usage(store).free - (8 << 20)} {store}/big")
+        assert "free space on the disk" in (yield)
+        (store / "big").unlink()
+        o.well("m3")
+        o.made.stop("m3")
+    finally:
+        subprocess.run(["umount", "--lazy", store], check=True)
+    shutil.rmtree(store)
+    o.start("m3")
 
 
 # -- the network
@@ -376,11 +395,11 @@ def test_the_manual_lists_these_states() -> None:
 )
 def test_a_bad_state_is_named_and_its_remedy_ends_it(shared: Shared, name: str) -> None:
     owner = shared.take()
-    story = STATES[name](owner)
-    next(story)
-    line = owner.line(*table()[name])
-    with suppress(StopIteration):
-        story.send(line)
+    with closing(STATES[name](owner)) as story:
+        next(story)
+        line = owner.line(*table()[name])
+        with suppress(StopIteration):
+            story.send(line)
     until(lambda: owner.made.members("m1") == dict.fromkeys(MASTERS, False), "three voters")
     owner.well()
     shared.give_back(owner)
