@@ -266,6 +266,29 @@ def emptied(o: Owner) -> Story:
     remove_and_replace(o, (yield))
 
 
+@state("m1 was rolled back to its time alone")
+def rolled_back(o: Owner) -> Story:
+    o.made.stop("m1")
+    shutil.rmtree(o.made.data("m1") / "store")
+    shutil.copytree(o.when_alone, o.made.data("m1"), dirs_exist_ok=True)
+    o.made.hosts.isolate("m1")
+    o.start("m1")
+    o.made.hosts.heal()
+    line = yield
+    o.type("m1", line, "wherry store dump")
+    assert "move that directory elsewhere" in line
+    shutil.move(re.search(r"(\S+) holds writes", line)[1], o.when_alone)
+
+
+@state("m3 lost its store while m2 is down")
+def emptied_store(o: Owner) -> Story:
+    o.made.stop("m2")
+    o.made.stop("m3")
+    shutil.rmtree(o.made.data("m3") / "store")
+    o.start("m3", ready=False)
+    o.type("m2", o.follow((yield), "m2", "stopped by a signal"), "wherry up")
+
+
 @state("m4 was added, and never started")
 def dead_learner(o: Owner) -> Story:
     learner = ("m4", "--learner", "--peer-addr", f"{o.made.address('m4')}:2380")

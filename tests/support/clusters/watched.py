@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import shutil
 from typing import Any
 
 from support.clusters.hollow import until
@@ -19,6 +20,9 @@ class Owner:
         self.made = made
         made.patience_s = 600  # a rotation waits twice for pods
         self.start("m1")
+        self.when_alone = made.data("m1-alone")
+        shutil.copytree(made.data("m1") / "store", self.when_alone / "store")
+        shutil.copy(made.data("m1") / "cluster.yaml", self.when_alone)
         made.become_master("m2", "m1")
         made.become_master("m3", "m1")
 

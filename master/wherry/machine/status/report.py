@@ -233,7 +233,8 @@ def _why_stopped(facts: Facts) -> str:
                 f"stopped at {format_time(at_s)} by a bug, {message}: report it with the traceback "
                 f"in the output of 'wherry up', and {start}"
             )
-    return f"stopped: {start}"
+        case _:
+            return f"stopped: {start}"
 
 
 def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
