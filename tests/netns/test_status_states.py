@@ -254,7 +254,7 @@ def restored(o: Owner) -> Story:
     o.made.done("m3", "backup", *words)
     o.made.stop("m3")
     o.made.done("m3", "restore", "--force", *words)
-    o.start("m3", "--api-address", "")
+    o.start("m3")
     remove_and_replace(o, (yield))
 
 
@@ -262,7 +262,7 @@ def restored(o: Owner) -> Story:
 def emptied(o: Owner) -> Story:
     o.made.stop("m3")
     shutil.rmtree(o.made.data("m3"))
-    o.start("m3", "--api-address", "")
+    o.start("m3")
     remove_and_replace(o, (yield))
 
 

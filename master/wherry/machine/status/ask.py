@@ -154,8 +154,8 @@ async def ask_settings(
 
 
 async def ask_readiness(directory: Path, address: str) -> Endpoint:
-    """Ask the API server at HOST:PORT for `/readyz`, as the administrator's kubectl would."""
-    tls = tls_of(directory, "admin")
+    """Ask the API server at HOST:PORT for `/readyz`, and check its certificate as kubectl would."""
+    tls = tls_of(directory, "apiserver")
     config = ClientConfig(
         f"https://{address}", tls.ca, StaticCredentials(certificate=tls.cert, key=tls.key)
     )
