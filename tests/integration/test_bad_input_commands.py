@@ -21,7 +21,7 @@ pytestmark = pytest.mark.integration
 WITH_CONFIG = sorted(
     set(SUBCOMMANDS)
     - {"image", "init", "join", "kubeconfig", "secrets-encrypt", "why", "token"}
-    - {"dashboard", "history", "cluster"}
+    - {"dashboard", "history", "cluster", "rotate"}
     - {"backup", "restore", "status", "envtest", "install", "uninstall", "logs", "stack"}
 )
 CLIENTS = {
@@ -95,6 +95,21 @@ def test_flags_that_nobody_knows(command: str) -> None:
     argv = [sys.executable, "-m", "wherry.cli", command, "--nonsense"]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert "No such option '--nonsense'" in refusal(done)
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (("token",), "run this on a master"),
+        (("abort",), "run this on a master"),
+        (("ca", "--grace", "soon"), "--grace: "),
+        (("service-account", "--timeout=-1s"), "--timeout: -1s is negative"),
+    ],
+)
+def test_a_rotation_that_cannot_begin(
+    said: Said, directory: Path, words: tuple[str, ...], message: str
+) -> None:
+    assert message in said("rotate", *words, "--data-dir", directory)
 
 
 def test_commands_that_nobody_knows(said: Said) -> None:
