@@ -58,3 +58,10 @@ def test_a_fork_looks_like_a_new_interpreter(tmp_path: Path) -> None:
     lives = list(map(json.loads, lines))
     assert [life["forked"] for life in lives] == [False, True, False]
     assert lives[0]["same"] == lives[1]["same"] == lives[2]["same"]
+
+
+def test_a_python_without_pidfd_open_has_no_spares() -> None:
+    script = "import os, wherry.process.spare as s; del os.pidfd_open; print(s.fork_spares(1))"
+    argv = [sys.executable, "-c", script]
+    done = subprocess.run(argv, capture_output=True, text=True, timeout=120)
+    assert (done.stdout, done.stderr) == ("[]\n", "")

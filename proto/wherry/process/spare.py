@@ -79,6 +79,8 @@ class Spare:
 def fork_spares(count: int) -> list[Spare]:
     """Return so many spares, or fewer where they cannot be had; call `dismiss` on each at the end."""
     spares: list[Spare] = []
+    if not hasattr(os, "pidfd_open"):  # conda-forge's and uv's Pythons are built without it
+        return spares
     with suppress(OSError):
         if not set_command_line(sys.orig_argv) or len(list(Path("/proc/self/task").iterdir())) > 1:
             return spares
