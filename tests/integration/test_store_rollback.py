@@ -1,6 +1,7 @@
 """Directories of real members go back to older copies: processes, mTLS and disks."""
 
 import asyncio
+import contextlib
 import re
 import shlex
 import shutil
@@ -9,12 +10,25 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
+import msgspec
 import pytest
 
-from support.store.real.process import Processes
+from support.store.real.process import Processes, write_pair
+from wherry.client.clock import SystemClock
+from wherry.pki.certificates import create_ca, issue
+from wherry.pki.subject import Subject
+from wherry.pki.tls import client_context
 from wherry.process import health
 from wherry.store.kv import Put, Range
-from wherry.store.members.membership import AddMember, MemberError, PromoteMember
+from wherry.store.members.membership import (
+    AddMember,
+    MemberError,
+    PromoteMember,
+    cluster_id,
+    encode,
+    initial,
+)
+from wherry.store.rpc.peer import PROTOCOL, Hello
 
 pytestmark = pytest.mark.integration
 WHERRY = (sys.executable, "-m", "wherry.cli")
@@ -112,5 +126,37 @@ def test_old_fellows_do_not_stop_a_member_that_was_recovered_on_purpose(grown: G
                 await asyncio.sleep(0.1)
         await grown.put("m1", b"/recovered")
         assert await grown.keys("m1") == [b"/alone", b"/recovered"]
+
+    asyncio.run(main())
+
+
+def test_only_a_store_of_its_own_authority_stops_a_lone_member(grown: Grown) -> None:
+    async def claim(certificate: str, hello: Hello) -> None:
+        """Say hello as m2, and wait until m1 ends the connection."""
+        context = client_context(grown.tls(certificate), check_hostname=False)
+        host, _, port = grown.peer("m1").partition(":")
+        frame = msgspec.msgpack.encode(hello)
+        with contextlib.suppress(OSError):
+            reader, writer = await asyncio.open_connection(host, int(port), ssl=context)
+            with contextlib.closing(writer.transport):
+                writer.write(len(frame).to_bytes(4, "big") + frame)
+                await asyncio.wait_for(reader.read(), WITHIN_S)
+            await writer.wait_closed()
+
+    async def main() -> None:
+        grown.start("m1")
+        await grown.put("m1", b"/alone")
+        cluster = cluster_id(["m1"])
+        members = encode(initial(cluster, ["m1", "m2"]))
+        hello = Hello(PROTOCOL, cluster, "m2", "m1", 2, grown.peer("m2"), members)
+        now_s = SystemClock().now()
+        store = Subject("system:store", ("system:store",), hosts=("m2",), server=True)
+        other = create_ca("test", now_s=now_s)
+        write_pair(grown.directory, "foreign", issue(other, store, now_s=now_s))
+        for certificate in ("foreign", "nobody", "admin"):
+            await claim(certificate, hello)
+            await grown.put("m1", b"/still")
+        await claim("m2", hello)
+        assert await asyncio.to_thread(grown.ended, "m1") == 2
 
     asyncio.run(main())

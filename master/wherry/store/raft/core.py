@@ -1097,8 +1097,8 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _outlived(self, fellow: str) -> str:
         name = self._config.name
         return (
-            f"{name} was rolled back to a time when it was the only voter, and {fellow} belongs to "
-            "the cluster that went on from there"
+            f"{name} was rolled back to a time when it was the only voter, or emptied, and "
+            f"{fellow} belongs to the cluster that went on from there"
         )
 
     @property

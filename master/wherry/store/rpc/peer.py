@@ -8,8 +8,9 @@ again, but open connections stay, so that it can be told.
 A connection begins with `Hello`. Each side checks that the other's certificate names the member that
 it claims to be, and that both belong to the same cluster; other certificates of the cluster (a
 kubelet's, an administrator's) are refused. A member that comes under a removed id is told so and
-refused, unless it is an older disk of a member that still belongs, at that member's address. An unknown member with the right certificate may have been added by an entry that this log has
-not reached yet: it is accepted, and dialled at the address that it names.
+refused, unless it is an older disk of a member that still belongs, at that member's address. An unknown
+member with the right certificate may have been added by an entry that this log has not reached yet: it
+is accepted, and dialled at the address that it names.
 
 `Hello` carries the sender's committed members, by which a member that was rolled back to its time as
 the only voter learns of the others (`raft/divergence.py`). So a lone member listens too.
@@ -263,7 +264,8 @@ class NetworkLink:
         if isinstance(hello, Join):
             self._admit(connection, hello)
             return ""
-        if hello.cluster != self._cluster:  # after a restore, old members dial again and again
+        named = connection.identity is None or names_member(connection.identity, hello.member)
+        if named and hello.cluster != self._cluster:  # after a restore, old members keep dialling
             if self._foreign.get(hello.member) != hello.cluster:
                 why = f"{hello.member!r} is of cluster {hello.cluster!r}"
                 log.warning("connection refused", extra={"why": why})
