@@ -7,6 +7,7 @@ without a list of dependencies that could be wrong.
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
+from itertools import product
 from typing import Any, Final
 
 from wherry.addons.mesh.views import (
@@ -133,7 +134,8 @@ def _topics(view: Any) -> Iterator[Topic]:
             yield from (("address", each) for each in view.addresses)
             if view.guarded:
                 yield "identity", view.identity
-                yield from (("pods with sidecar", each) for each in (meta.namespace, ""))
+                scopes = product((meta.namespace, ""), ((), *meta.labels.items()))
+                yield from (("pods with sidecar", scope, *label) for scope, label in scopes)
             elif view.addresses:
                 yield "pods without sidecar", meta.namespace
         case Service():

@@ -134,10 +134,11 @@ def _policy(objects: Objects, config: Config) -> Verdict:
     if refusal := _invalid(config):
         return refusal
     everywhere = namespace == ROOT_NAMESPACE and (authorizes or not config.labels)
+    label = min(config.labels.items(), default=())
     pods, bare = (
         sorted((each for each in found if each.has(config.labels)), key=lambda e: e.metadata.key)
         for found in (
-            objects.find("pods with sidecar", "" if everywhere else namespace),
+            objects.find("pods with sidecar", "" if everywhere else namespace, *label),
             objects.find("pods without sidecar", namespace),
         )
     )

@@ -96,8 +96,8 @@ def cross(
     """Yield the steps from the client to the peer behind this port of a gateway."""
     try:
         yield from _cross(client, address, port, protocol, reader)
-    except ForbiddenError as error:
-        text = f"{address} is the gateway to a linked cluster; not checked: {error.message}"
+    except (ForbiddenError, NotFoundError) as error:  # another implementation has no ClusterLinks
+        text = f"{address} leads to a linked cluster; not checked: {error.message}"
         yield Step("link", WAITING, "Forbidden", text)
 
 
