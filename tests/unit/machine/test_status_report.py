@@ -116,6 +116,7 @@ def compared(**changes: dict[str, object]) -> dict[str, object]:
 
 SILENT = {"answers": False, "cluster_id": "", "leader": None, "api_server": "refused"}
 LEADERLESS = {"leader": "", "api_server": "etcd: no answer"}
+UNAWARE = LEADERLESS | {"leader": "m1"}
 STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"}
 
 
@@ -132,6 +133,7 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
         (compared(m2=SILENT, m3={"lag": 9}), 2, "m3 is 9 entries behind"),
         (compared(m3={"leader": ""}), 1, "m3 has no leader"),
         (compared(m1=LEADERLESS, m2=LEADERLESS, m3=LEADERLESS), 2, "have no leader"),
+        (compared(m1=LEADERLESS, m2=UNAWARE, m3=UNAWARE), 2, "have no leader"),
         (
             compared(m2={"api_server": "etcd"}),
             1,
@@ -143,7 +145,7 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
         ({"api_address": Endpoint("a:1")}, 0, "a:1 is ready"),
         ({"api_address": Endpoint("a:1", "refused")}, 2, "a:1 does not serve: refused"),
         ({"api_servers": [Endpoint("a:1", "x"), Endpoint("b:1")]}, 0, "1 of 2 answer this node"),
-        ({"api_servers": [Endpoint("a:1", "x")]}, 2, "0 of 1 answer this node: a:1: x"),
+        ({"api_servers": [Endpoint("a:1", "x")]}, 2, "0 of 1 answer this node (x)"),
         (
             {"settings": Comparison((), {"m1": "1"}), "problems": {"settings/a": "old"}},
             0,

@@ -161,7 +161,9 @@ def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
 def _replication(voting: Sequence[Master], voters: int, here: Viewpoint) -> Iterator[Row]:
     """Yield the voters that answer, and yet do not take part."""
     port = f"open TCP port {here.peer_port} between the masters"
-    if all(one.leader == "" for one in voting):
+    # A follower keeps the name of a leader that it has lost, so only the leader's own word counts.
+    leads = any(one.leader in (one.name, None) for one in voting)
+    if not leads and all(one.api_server for one in voting):
         text = f"{len(voting)} of {voters} voters answer, and have no leader: {port}"
         yield Row("members", Level.CRITICAL, text)
         return
@@ -225,8 +227,8 @@ def judge_node(endpoints: Sequence[Endpoint]) -> Iterator[Row]:
     count = f"{len(endpoints) - len(failed)} of {len(endpoints)} answer this node"
     if endpoints and len(failed) == len(endpoints):
         text = (
-            f"{count}: {'; '.join(f'{one.address}: {one.failure}' for one in failed)}; run 'wherry "
-            "status' on a master; if that is OK, check the network, or run 'wherry join' again"
+            f"{count} ({failed[0].failure}): run 'wherry status' on a master; if that is OK, check "
+            "the network, or run 'wherry join' again"
         )
         yield Row("API servers", Level.CRITICAL, text)
     elif failed:
