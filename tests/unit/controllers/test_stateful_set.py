@@ -326,6 +326,16 @@ def test_a_pod_is_not_made_while_its_claim_is_about_to_go() -> None:
     assert brief(decide(sts, claims=claim(0)).actions) == [created(0)]
 
 
+def test_a_pod_is_not_made_on_the_claim_of_a_deleted_set_of_the_same_name() -> None:
+    """The garbage collector deletes that claim, and the pod would write to it until it ends."""
+    sts, former = stateful_set(1, **WITH_DATA), {**SET, "uid": "uid-former"}
+    other = {"apiVersion": "v1", "kind": "ConfigMap", "name": "c", "uid": "uid-c"}
+    made = ("create", "Pod", "web-0")
+    assert made not in brief(decide(sts, claims=claim(0, former)).actions)
+    for owners in ((), (SET,), (former, other)):
+        assert made in brief(decide(sts, claims=claim(0, *owners)).actions)
+
+
 def test_a_pod_that_waits_gets_a_claim_that_was_deleted_again() -> None:
     waiting = new(0, phase="Pending", ready=False)
     actions: list[Action] = list(decide(stateful_set(**WITH_DATA), waiting).actions)

@@ -43,6 +43,7 @@ from wherry.controllers.stateful_set.pod import (
     DELETE,
     POD_NAME,
     claim_names,
+    goes_with_former_set,
     goes_with_pod,
     identity_labels,
     new_claims,
@@ -248,7 +249,8 @@ def _create(this: _Pass, ordinal: int) -> None:
         return
     telling = this.telling("create", f"Pod {name}")
     for claim in there:
-        if claim.deleting and telling.failure is not None:
+        going = claim.deleting or goes_with_former_set(claim, this.sts)
+        if going and telling.failure is not None:
             reason, text = telling.failure
             message = text.replace("{error}", f"pvc {claim.name} is being deleted")
             this.told.append(Emit(telling.ref, "Warning", reason, message))
@@ -453,10 +455,12 @@ def _claims(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, 
 
 
 def _claim_keys(caches: Caches, old: Meta | None, new: Meta | None) -> Iterable[str]:
-    """Wake the set whose pod may wait for a claim to be gone."""
-    if old is None or new is not None:
+    """Wake the set whose pod may wait for a claim to be gone, or to lose its owner."""
+    if old is None:
         return ()
     gone = old.metadata
+    if new is not None and new.metadata.owner_references == gone.owner_references:
+        return ()
     return [
         sts.metadata.key
         for sts in caches[STATEFUL_SET].values()

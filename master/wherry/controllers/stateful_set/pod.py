@@ -107,6 +107,15 @@ def goes_with_pod(claim: ObjectMeta, name: str) -> bool:
     return any((ref.kind, ref.name) == (POD.kind, name) for ref in claim.owner_references)
 
 
+def goes_with_former_set(claim: ObjectMeta, sts: StatefulSet) -> bool:
+    """Tell whether all owners of a claim are deleted sets of this name: it is about to go."""
+    owners, own = claim.owner_references, sts.metadata
+    return bool(owners) and all(
+        (ref.kind, ref.name) == (STATEFUL_SET.kind, own.name) and ref.uid != own.uid
+        for ref in owners
+    )
+
+
 def with_owner(sts: StatefulSet, pod: Pod, claim: ObjectMeta, *, wanted: bool) -> Action | None:
     """Return the patch that gives a pod's claim the owner that the retention policy asks for.
 
