@@ -8,11 +8,11 @@ from wherry.store.members.membership import Configuration
 from wherry.store.mvcc.entry import Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.disk import CorruptError
+from wherry.store.raft.entry import Entry
 from wherry.store.raft.link import Receiver
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.raft.message import Message
 from wherry.store.raft.node import RaftNode
-from wherry.store.raft.wal import Entry
 
 
 @dataclass(frozen=True, slots=True)

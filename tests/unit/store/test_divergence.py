@@ -8,7 +8,7 @@ import pytest
 from wherry.store.members.membership import Configuration, MemberInfo
 from wherry.store.raft import message as msg
 from wherry.store.raft.divergence import checksum, contradicts, lacks
-from wherry.store.raft.wal import NOOP, Entry
+from wherry.store.raft.entry import NOOP, Entry
 from wherry.store.rpc.peer import Hello
 from wherry.store.tools.diverged import kept_problem
 

@@ -186,6 +186,11 @@ class Progress:
         near = max(_IN_SYNC * self.last, self.last - _BEHIND)
         return number in self.active and number not in self.unsure and matched >= near
 
+    def catching_up(self, now: Configuration) -> tuple[str, ...]:
+        """Return the members that are up, and will vote again when they have everything."""
+        behind = {one.id for one in now.voters if one.id in self.unsure} | set(now.returning)
+        return tuple(sorted(m.key for m in now.members if m.id in behind and m.id in self.active))
+
 
 def member_number(*parts: str) -> int:
     """Return an id computed from its arguments, so that it is the same on every member."""

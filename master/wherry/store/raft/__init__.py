@@ -7,7 +7,7 @@
     divergence.py    pure: whether a member's history is not its cluster's
     message.py   what members say to each other
     link.py      how they reach each other (mTLS streams)
-    wal.py       the log on disk, made of record.py
+    wal.py       the log on disk, made of record.py; entry.py: what it holds
     snapshotter.py    when a snapshot is taken or installed; snapshot.py: what it is on disk
     disk.py      files, as far as these need them
 

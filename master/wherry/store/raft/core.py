@@ -83,13 +83,14 @@ from wherry.store.members.membership import (
     readdressed,
 )
 from wherry.store.raft import message as msg
-from wherry.store.raft.divergence import DivergedError, checksum, contradicts, lacks
+from wherry.store.raft.divergence import DivergedError, checksum, contradicts, lacks, outlived
+from wherry.store.raft.entry import CONFIGURATION, NOOP, Entry
 from wherry.store.raft.machine import Lost, RaftConfig
 from wherry.store.raft.match import Append, Matched, Reject, match
 from wherry.store.raft.snapshot import Header
 from wherry.store.raft.syncobj import Member, Owner, SyncObjMember, loop_time
 from wherry.store.raft.transfer import Transfers
-from wherry.store.raft.wal import CONFIGURATION, NOOP, Entry, Wal
+from wherry.store.raft.wal import Wal
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")
@@ -882,11 +883,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         if not self.is_leader:
             behind = (self._wal.fresh and self.term) or self.member_id in now.returning
             return (self._config.name,) if behind else ()
-        progress = self.progress
-        unsure = {one.id for one in now.voters if one.id in progress.unsure} | set(now.returning)
-        return tuple(
-            sorted(one.key for one in now.members if one.id in unsure & {*progress.active})
-        )
+        return self.progress.catching_up(now)
 
     def check_change(self, asked: Change, new_id: int) -> Configuration | MemberError | Lost:
         """Return the configuration after a change, or why it cannot be made now."""
@@ -1065,10 +1062,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         Raises:
             DivergedError: this member has committed what the leader does not have.
         """
-        if self._only_voter:  # members of older releases do not introduce themselves
-            raise DivergedError(
-                self._outlived(str(node.id)), self._config.cluster, self._in_force[1]
-            )
+        if self.is_leader and not self._other_voters:  # older releases do not introduce themselves
+            raise outlived(self._config.name, self._config.cluster, node.id, self._in_force[1])
         if isinstance(message, msg.Append):
             index = contradicts(self._wal.entries, self.commit, message)
             if index is not None:
@@ -1090,18 +1085,6 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._pre_term, self._pre_votes = 0, {}
 
     @property
-    def _only_voter(self) -> bool:
-        """Whether this member commits without asking anybody."""
-        return self.is_leader and not self._other_voters
-
-    def _outlived(self, fellow: str) -> str:
-        name = self._config.name
-        return (
-            f"{name} was rolled back to a time when it was the only voter, or emptied, and "
-            f"{fellow} belongs to the cluster that went on from there"
-        )
-
-    @property
     def committed_members(self) -> bytes:
         """Return the newest configuration that is an entry known to be committed; else empty."""
         # A configuration is appended only when the one before is committed.
@@ -1118,7 +1101,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             return
         theirs = decode(committed_members)
         if theirs.named(self._config.name) is not None and lacks(self.configuration, theirs):
-            raise DivergedError(self._outlived(name), self._config.cluster, committed_members)
+            raise outlived(self._config.name, self._config.cluster, name, committed_members)
 
     # ---- members whose disk is new
 
@@ -1147,13 +1130,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         asked: list[tuple[Change, int]] = [(PromoteMember(one), 0) for one in learners]
         for name, new_id in sorted(self._wiped.items()):
             member = self.configuration.named(name)
-            used = new_id in self.configuration.removed
-            if (
-                member is None
-                or member.id == new_id
-                or used
-                or not self.configuration.replaceable(member)
-            ):
+            now = self.configuration
+            if member is None or new_id in (member.id, *now.removed) or not now.replaceable(member):
                 del self._wiped[name]
             else:
                 asked.append((ReplaceMember(member.id), new_id))

@@ -22,8 +22,8 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.store.members.membership import Configuration
+from wherry.store.raft.entry import NOOP, Entry
 from wherry.store.raft.message import Append
-from wherry.store.raft.wal import NOOP, Entry
 
 SET_ASIDE: Final = "It rejoins with an empty log at its next start"
 """`wherry up` recognises these words in the store's last line, and restarts the store's clients."""
@@ -41,6 +41,16 @@ class DivergedError(ConfigError):
         super().__init__(finding)
         self.cluster = cluster
         self.members = members
+
+
+def outlived(name: str, cluster: str, fellow: str, members: bytes) -> DivergedError:
+    """Return the error of an only voter that has met a later member of its cluster."""
+    return DivergedError(
+        f"{name} was rolled back to a time when it was the only voter, or emptied, and "
+        f"{fellow} belongs to the cluster that went on from there",
+        cluster,
+        members,
+    )
 
 
 def lacks(own: Configuration, committed: Configuration) -> bool:

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.store.raft.wal import Entry
+from wherry.store.raft.entry import Entry
 
 MAX_MESSAGE_BYTES = 16 << 20
 

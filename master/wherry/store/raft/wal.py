@@ -22,6 +22,7 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.store.raft.disk import CorruptError, Disk, DiskFile
+from wherry.store.raft.entry import CONFIGURATION, NOOP, Entry
 from wherry.store.raft.record import (
     CUT,
     ENTRY,
@@ -51,11 +52,6 @@ from wherry.store.raft.served import read_served
 
 log = logging.getLogger(__name__)
 
-Entry = tuple[bytes, int, int]
-"""A log entry in PySyncObj's form: (command, index, term)."""
-
-NOOP: Final = b"\x01"
-CONFIGURATION: Final = b"\x11"  # first byte of an entry that says who the members are
 SEGMENT_BYTES: Final = 64 << 20
 _STAMP_MS: Final = 1000
 

@@ -15,10 +15,11 @@ from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import CorruptError, Reader
+from wherry.store.raft.entry import Entry
 from wherry.store.raft.record import HEAD_BYTES, Meta, identity
 from wherry.store.raft.snapshot import PIECE_BYTES, Encoder, Header
 from wherry.store.raft.snapshotter import check_reach
-from wherry.store.raft.wal import Entry, Wal
+from wherry.store.raft.wal import Wal
 from wherry.store.tools.inspection import untouched
 
 

@@ -35,6 +35,7 @@ from wherry.store.mvcc.operation import (
 )
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.core import COMMAND
+from wherry.store.raft.entry import CONFIGURATION, NOOP
 from wherry.store.raft.record import (
     CUT,
     ENTRY,
@@ -48,7 +49,6 @@ from wherry.store.raft.record import (
     Meta,
     records,
 )
-from wherry.store.raft.wal import CONFIGURATION, NOOP
 from wherry.store.tools.inspection import KINDS
 
 _MAX_OPS: Final = 4  # of a transaction, that are named one by one
