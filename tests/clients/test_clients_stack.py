@@ -132,7 +132,7 @@ def test_a_failed_update_is_rolled_back_with_its_files(stack, hollow, namespace)
 
     def hurry():
         body = hollow.ask(path)[1]
-        body["spec"]["progressDeadlineSeconds"] = 1
+        body["spec"] |= {"progressDeadlineSeconds": 1, "minReadySeconds": 0}
         return hollow.ask(path, method="PUT", body=body)[0] == 200
 
     until(hurry, "an update without a conflict")
@@ -357,8 +357,8 @@ def test_variables_in_utf_16_are_refused_in_words(stack, tmp_path, name):
 
 
 def test_a_service_with_a_path_of_its_node_stays_there(deploy, hollow, namespace):
-    text = service("volumes: ['v:/v']")
-    text += "volumes: {v: {driver_opts: {type: none, o: bind, device: /srv/v}}}"
+    text = service("volumes: ['data:/v']")
+    text += "volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/v}}}"
 
     def node_of(image):
         pods = [it["spec"] for it in items(hollow, namespace, "pods")]
@@ -375,3 +375,34 @@ def test_a_service_with_a_path_of_its_node_stays_there(deploy, hollow, namespace
     (deployment,) = items(hollow, namespace, "deployments")
     assert first in str(deployment["spec"]["template"]["spec"]["affinity"])
     assert "deployment/a unchanged" in deploy(text, "-d")
+
+
+def test_a_user_who_may_not_read_nodes_stops_at_the_first_rejected_pod(
+    stack, hollow, namespace, tmp_path
+):
+    accounts = f"/api/v1/namespaces/{namespace}/serviceaccounts"
+    hollow.ask(accounts, method="POST", body={"metadata": {"name": "u"}})
+    binding = {
+        "metadata": {"name": "u"},
+        "roleRef": {
+            "apiGroup": "rbac.authorization.k8s.io",
+            "kind": "ClusterRole",
+            "name": "admin",
+        },
+        "subjects": [{"kind": "ServiceAccount", "name": "u", "namespace": namespace}],
+    }
+    bindings = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/rolebindings"
+    assert hollow.ask(bindings, method="POST", body=binding)[0] == 201
+    token = hollow.ask(f"{accounts}/u/token", method="POST", body={"spec": {}})[1]["status"][
+        "token"
+    ]
+    config = yaml.safe_load(hollow.kubeconfig.read_text())
+    config["users"][0]["user"] = {"token": token}
+    write(tmp_path, {"kubeconfig": yaml.safe_dump(config)})
+    as_user = {"user": None, "headers": {"Authorization": f"Bearer {token}"}}
+    until(lambda: hollow.ask(accounts, **as_user)[0] == 200, "the binding's effect")
+
+    files = {"compose.yaml": service("sysctls: [net.ipv4.ip_forward=1]")}
+    with pytest.raises(ConfigError, match=r"SysctlForbidden .* it is scaled to 0"):
+        stack("deploy", "--kubeconfig", tmp_path / "kubeconfig", namespace, files=files)
+    assert items(hollow, namespace, "deployments")[0]["spec"]["replicas"] == 0

@@ -137,9 +137,8 @@ def _storage(volume: Object, sub_path: str, pod: Object) -> _Storage:
         case {"hostPath": {"path": path}}:
             node = pinned_node(pod)
             return _Storage(f"the node {node}" if node else "its node", path / inner, durable=True)
-        case {"emptyDir": _}:
-            return _Storage("a temporary folder")
-    return _Storage("a copy of files")
+        case _:
+            return _Storage("a temporary folder" if "emptyDir" in volume else "a copy of files")
 
 
 def pinned_node(pod: Object) -> str:
