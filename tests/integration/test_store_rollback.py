@@ -117,7 +117,7 @@ def test_old_fellows_do_not_stop_a_member_that_was_recovered_on_purpose(grown: G
     async def main() -> None:
         await grown.grow()
         (grown.directory / "copy").rename(grown.data("m1"))
-        recover = ["store", "recover", "--yes", "--data-dir", str(grown.data("m1"))]
+        recover = ["store", "recover", "--yes", "--force", "--data-dir", str(grown.data("m1"))]
         recover += ["--initial-cluster", f"m1={grown.peer('m1')}"]
         await asyncio.to_thread(subprocess.check_output, [*WHERRY, *recover])
         grown.start("m1")
