@@ -31,7 +31,7 @@ def type_in(made: Machines, name: str, heading: str, snapshot: Path) -> str:
         ("wherry store", f"{sys.executable} -m wherry.cli store"),
     ):
         script = script.replace(written, meant)
-    enter = made._hosts.hosts[name].enter
+    enter = made.hosts.hosts[name].enter
     done = subprocess.run(
         [*enter, "bash", "-ec", script], capture_output=True, text=True, timeout=180, check=False
     )

@@ -62,7 +62,7 @@ def join_again(made: Machines, name: str, through: str, *, block: int) -> None:
         "wherry join TOKEN --server https://192.168.56.12:6443",
         shlex.join([sys.executable, "-m", "wherry.cli", *words]),
     )
-    subprocess.run([*made._hosts.hosts[name].enter, "bash", "-ec", script], check=True, timeout=180)
+    subprocess.run([*made.hosts.hosts[name].enter, "bash", "-ec", script], check=True, timeout=180)
     made.up(name)
     until(lambda: made.members(name) == VOTERS, "three voters")
     until(lambda: f"resolved: {name} " in made.log(through), "the end of the problem")
