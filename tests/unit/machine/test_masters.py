@@ -246,6 +246,19 @@ def test_a_machine_that_another_learner_keeps_out_names_it() -> None:
     virtual_loop.run(main())
 
 
+def test_a_lone_member_that_is_about_to_be_stopped_removes_nobody() -> None:
+    async def main() -> None:
+        cluster, told = Cluster(ONE, TWO), list[Sequence[Host]]()
+        cluster.shown = [ONE]  # m1 was rolled back, and the store of m2 is still starting
+        task = asyncio.ensure_future(member(cluster, told, new_disk=False).run())
+        await asyncio.sleep(15)
+        assert not task.done()
+        task.cancel()
+        await asyncio.wait([task])
+
+    virtual_loop.run(main())
+
+
 def test_who_was_removed_is_told_but_not_for_a_moment_without_a_place() -> None:
     async def main() -> None:
         cluster, told = Cluster(ONE, TWO), list[Sequence[Host]]()

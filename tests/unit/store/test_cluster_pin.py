@@ -67,6 +67,22 @@ async def keys(client: StoreClient) -> list[bytes]:
     return [kv.key for kv in (await client.range(Range(b"/", b"0"))).kvs]
 
 
+def test_a_master_does_not_use_a_lone_store_of_its_own_cluster_id() -> None:
+    """m1 was rolled back to its time alone, and the store of m2 has not started yet."""
+
+    async def main() -> None:
+        async with split() as made:
+            pin = ClusterPin("restored", of_member=True)
+            assert await keys(made.client("m1", SOCKET, pin=pin)) == [b"/of-backup"]
+            await made.old.kill("m2")
+            with pytest.raises(UnavailableError):
+                await keys(made.client("m2", SOCKET, "m1:2381", pin=pin))
+            fellow = made.client("m2", SOCKET, "m3:2381", pin=ClusterPin("sim", of_member=True))
+            assert await keys(fellow) == [b"/newer"]
+
+    virtual_loop.run(main())
+
+
 def test_reads_writes_and_watches_fail_over_within_the_cluster() -> None:
     async def main() -> None:
         async with split() as made:

@@ -98,7 +98,7 @@ def _pin(first: str, cluster: str) -> ClusterPin:
     """
     socket = unix_path(first)
     if not cluster:
-        return ClusterPin(file=None if socket is None else pin_file(socket))
+        return ClusterPin() if socket is None else ClusterPin(file=pin_file(socket), of_member=True)
     if socket is not None:
         raise ConfigError(f"--store-cluster-id: the store at {first} defines the id; leave it out")
     if not re.fullmatch(r"[0-9a-fA-F]{1,16}", cluster):

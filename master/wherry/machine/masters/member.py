@@ -32,6 +32,9 @@ LOOK_S: Final = 3.0
 """How often the members are read, and so how soon a new master is noticed."""
 _SURE: Final = 3
 """Reads without this member before it counts as removed: replacing its disk removes it briefly."""
+_SURE_IF_ALONE: Final = 15
+"""The same by the word of a lone member. That may have been rolled back to its time alone, and then
+answers until this machine's store has started and stopped it."""
 
 
 class Store(Protocol):
@@ -129,7 +132,7 @@ class Member:
                 return LOOK_S
             self._missing = self._missing + 1 if step is Standing.REMOVED else 0
             if isinstance(step, Standing):
-                self._check_removed()
+                self._check_removed(_SURE_IF_ALONE if len(members) == 1 else _SURE)
                 return self._backoff.next_s()
             if isinstance(step, PromoteMember) and not await self._becomes_ready():
                 return 0.0
@@ -187,8 +190,8 @@ class Member:
         self._votes.set()
         self._backoff.reset()
 
-    def _check_removed(self) -> None:
-        if self._missing >= _SURE:
+    def _check_removed(self, sure: int) -> None:
+        if self._missing >= sure:
             raise ConfigError(
                 f"{self._host.name} was removed from the masters; to bring it back, move its store "
                 "directory aside and start it again; to keep it away, see 'Remove a master' in "

@@ -26,7 +26,7 @@ _LOOK_S: Final = 0.1  # by so much a request's timeout may be late
 _NOBODY: Final = (None, 0.0)  # who asked has given up
 _GREETING: Final = messages.encode(messages.Status(0))  # other requests are numbered from 1
 _ENDED: Final = "the connection to the store ended"
-Check = Callable[[str], str]
+Check = Callable[[messages.Answer], str]
 """Is given a store's cluster id, and returns why that store must not be used; "" if it may."""
 
 
@@ -111,21 +111,21 @@ class Channel:
         for frame in frames:
             answer = messages.decode_answer(frame)
             if self._check is not None:
-                self._greeted(self._check, _cluster_in(answer))
+                self._greeted(self._check, answer)
                 continue
             future, _ = self._pending.pop(answer.id, _NOBODY)
             if future is not None and not future.done():
                 future.set_result(answer)
 
-    def _greeted(self, check: Check, cluster: str) -> None:
+    def _greeted(self, check: Check, status: messages.Answer) -> None:
         """Send the requests that have waited, or fail them if the store is another cluster's."""
         held, self._held = self._held, {}
-        if why := check(cluster):
+        if why := check(status):
             self._why_ended = why
             self.close()
             self.closed()
         elif self._connection is not None:
-            self._check, self.cluster = None, cluster
+            self._check, self.cluster = None, _cluster_in(status)
             for frame in held.values():
                 self._connection.send(frame)
 
@@ -193,10 +193,10 @@ class WatchStream:
             TimeoutError: nothing came for so long.
         """
         if self._check is not None:
-            cluster = _cluster_in(await self._next(timeout_s))
-            if why := self._check(cluster):
+            status = await self._next(timeout_s)
+            if why := self._check(status):
                 raise LostError(why)
-            self._check, self.cluster = None, cluster
+            self._check, self.cluster = None, _cluster_in(status)
         return await self._next(timeout_s)
 
     async def _next(self, timeout_s: float) -> messages.Answer:
@@ -307,10 +307,15 @@ class Endpoints:
     def _check_of(self, endpoint: str) -> Check | None:
         return None if self._pin is None else partial(self._why_refused, self._pin, endpoint)
 
-    def _why_refused(self, pin: ClusterPin, endpoint: str, cluster: str) -> str:
+    def _why_refused(self, pin: ClusterPin, endpoint: str, status: messages.Answer) -> str:
         own = endpoint == self._given[0] and unix_path(endpoint) is not None
-        admitted = pin.admits(endpoint, cluster, self._endpoints, own=own)
-        return "" if admitted else pin.mismatch(cluster)
+        cluster = _cluster_in(status)
+        if not pin.admits(endpoint, cluster, self._endpoints, own=own):
+            return pin.mismatch(cluster)
+        lone = isinstance(status, messages.Member) and len(status.members) == 1
+        if lone and pin.of_member and not own:
+            return "it is a cluster of one, to which this machine's store does not belong"
+        return ""
 
     def published(self) -> int:
         """Return the revision that the preferred store publishes; see `net.Connection.published`."""

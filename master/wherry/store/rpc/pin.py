@@ -54,10 +54,15 @@ class ClusterPin:
     Args:
         cluster: The id; "" if it is not known yet.
         file: Where the id is recorded; a change of its content renews the id.
+        of_member: The client uses another machine's store only if that has fellows. A lone one
+            with the same id was rolled back to its time alone, and has another history.
     """
 
-    def __init__(self, cluster: str = "", *, file: Path | None = None) -> None:
+    def __init__(
+        self, cluster: str = "", *, file: Path | None = None, of_member: bool = False
+    ) -> None:
         self.cluster = cluster
+        self.of_member = of_member
         self._file = file
         self._recorded = ""
         self._learns = not cluster and file is None
