@@ -94,8 +94,8 @@ def survey(reader: CachedReader, namespace: str = "") -> Survey:
             owner = each.metadata.controller
             if not (owner and owner.kind in (k.DEPLOYMENT.kind, k.CRON_JOB.kind)):
                 found.explain([Ref.of(kind, each.metadata)])
-    for each in mesh.leftovers(reader, namespace):
-        found.note(each)
+    for leftover in mesh.leftovers(reader, namespace):
+        found.note(leftover)
     return Survey(found.problems(), refused)
 
 
