@@ -225,11 +225,7 @@ def test_rotations_disturb_no_pod_and_end_the_old_credentials(made: Machines) ->
         assert served
         assert "200" in answers
         failures += [second for second in seconds if second.http_failed]
-        # A call may still reach an API server that restarts (docs/rotation.md). None may fail for
-        # its token or for the server's certificate.
-        early = [answer for answer in answers if "Connection refused" in answer or "503" in answer]
-        assert len(early) < len(answers) / 100, early
-        failures += [answer for answer in answers if answer != "200" and answer not in early]
+        failures += [answer for answer in answers if answer != "200"]
     print(f"{len(written)} acknowledged writes")
     assert not failures, "\n".join(map(str, failures))
     for name in (*MASTERS, *NODES):
