@@ -51,6 +51,7 @@ class Plan:
         clients: How many ask; the first two also keep leases, and watch.
         length_s: Virtual seconds during which things go wrong.
         faults: None: made from the seed.
+        deeds: Whether the owner's deeds are among those; for them a lone member gets fellows.
     """
 
     seed: int
@@ -58,6 +59,7 @@ class Plan:
     clients: int = CLIENTS
     length_s: float = LENGTH_S
     faults: tuple[Fault, ...] | None = None
+    deeds: bool = True
 
     def names(self) -> tuple[str, ...]:
         """The members."""
@@ -70,7 +72,7 @@ class Plan:
         rng = Random(f"faults {self.seed}")
         clients = [f"c{number}" for number in range(self.clients)]
         faults = generate(rng, self.names(), clients, self.length_s)
-        return tuple(with_deeds(rng, faults, self.names(), self.length_s))
+        return tuple(with_deeds(rng, faults, self.names(), self.length_s) if self.deeds else faults)
 
 
 @dataclass

@@ -12,10 +12,10 @@ from support.store.fuzz import Outcome, Plan, fuzz
 SEEDS = sized(5, release=10)
 
 
-def run_range(first: int, members: int, seeds: int = SEEDS) -> Outcome:
+def run_range(first: int, members: int, seeds: int = SEEDS, *, deeds: bool = True) -> Outcome:
     total = Outcome()
     for seed in range(first, first + seeds):
-        total.add(fuzz(Plan(seed, members)))
+        total.add(fuzz(Plan(seed, members, deeds=deeds)))
     return total
 
 
@@ -37,7 +37,7 @@ def test_with_five_members() -> None:
 
 
 def test_with_one_member() -> None:
-    total = run_range(0, 1)
+    total = run_range(0, 1, deeds=False)
     assert total.acknowledged > 50 * SEEDS
     assert total.shown > 50 * SEEDS
 
