@@ -93,6 +93,7 @@ def convert(project: Project) -> Stack:
     network.keep_ports_open(stack, alone)
     network.add_names(project, owners, stack, alone)
     network.add_policies(top, owners, stack)
+    network.note_dockers_resolver(project, stack)
     if unread := [*top.unread()]:
         stack.notes.append(f"no effect: {', '.join(unread)}")
     stack.notes = [*dict.fromkeys(stack.notes)]
@@ -117,6 +118,13 @@ def _check_mounts(project: Project, mounts: Sequence[Mounts], stack: Stack) -> N
     filled = {claim for each in mounts for claim in each.filled}
     for each in mounts:
         stack.unfilled |= {name: why for name, why in each.unfilled.items() if name not in filled}
+    # One service often shares its image's files with another one in this way.
+    volumes = set(volume_claims(project).values())
+    if shared := sorted(it for it in volumes if sum(it in each.claims for each in mounts) > 1):
+        stack.notes.append(
+            f"volumes: {', '.join(shared)} will start empty, where Docker copies an image's files in;"
+            " if a service needs them there, copy them in with a one-time service"
+        )
     paths = [
         it["hostPath"]["path"] for m in mounts for it in m.volumes.values() if "hostPath" in it
     ]

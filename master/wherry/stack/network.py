@@ -84,6 +84,16 @@ def loopback_ports(project: Project) -> set[int]:
     return set(map(int, found))
 
 
+def note_dockers_resolver(project: Project, stack: Stack) -> None:
+    """Say so if the stack's files name the address of Docker's DNS, as those of nginx often do."""
+    if re.search(r"(?<![0-9.])127\.0\.0\.11(?![0-9])", _all_text(project)):
+        stack.notes.append(
+            "the files name 127.0.0.11, Docker's DNS, where nothing answers in a pod; write"
+            " kube-dns.kube-system, and in nginx' configuration full names such as"
+            f" SERVICE.{stack.name}.svc.cluster.local"
+        )
+
+
 def _names(project: Project, services: Mapping[str, Keys]) -> Iterator[tuple[str, Keys, str, str]]:
     """Yield a service, the mapping and key that give it a name, and the name; the first one wins."""
     for name, service in services.items():

@@ -469,3 +469,16 @@ def test_a_service_in_anothers_network_is_a_container_of_its_pod(mode, condition
 def test_a_network_that_cannot_be_shared(services, reason):
     (only,) = stack_of(services).refusals
     assert reason in only
+
+
+@pytest.mark.parametrize(("address", "told"), [("127.0.0.11", True), ("127.0.0.111", False)])
+def test_the_address_of_dockers_dns_gets_a_note(address, told):
+    notes = stack_of({"a": {"environment": {"RESOLVER": address}}}).notes
+    assert any("Docker's DNS" in note for note in notes) == told
+
+
+@pytest.mark.parametrize(("services", "told"), [("a", False), ("ab", True)])
+def test_a_shared_volume_is_said_to_lack_the_images_files(services, told):
+    mount = {"volumes": [{"type": "volume", "source": "static", "target": "/static"}]}
+    notes = stack_of(dict.fromkeys(services, mount), volumes={"static": {}}).notes
+    assert any("static will start empty" in note for note in notes) == told
