@@ -19,7 +19,10 @@ NAMES = ("m1", "m2", "m3")
 def test_a_rolling_upgrade_loses_no_write(tmp_path: Path) -> None:
     old = released.checkout(BEFORE_CLUSTER_IDS, tmp_path / "release")
     with machines(tmp_path, 3) as made:
-        flags = {name: ["--name", name, "--address", made.address(name)] for name in NAMES}
+        flags = {
+            name: ["--runtime=hollow", f"--name={name}", f"--address={made.address(name)}"]
+            for name in NAMES
+        }
 
         def of_old(name: str, *words: str) -> str:
             argv = made.argv(name, *words, python=old)
