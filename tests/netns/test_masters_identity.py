@@ -190,8 +190,9 @@ def test_an_emptied_first_master_is_reported_and_joins_again(three: Machines) ->
         reported(three, name, "m1 (192.168.78.1) runs another cluster: its certificate")
     server = int(re.findall(r"child=apiserver pid=(\d+)", three.log("m2"))[-1])
     os.kill(server, signal.SIGSTOP)
-    made = three.run("m2", "token", "create", *data(three, "m2"))
+    token = three.token("m2")  # past its own frozen API server, and past m1's certificate
+    secret = f"secret/bootstrap-token-{token.partition('.')[0]}"
+    assert three.kubectl("m3", "-n", "kube-system", "get", secret)
     os.kill(server, signal.SIGCONT)
-    assert three.server("m3") in made.stderr, made.stderr
     join_again(three, "m1", "m2", block=1)
     assert has(three, "m1", "before")
