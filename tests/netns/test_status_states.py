@@ -99,8 +99,8 @@ def damaged_log(o: Owner) -> Story:
     o.fail_to_start("m3")
     line = yield
     assert o.report("m3")["lastExit"]["reason"] == "refused"
-    assert "remove its data directory (store/)" in line
-    shutil.rmtree(store)
+    assert "move its data directory (store/) aside" in line
+    store.rename(o.made.data("m3-damaged"))
     o.type("m3", line, "wherry up")
 
 
@@ -367,7 +367,7 @@ def rotation(o: Owner) -> Story:
 @state("the authority expires in a month")
 def authority_ends(o: Owner) -> Story:
     key = (o.made.data("m1") / "pki/ca.key").read_bytes()
-    name = read((o.made.data("m1") / "pki/ca.crt").read_bytes()).subject.rfc4514_string()
+    name = read((o.made.data("m1") / "pki/ca.crt").read_bytes())[0].subject.rfc4514_string()
     began_s = SystemClock().now() - (CA_DAYS - 30) * 86_400
     old = create_ca(name.removeprefix("CN="), now_s=began_s, key_pem=key).certificate
     for master in MASTERS:
