@@ -181,6 +181,9 @@ async def a_deny_for_http_without_ports_gets_a_warning(w):
     ):
         (warning,) = await dry_run(w, *deny(each))
         assert "not declared as HTTP; give it ports" in warning
+    for path, warns in (("/a/*/b", True), ("'*/a/*'", True), ("/a/*", False), ("'*.js'", False)):
+        rule = f"to: [{{operation: {{ports: ['80'], paths: [{path}]}}}}]"
+        assert any("matches only itself" in each for each in await dry_run(w, *deny(rule))) == warns
 
 
 async def an_object_from_before_can_be_changed_but_for_its_spec(w):

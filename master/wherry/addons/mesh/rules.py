@@ -169,6 +169,12 @@ WARNINGS: Final = (
         "has a DENY rule with a host, method, path or header but no ports, which also closes "
         "connections to all ports that are not declared as HTTP; give it ports",
     ),
+    Rule(
+        "innerWildcards",
+        r"operation\.(paths|notPaths|hosts|notHosts)\[\]",
+        _fits("[*]?[^*]*|[^*]*[*]"),
+        "has a * that matches only itself: a wildcard stands once, at the start or at the end",
+    ),
 )
 """For AuthorizationPolicies, which are stored all the same."""
 
