@@ -147,6 +147,7 @@ def test_a_member_is_added_as_a_learner_promoted_and_another_lost_and_removed(
     assert processes.processes[victim].wait(timeout=WITHIN_S) != 0
     said = processes.log(victim)
     assert "the member has been permanently removed from the cluster" in said
+    assert "move its store directory aside" in said
     del processes.processes[victim]
     asyncio.run(put(processes, 400, 10))
 

@@ -214,7 +214,8 @@ def judge_api_address(endpoint: Endpoint | None) -> Iterator[Row]:
     if endpoint is not None and endpoint.failure:
         text = (
             f"{endpoint.address} does not serve: {endpoint.failure}; if an API server is ready, "
-            "check the firewall for this address, and that no other host uses it"
+            "check the firewall for this address, and that no other host or cluster uses it: if this "
+            "master was emptied or restored, run 'wherry status' on its former fellows"
         )
         yield Row("API address", Level.CRITICAL, text)
     elif endpoint is not None:

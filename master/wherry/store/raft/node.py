@@ -418,7 +418,8 @@ class RaftNode(Generic[R]):
 
     def removed(self) -> None:
         """See `core.Owner` and `link.Receiver`."""
-        self._fail(RemovedError(REMOVED))
+        remedy = "to bring a master back, move its store directory aside"
+        self._fail(RemovedError(f"{REMOVED}; {remedy}"))
 
     def receive_snapshot(self, member: str, chunk: msg.SnapshotChunk) -> None:
         """See `core.Owner`."""
