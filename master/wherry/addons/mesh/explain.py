@@ -273,6 +273,6 @@ class Explainer:
         )
         if request.identity:
             source = f"{{source: {{principals: [{_principal(request.identity)}]}}}}"
-            helps = f"add a rule for this caller, with from: [{source}]; without to:, it allows all"
+            helps = f"add a rule for this caller (to: limits its requests), with from: [{source}]"
         helps += "" if http else "; rules about HTTP match only if the Service names the port http"
         return _step(BROKEN, "AuthorizationPolicyDenies", text, helps, allowing)
