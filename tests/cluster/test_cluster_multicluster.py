@@ -209,6 +209,37 @@ def test_both_call_each_other_and_five_megabytes_arrive_intact(sides):
         assert [side.ask(node, side.peer, "big") for node in NODES] == [f"{BIG} {BIG}"] * 2
 
 
+def test_why_agrees_with_the_egress_policy_of_a_client(sides):
+    _, west = sides
+
+    def why(node: str) -> str:
+        client = west.pod("client", node)["metadata"]["name"]
+        ends = ("--from", f"pod/{client}", "--to", "east.default.svc.clusterset.local:80")
+        command = [sys.executable, "-m", "wherry.cli", "why", *ends]
+        return call([*command, "--kubeconfig", west.lab.kubeconfig]).stdout
+
+    west.gets("east", "east")
+    (other,) = set(NODES) - {west.gateway}
+    gateway = f"{west.link['status']['report']['address']}/32"
+    for block, passes, fails in (
+        ("198.18.0.0/15", west.gateway, other),
+        (gateway, other, west.gateway),
+    ):
+        to_link = {
+            "to": [{"ipBlock": {"cidr": block}}],
+            "ports": [{"port": 61000, "endPort": 65535}],
+        }
+        rules = [{"ports": [{"port": 53, "protocol": "UDP"}]}, to_link]
+        spec = {"podSelector": {}, "policyTypes": ["Egress"], "egress": rules}
+        west.apply("networking.k8s.io/v1", "NetworkPolicy", "out", spec=spec)
+        until(lambda node=fails: west.ask(node, "east") != "east", "the denial")
+        west.gets("east", "east", nodes=[passes])
+        assert "through clusterlink/east" in why(passes)
+        assert "FAILS  egress" in why(fails)
+    west.kubectl("delete", "networkpolicy", "out")
+    west.gets("east", "east")
+
+
 def test_the_near_pods_come_first_and_the_far_ones_when_they_are_gone(sides):
     for side in sides:
         side.gets("both", side.name)
