@@ -202,7 +202,11 @@ def remove_stale(prefix: str = PREFIX) -> None:
     for name in namespaces():
         parts = name.split("-")
         if parts[0] == prefix and len(parts) > 2 and not Path(f"/proc/{parts[1]}").exists():
-            sh("ip", "netns", "del", name)
+            try:
+                sh("ip", "netns", "del", name)
+            except AssertionError:
+                if name in namespaces():  # or another worker was faster
+                    raise
 
 
 @asynccontextmanager
