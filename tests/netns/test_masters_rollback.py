@@ -59,7 +59,7 @@ def test_the_first_master_rolled_back_to_its_time_alone_rejoins(tmp_path: Path) 
         made.up("m1", *flags)
         create(made, "m1", "x-astray")
         for name in ("m2", "m3"):
-            made.up(name, "--runtime", "hollow")
+            made.up(name, "--runtime", "hollow", ready=name == "m3")  # m2 alone is no majority
         rejoined({"x-alone", "x-three"})
         create(made, "m1", "x-one")
         until(lambda: "x-one" in config_maps(made, "m3"), "one cluster")
