@@ -293,7 +293,7 @@ async def _start_and_exit(bench: Bench, seen: list[RuntimeEvent]) -> RuntimeEven
 
 async def _collect(runtime: Runtime, seen: list[RuntimeEvent]) -> None:
     async for event in runtime.events():
-        seen.append(event)  # noqa: PERF401  # the test looks at it as it grows
+        seen.append(event)  # the test looks at it as it grows
 
 
 def test_reading_only_what_is_new_gives_what_a_full_read_gives(play: Play) -> None:

@@ -88,7 +88,7 @@ from wherry.system.text import read_text
 )
 @click.option("--dry-run", is_flag=True, help="List every change, and make none.")
 @click.argument("up_flags", nargs=-1, type=click.UNPROCESSED, metavar="")
-def command(  # noqa: C901  # three ways to begin
+def command(
     server: str | None,
     token: str | None,
     token_file: Path | None,

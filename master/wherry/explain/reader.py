@@ -137,7 +137,7 @@ class CachedReader:
         After a refusal in a namespace, or a node that does not answer, neither is asked again.
         """
 
-        def send() -> bytes | Unknown:  # noqa: PLR0911 - one for each case
+        def send() -> bytes | Unknown:
             if self._requester is None or source in self._without:
                 return Unknown()
             if closed := self._closed.get((source, namespace)) or self._closed.get(node):

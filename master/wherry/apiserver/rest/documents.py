@@ -86,7 +86,7 @@ class Documents:
         self._address = address
         self._computing = asyncio.Lock()
 
-    async def answer(self, parts: Sequence[str], request: Request, query: Query) -> Response:  # noqa: PLR0911 - one for each path
+    async def answer(self, parts: Sequence[str], request: Request, query: Query) -> Response:
         """Answer by path segments.
 
         Raises:

@@ -133,7 +133,7 @@ class Container:
         """Tell whether it is an init container that runs beside the others."""
         return self._manifest.container.get("restartPolicy") == "Always"
 
-    def trouble(self) -> Trouble | None:  # noqa: PLR0911 - one for each case
+    def trouble(self) -> Trouble | None:
         """Return the container's problem, None if it has none."""
         status, state = self._status, self._status.state
         if state.waiting is not None:

@@ -23,7 +23,7 @@ _WARNINGS: Final = {
 """The remedy for each warning with which the controller makes no Job."""
 
 
-def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:  # noqa: PLR0911 - one for each case
+def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
     """Say when a CronJob makes its next Job, why not now, and how the last one fares."""
     meta, spec = cron.metadata, cron.spec
     last = cron.status.last_schedule_time

@@ -188,7 +188,7 @@ def refused(
     return replace(answer, next=leader.absent(leader.CONTROLLERS, reader) or tries, culprit=culprit)
 
 
-def _allow(refusal: str, namespace: str, reader: CachedReader) -> tuple[str, Ref | None]:  # noqa: PLR0911 - one for each case
+def _allow(refusal: str, namespace: str, reader: CachedReader) -> tuple[str, Ref | None]:
     """Return the remedy for a refusal of the API server, and the object that refuses."""
     if quota := re.search(r"exceeded quota: ([^,]+)", refusal):
         helps = (

@@ -69,7 +69,7 @@ class Compiler:
             known = self._structs[name, owner] = self._compile_named(name, owner)
         return known
 
-    def _compile_named(self, name: str, owner: str) -> Check:  # noqa: PLR0911  (one for each special type)
+    def _compile_named(self, name: str, owner: str) -> Check:
         definition = self._definitions.types.get(name, {})
         if name == QUANTITY:
             return _quantity
@@ -148,7 +148,7 @@ def _null(zero: Any, check: Check) -> Any:
     return check(zero, None, Report()) if type(zero) is dict else zero
 
 
-def _struct(  # noqa: C901  (every value of every write passes here: no calls to spare)
+def _struct(  # every value of every write passes here: no calls to spare
     compiler: Compiler,
     owner: str,
     properties: dict[str, Any],

@@ -62,7 +62,7 @@ class Performer:
             except OSError as error:
                 raise ConfigError(f"cannot {steps.describe(step)}: {error}") from error
 
-    def _do(self, step: steps.Step) -> None:  # noqa: C901, PLR0912  # a table
+    def _do(self, step: steps.Step) -> None:
         match step:
             case steps.Note():
                 pass

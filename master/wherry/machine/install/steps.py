@@ -158,7 +158,7 @@ Step = (
 )
 
 
-def describe(step: Step) -> str:  # noqa: C901, PLR0911, PLR0912  # a table
+def describe(step: Step) -> str:
     """Return the line that the user sees."""
     match step:
         case Note(text):

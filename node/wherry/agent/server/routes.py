@@ -144,7 +144,7 @@ class AgentServer:
                 return status_response(NotImplementedStatusError(message))
             return status_response(InternalError(str(error)))
 
-    async def _route(self, request: Asked) -> Reply:  # noqa: C901, PLR0911 - one for each path
+    async def _route(self, request: Asked) -> Reply:
         parts = request.parts
         match parts:
             case ["healthz"]:
@@ -175,7 +175,7 @@ class AgentServer:
             case _:
                 raise _no_such_path()
 
-    async def _pod_route(  # noqa: PLR0911 - one for each path
+    async def _pod_route(
         self, request: Asked, verb: str, namespace: str, pod: str, rest: list[str]
     ) -> Reply:
         """Route a request about one pod; the kubelet's paths may name its uid before the container."""

@@ -103,7 +103,7 @@ def _entry(schema: Object, value: Any) -> bytes:
     return _field(2, schema, value)
 
 
-def _referred(name: str, value: Any) -> bytes:  # noqa: PLR0911 - one for each special type
+def _referred(name: str, value: Any) -> bytes:
     if name in RAW or name == ANY_JSON:
         return _block(1, orjson.dumps(value))
     if name == QUANTITY:
