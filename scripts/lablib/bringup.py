@@ -45,6 +45,8 @@ from wherry.machine.ranges import Ranges
 READY_S: Final = 180.0
 NODES_READY_S: Final = 180.0
 CONTAINERD_S: Final = 90.0
+LOOPBACK_RESOLVER: Final = "nameserver 127.0.0.1\n"
+"""Each host's own loopback, where nothing listens: no query leaves the lab."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,7 @@ class NodeOptions:
     agent_args: tuple[str, ...] = ()
     proxy_mode: str = "iptables"
     controller_manager_args: tuple[str, ...] = ()
+    resolv_conf: str = LOOPBACK_RESOLVER
 
 
 def up(
@@ -137,6 +140,7 @@ def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
         "\n".join(options.controller_manager_args)
     )
     components.proxy_config(layout).write_text(f"proxy-mode: {options.proxy_mode}\n")
+    components.resolv_conf(layout).write_text(options.resolv_conf)
     if layout.runtime is Runtime.CRI:
         for host in layout.of(Role.NODE):
             mounts.create(layout, host, options.disk_bytes)

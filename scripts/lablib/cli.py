@@ -4,7 +4,7 @@ import os
 import sys
 from collections.abc import Callable
 from functools import wraps
-from typing import Any
+from typing import Any, TextIO
 
 import click
 
@@ -91,6 +91,11 @@ cli.add_command(ingress_image)
     metavar="--FLAG=VALUE",
     help="A flag for every controller-manager.",
 )
+@click.option(
+    "--resolv-conf",
+    type=click.File(errors="replace"),
+    help="The name servers for names outside the cluster; default: none.",
+)
 @click.option("--cluster-cidr", default=CLUSTER_CIDR, show_default=True, help=CLUSTER_HELP)
 @click.option("--service-cidr", default=SERVICE_CIDR, show_default=True, help=SERVICE_HELP)
 @click.option("--enable", multiple=True, metavar="NAME", help="Add-ons, with commas or repeated.")
@@ -110,12 +115,17 @@ def up(
     agent_arg: tuple[str, ...],
     controller_manager_arg: tuple[str, ...],
     proxy_mode: str,
+    resolv_conf: TextIO | None,
 ) -> None:
     """Start a lab; clears away a half-dead one of that name first."""
     out, _ = consoles()
     steps = Steps(out)
     options = bringup.NodeOptions(
-        (node_disk or 0) << 20, agent_arg, proxy_mode, controller_manager_arg
+        disk_bytes=(node_disk or 0) << 20,
+        agent_args=agent_arg,
+        proxy_mode=proxy_mode,
+        controller_manager_args=controller_manager_arg,
+        resolv_conf=resolv_conf.read() if resolv_conf else bringup.LOOPBACK_RESOLVER,
     )
     try:
         cidrs = Ranges.parse(cluster_cidr, service_cidr)

@@ -94,7 +94,14 @@ def proxy_config(layout: Layout) -> Path:
     return layout.data / "proxy.yaml"
 
 
+def resolv_conf(layout: Layout) -> Path:
+    """The name servers for names outside the cluster; in a lab of an older version, no file: none."""
+    return layout.data / "resolv.conf"
+
+
 def _extra(layout: Layout, host: Host, process: str) -> list[str]:
+    if process == "dns":
+        return ["--resolv-conf", str(resolv_conf(layout))]
     if process == "agent":
         return _agent_flags(layout, host)
     if process == "controller-manager":
@@ -117,7 +124,7 @@ def _agent_flags(layout: Layout, host: Host) -> list[str]:
     given = _given(agent_args(layout))
     if layout.runtime is Runtime.HOLLOW:
         return given
-    flags = ["--cgroup-root", layout.cgroup(host)]
+    flags = ["--cgroup-root", layout.cgroup(host), "--resolv-conf", str(resolv_conf(layout))]
     flags += ["--registry-config-path", str(containerd.certs(layout, host))]
     if not mounts.has_own(layout, host):  # an older version made the lab
         root = layout.data_of(host) / "agent"

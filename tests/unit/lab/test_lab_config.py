@@ -84,3 +84,9 @@ def test_status_is_a_table_of_host_process_pid_state() -> None:
     ]
     assert status.is_running(rows)
     assert not status.is_running(rows[1:])
+
+
+@pytest.mark.parametrize("process", ["dns", "agent"])
+def test_a_node_does_not_read_the_name_servers_of_the_machine(process: str) -> None:
+    command = components.command(LAYOUT, NODE, process)
+    assert command[command.index("--resolv-conf") + 1] == "/var/lib/wherry/lab/resolv.conf"
