@@ -237,7 +237,6 @@ class ReplicaSetController:
         self.indices = _INDICES
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         rs: ReplicaSet | None = env.caches[REPLICA_SET].get(key)
         if rs is None:
             return Result()
@@ -263,7 +262,6 @@ class ReplicationControllerController:
         self.indices = _INDICES
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         rc: ReplicationController | None = env.caches[REPLICATION_CONTROLLER].get(key)
         if rc is None:
             return Result()

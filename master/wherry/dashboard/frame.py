@@ -54,11 +54,9 @@ class Frame:
         self._namespaces: Sequence[str] = ()
 
     def go(self, url: str) -> None:
-        """See `Window.go`."""
         self._tell(parse_place(url), replace=False)
 
     def remember(self, place: Place) -> None:
-        """See `Window.remember`."""
         self.place = place
         self._tell(place, replace=True)
 

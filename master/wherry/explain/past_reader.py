@@ -45,14 +45,12 @@ class PastReader(RestReader):
         return self._at
 
     def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
-        """See `Reader.get`."""
         try:
             return super().get(kind, name, namespace)
         except MethodNotAllowedError as error:
             raise ForbiddenError(str(error)) from error
 
     def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
-        """See `Reader.list`."""
         try:
             return super().list(kind, namespace, fields)
         except MethodNotAllowedError as error:

@@ -48,16 +48,13 @@ class RestReader:
         return self._clock.now() + self._ahead_s
 
     def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
-        """See `Reader.get`."""
         path = kind.path(quote(namespace, safe=""), quote(name, safe=""))
         return self._run(self._api.request("GET", path))
 
     def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
-        """See `Reader.list`."""
         return self._run(self._api.list(kind, namespace, fields=fields)).items
 
     def request(self, method: str, path: str) -> bytes:
-        """See `Requester.request`."""
         return self._run(bounded_request(self._api, method, path))
 
     def served(self) -> Iterator[Served]:

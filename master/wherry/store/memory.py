@@ -97,14 +97,12 @@ class MemoryStore:
         *,
         serializable: bool = False,  # noqa: ARG002  (there is one replica)
     ) -> RangeResult:
-        """See `Store.range`."""
         if self._closed:
             raise UnavailableError("the store is closed")
         self._expire()
         return self.state.range(request)
 
     def known_revision(self) -> int:
-        """See `Store.known_revision`."""
         if self._closed:
             return 0
         self._expire()
@@ -116,7 +114,6 @@ class MemoryStore:
         success: Sequence[Op],
         failure: Sequence[Op] = (),
     ) -> TxnResult:
-        """See `Store.txn`."""
         outcome = self._apply(transaction(NOBODY, compares, success, failure))
         if not isinstance(outcome, Transacted):
             raise TypeError(f"a transaction gave {outcome!r}")
@@ -125,7 +122,6 @@ class MemoryStore:
     async def watch(
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
-        """See `Store.watch`."""
         watcher = self._hub.watch(key, end, revision)
         try:
             while True:
@@ -134,14 +130,12 @@ class MemoryStore:
             watcher.close()
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
-        """See `Store.lease_grant`."""
         outcome = self._apply(Grant(NOBODY, ttl_s, lease))
         if not isinstance(outcome, Granted):
             raise TypeError(f"a grant gave {outcome!r}")
         return outcome.lease
 
     async def lease_keepalive(self, lease: int) -> int:
-        """See `Store.lease_keepalive`."""
         self._expire()
         one = self.state.leases.get(lease)
         if one is None:
@@ -151,11 +145,9 @@ class MemoryStore:
         return one.ttl_s
 
     async def lease_revoke(self, lease: int) -> None:
-        """See `Store.lease_revoke`."""
         self._apply(Revoke(NOBODY, lease))
 
     async def compact(self, revision: int) -> None:
-        """See `Store.compact`."""
         self._apply(Compact(NOBODY, revision))
 
     async def close(self) -> None:

@@ -175,11 +175,9 @@ class Inside:
         await asyncio.sleep(_POLL_S)  # a transport closes its socket in a later turn
 
     async def advance(self, seconds: float, settle_s: float) -> None:
-        """See `Cluster.advance`."""
         await self.loop.advance(seconds + _INSTANT_S, settle_s)
 
     async def jump(self, seconds: float) -> None:
-        """See `Cluster.jump`."""
         await self.loop.advance(_INSTANT_S)  # waits for operators that are starting
         self.loop.jump(seconds)
         await self.loop.advance(_INSTANT_S)
@@ -263,24 +261,19 @@ class Inside:
         }
 
     async def faults(self, message: Json) -> Json:
-        """See `Injector.control`."""
         return await self._injector.control(message)
 
     async def hollow_rules(self, rules: str) -> None:
-        """See `Cluster.set_hollow_rules`."""
         if self.components.beside.fleet is not None:
             self.components.beside.fleet.set_rules((*KIT_RULES, *parse_rules(rules)))
 
     async def stop_node(self, name: str) -> None:
-        """See `Cluster.stop_node`."""
         await failures.fleet_with(self.components.beside.fleet, name).stop_node(name)
 
     async def start_node(self, name: str) -> None:
-        """See `Cluster.start_node`."""
         failures.fleet_with(self.components.beside.fleet, name).start_node(name)
 
     async def crash(self, namespace: str, pod: str, container: str, exit_code: int) -> None:
-        """See `Cluster.crash`."""
         await failures.crash(self.components.beside.fleet, namespace, pod, container, exit_code)
 
     async def stand_in(
@@ -291,11 +284,9 @@ class Inside:
         env: dict[str, str],
         cwd: str,
     ) -> None:
-        """See `Cluster.stand_in`."""
         self._stand_ins.append(StandIn(parse_rules(rule)[0].match, dict(ports), argv, env, cwd))
 
     async def forbidden(self) -> list[str]:
-        """See `Cluster.forbidden`."""
         operators = {each.user for each in self.processes.values()}
         return [
             message if times == 1 else f"{message} ({times} times)"

@@ -42,7 +42,6 @@ class LocalOutbound(Outbound):
         self.operators: Operators | None = None
 
     async def locate(self, backend: Backend) -> tuple[Way, ssl.SSLContext]:
-        """See `Outbound.locate`."""
         if backend.service not in self.ports:
             return await super().locate(backend)
         try:
@@ -63,7 +62,6 @@ class LocalOutbound(Outbound):
         *,
         timeout_s: float,
     ) -> tuple[int, bytes]:
-        """See `Outbound.fetch`."""
         began = REAL.monotonic()
         with self._loop.real_time():
             while True:

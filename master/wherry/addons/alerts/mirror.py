@@ -88,7 +88,6 @@ class MirrorReader(RestReader):
         self._mirror_loop = loop
 
     def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
-        """See `Reader.list`."""
         if namespace or fields or kind in _NOT_KEPT:
             return super().list(kind, namespace, fields)
         listing = asyncio.run_coroutine_threadsafe(self._mirror.list(kind), self._mirror_loop)

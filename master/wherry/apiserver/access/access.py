@@ -47,7 +47,6 @@ class Access:
                 group.create_task(task())
 
     def checks(self) -> dict[str, str]:
-        """See `Gate.checks`."""
         return {"poststarthook/rbac/bootstrap-roles": "" if self._ready() else "not finished"}
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
@@ -58,24 +57,20 @@ class Access:
             raise _refused(error) from error
 
     def certified(self, certificate: bytes) -> Certified | None:
-        """See `Gate.certified`."""
         try:
             return self._authenticator.certified(certificate)
         except UnauthorizedError as error:
             raise _refused(error) from error
 
     async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
-        """See `Gate.review`."""
         return await self._authenticator.review(token, audiences)
 
     def decide(self, user: User, attributes: Attributes) -> Decision:
-        """See `Gate.decide`."""
         if not self._ready() and MASTERS not in user.groups:
             return _PENDING
         return self._authorizer.decide(user, attributes)
 
     def rules(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:
-        """See `Gate.rules`."""
         return self._authorizer.rules(user, namespace)
 
 

@@ -103,13 +103,11 @@ class Forwarder:
         self.delete_collection = verbs.delete_collection
 
     def get(self, request: ApiRequest, revision: str = "") -> Coroutine[Any, Any, bytes]:
-        """See `Verbs.get`."""
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.get(request, revision)
         return self._object(request, "GET", {})
 
     def list(self, request: ApiRequest, options: ListOptions) -> Coroutine[Any, Any, Page]:
-        """See `Verbs.list`."""
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.list(request, options)
         return self._list(request, options)
@@ -117,7 +115,6 @@ class Forwarder:
     def watch(
         self, request: ApiRequest, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """See `Verbs.watch`."""
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.watch(request, options, push)
         return self._watch(request, options)
@@ -125,7 +122,6 @@ class Forwarder:
     def patch(
         self, request: ApiRequest, patch: Any, patch_type: PatchType
     ) -> Coroutine[Any, Any, Written]:
-        """See `Verbs.patch`."""
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.patch(request, patch, patch_type)
         query = {
@@ -136,7 +132,6 @@ class Forwarder:
         return _written(self._object(request, "PATCH", query, patch, patch_type))
 
     def delete(self, request: ApiRequest, options: DeleteOptions) -> Coroutine[Any, Any, Written]:
-        """See `Verbs.delete`."""
         if request.resource.answered_by != AGGREGATED:
             return self._verbs.delete(request, options)
         body = {

@@ -56,7 +56,6 @@ class Identity:
     prefix = b""
 
     def encrypt(self, _key: bytes, value: bytes, /) -> bytes:
-        """See `Provider`."""
         return value
 
     decrypt = encrypt
@@ -70,12 +69,10 @@ class AesGcm:
         self._cipher = AESGCM(secret)
 
     def encrypt(self, key: bytes, value: bytes, /) -> bytes:
-        """See `Provider`."""
         nonce = os.urandom(_NONCE_BYTES)
         return nonce + self._cipher.encrypt(nonce, value, key)
 
     def decrypt(self, key: bytes, data: bytes, /) -> bytes:
-        """See `Provider`."""
         try:
             return self._cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], key)
         except InvalidTag as error:
@@ -91,13 +88,11 @@ class AesCbc:
         self._padding = PKCS7(8 * _BLOCK_BYTES)
 
     def encrypt(self, _key: bytes, value: bytes, /) -> bytes:
-        """See `Provider`."""
         iv, padder = os.urandom(_BLOCK_BYTES), self._padding.padder()
         cipher = Cipher(self._aes, modes.CBC(iv)).encryptor()
         return iv + cipher.update(padder.update(value) + padder.finalize()) + cipher.finalize()
 
     def decrypt(self, _key: bytes, data: bytes, /) -> bytes:
-        """See `Provider`."""
         cipher = Cipher(self._aes, modes.CBC(data[:_BLOCK_BYTES])).decryptor()
         padded = cipher.update(data[_BLOCK_BYTES:]) + cipher.finalize()
         unpadder = self._padding.unpadder()

@@ -98,21 +98,18 @@ class TransformingStore:
         self.close = store.close
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
-        """See `Store.range`."""
         found = await self._store.range(request, serializable=serializable)
         return replace(found, kvs=self._decoded(found.kvs)) if found.kvs else found
 
     async def txn(
         self, compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op] = ()
     ) -> TxnResult:
-        """See `Store.txn`."""
         done = await self._store.txn(compares, await self._ops(success), await self._ops(failure))
         return TxnResult(done.revision, done.succeeded, list(map(self._result, done.results)))
 
     async def watch(
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
-        """See `Store.watch`."""
         async for batch in self._store.watch(key, end, revision=revision, progress_s=progress_s):
             events = [
                 Event(self._decode(e.kv), e.prev and self._decode(e.prev), e.deleted)

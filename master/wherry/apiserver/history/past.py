@@ -257,7 +257,6 @@ class Moment:
     monotonic = now
 
     async def get(self, request: ApiRequest, _revision: str = "") -> bytes:
-        """See `Verbs.get`."""
         check_recorded(request.resource)
         key = request.key.decode()
         page = await self._list(request, ListOptions(), self._time, key, key + "\1")

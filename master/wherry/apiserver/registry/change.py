@@ -41,7 +41,6 @@ _WHOLE = ("", "scale")
 
 
 async def update(parts: Parts, request: ApiRequest, obj: Object) -> Written:
-    """See `Verbs.update`."""
 
     async def replace(old: Object) -> Edited:
         prepare.check_uid(request, obj, old["metadata"]["uid"])
@@ -61,7 +60,6 @@ async def update(parts: Parts, request: ApiRequest, obj: Object) -> Written:
 
 
 async def patch(parts: Parts, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
-    """See `Verbs.patch`."""
 
     async def patched(old: Object) -> Edited:
         merge = partial(apply_patch, request, old, patch, patch_type)

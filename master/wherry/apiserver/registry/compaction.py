@@ -43,15 +43,12 @@ class Compacted:
         self.revision = 0
 
     def owns(self, key: bytes) -> bool:
-        """See `Follower`."""
         return key == _KEY
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002  # as `Follower`
-        """See `Follower`."""
         self._read(kvs)
 
     def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002  # as `Follower`
-        """See `Follower`."""
         self._read(event.kv for event in events if not event.deleted)
 
     def _read(self, kvs: Iterable[KeyValue]) -> None:

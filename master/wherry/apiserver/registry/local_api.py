@@ -46,7 +46,6 @@ class LocalApi:
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
-        """See `Api.get`."""
         return await self._verbs.get(self._request("get", kind, namespace, name, subresource))
 
     async def list(
@@ -60,7 +59,6 @@ class LocalApi:
         continue_token: str = "",
         cached: bool = False,
     ) -> ObjectList:
-        """See `Api.list`."""
         options = ListOptions(
             labels=labels,
             fields=fields,
@@ -77,14 +75,12 @@ class LocalApi:
     def watch(
         self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = "", revision: int
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """See `Api.watch`."""
         options = WatchOptions(labels=labels, fields=fields, revision=str(revision), bookmarks=True)
         return self._verbs.watch(self._request("watch", kind, namespace), options)
 
     async def create(
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> bytes:
-        """See `Api.create`."""
         written = await self._verbs.create(
             self._request("create", kind, namespace, name, subresource), _decode(body)
         )
@@ -93,7 +89,6 @@ class LocalApi:
     async def update(
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
-        """See `Api.update`."""
         written = await self._verbs.update(
             self._request("update", kind, namespace, name, subresource), _decode(body)
         )
@@ -109,7 +104,6 @@ class LocalApi:
         patch_type: PatchType = PatchType.MERGE,
         subresource: str = "",
     ) -> bytes:
-        """See `Api.patch`."""
         written = await self._verbs.patch(
             self._request("patch", kind, namespace, name, subresource), _decode(body), patch_type
         )
@@ -118,7 +112,6 @@ class LocalApi:
     async def apply(
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, manager: str
     ) -> bytes:
-        """See `Api.apply`."""
         request = self._request("patch", kind, namespace, name)
         request.field_manager, request.field_validation, request.force = manager, "Strict", True
         written = await self._verbs.patch(request, _decode(body), PatchType.APPLY)
@@ -136,7 +129,6 @@ class LocalApi:
         grace_s: int | None = None,
         propagation: str = "",
     ) -> bytes:
-        """See `Api.delete`."""
         options = DeleteOptions(grace_s, propagation, uid, revision)
         written = await self._verbs.delete(self._request("delete", kind, namespace, name), options)
         return written.object
@@ -150,7 +142,6 @@ class LocalApi:
         continue_token: str = "",
         propagation: str = "",
     ) -> str:
-        """See `Api.delete_collection`."""
         page = await self._verbs.delete_collection(
             self._request("deletecollection", kind, namespace),
             ListOptions(limit=limit, continue_token=continue_token),

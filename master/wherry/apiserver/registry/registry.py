@@ -157,7 +157,6 @@ class Registry:
     # -- reading ----------------------------------------------------------------------------
 
     async def get(self, request: ApiRequest, revision: str = "") -> bytes:
-        """See `Verbs.get`."""
         raw = await self._reader.get(request.resource, request.namespace, request.name, revision)
         if request.subresource == "scale":
             return orjson.dumps(scale.scale_of(request.resource, orjson.loads(raw)))
@@ -166,7 +165,6 @@ class Registry:
         return raw
 
     async def list(self, request: ApiRequest, options: ListOptions) -> Page:
-        """See `Verbs.list`."""
         return await self._reader.list(request.resource, request.namespace, options)
 
     def watch(
@@ -175,7 +173,6 @@ class Registry:
         options: WatchOptions,
         push: Push | None = None,
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """See `Verbs.watch`."""
         return self._reader.watch(request.resource, request.namespace, options, push)
 
     async def find(
@@ -204,19 +201,15 @@ class Registry:
         return await create(await self._filled(), request, obj)
 
     async def update(self, request: ApiRequest, obj: Object) -> Written:
-        """See `Verbs.update`."""
         return await change.update(await self._filled(), request, obj)
 
     async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
-        """See `Verbs.patch`."""
         return await change.patch(await self._filled(), request, patch, patch_type)
 
     async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
-        """See `Verbs.delete`."""
         return await remove.delete(await self._filled(), request, options)
 
     async def delete_collection(
         self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
     ) -> Page:
-        """See `Verbs.delete_collection`."""
         return await remove.delete_collection(await self._filled(), request, selection, options)

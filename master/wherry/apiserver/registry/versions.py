@@ -54,7 +54,6 @@ class Versions:
         self._clock = clock
 
     async def get(self, request: ApiRequest, revision: str = "") -> bytes:
-        """See `Verbs.get`."""
         if request.resource.kind == kinds.COMPONENT_STATUS:
             found = [
                 raw for shown, raw in (await self._components(request))[0] if shown == request.name
@@ -67,7 +66,6 @@ class Versions:
         return conversion.shown(raw) if conversion else raw
 
     async def list(self, request: ApiRequest, options: ListOptions) -> Page:
-        """See `Verbs.list`."""
         if request.resource.kind == kinds.COMPONENT_STATUS:
             components, revision = await self._components(request)
             return Page([raw for _, raw in components], revision)
@@ -87,7 +85,6 @@ class Versions:
     def watch(
         self, request: ApiRequest, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """See `Verbs.watch`."""
         stored, conversion = _stored(request)
         if conversion is None:
             return self._verbs.watch(stored, options, push)
@@ -95,7 +92,6 @@ class Versions:
         return _shown_events(self._verbs.watch(stored, options), conversion)
 
     async def create(self, request: ApiRequest, obj: Object) -> Written:
-        """See `Verbs.create`."""
         if request.resource.kind == kinds.BINDING:
             pod = check_types(request, obj)["metadata"].get("name") or request.name
             if not pod:
@@ -115,7 +111,6 @@ class Versions:
         return _shown(await self._verbs.create(stored, made), conversion)
 
     async def update(self, request: ApiRequest, obj: Object) -> Written:
-        """See `Verbs.update`."""
         stored, conversion = _stored(request)
         if conversion is None:
             return await self._verbs.update(stored, obj)
@@ -127,7 +122,6 @@ class Versions:
         return _shown(written, conversion)
 
     async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
-        """See `Verbs.patch`."""
         stored, conversion = _stored(request)
         if conversion is None or patch_type is PatchType.APPLY:
             written = await self._verbs.patch(stored, patch, patch_type)
@@ -168,7 +162,6 @@ class Versions:
         raise AssertionError("the last attempt returns or raises")
 
     async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
-        """See `Verbs.delete`."""
         stored, conversion = _stored(request)
         written = await self._verbs.delete(stored, options)
         return _shown(written, conversion) if conversion else written
@@ -176,7 +169,6 @@ class Versions:
     async def delete_collection(
         self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
     ) -> Page:
-        """See `Verbs.delete_collection`."""
         stored, conversion = _stored(request)
         if conversion is None:
             return await self._verbs.delete_collection(stored, selection, options)

@@ -62,7 +62,6 @@ class InProcessApi(LocalApi):
     async def create(
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> bytes:
-        """See `Api.create`."""
         if not self._catalogue.at(kind.group, kind.version, kind.plural, by="reviews"):
             return await super().create(kind, body, namespace, name=name, subresource=subresource)
         review, _ = normalize(kind, orjson.loads(body), "Ignore")

@@ -127,13 +127,11 @@ class MonitoredStore:
         self.close = store.close
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
-        """See `Store.range`."""
         return await self._explained(self._store.range(request, serializable=serializable))
 
     async def txn(
         self, compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op] = ()
     ) -> TxnResult:
-        """See `Store.txn`."""
         return await self._explained(self._store.txn([*compares, *self._marks], success, failure))
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:

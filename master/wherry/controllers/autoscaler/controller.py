@@ -384,7 +384,6 @@ class HorizontalPodAutoscalerController:
         return self._memories.setdefault(key, Memory())
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         hpa: HorizontalPodAutoscaler | None = env.caches[HORIZONTAL_POD_AUTOSCALER].get(key)
         if hpa is None or not env.current:
             return Result()

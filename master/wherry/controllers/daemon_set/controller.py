@@ -401,7 +401,6 @@ class DaemonSetController:
         self.indices = INDICES
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         ds: DaemonSet | None = env.caches[DAEMON_SET].get(key)
         if ds is None:
             return NOTHING

@@ -348,7 +348,6 @@ class DeploymentController:
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         d: Deployment | None = env.caches[DEPLOYMENT].get(key)
         if d is None or not env.current:
             return Result()

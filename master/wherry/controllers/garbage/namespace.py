@@ -226,7 +226,6 @@ class NamespaceController:
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         namespace: Namespace | None = env.caches[NAMESPACE].get(key)
         if namespace is None or not namespace.metadata.deleting:
             return Result()

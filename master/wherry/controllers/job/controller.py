@@ -429,7 +429,6 @@ class JobController:
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         job: Job | None = env.caches[JOB].get(key)
         if job is None or job.ended or not job.ours or not env.current:
             return Result()

@@ -39,6 +39,5 @@ class TTLAfterFinishedController:
         self.sources = (Source(JOB, own_key),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         job: Job | None = env.caches[JOB].get(key)
         return reconcile(job, env.now) if job is not None and env.current else Result()

@@ -342,7 +342,6 @@ class NodeLifecycleController:
         self._contact_s = now_s
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         if self._monotonic() - self._contact_s > PROBE_S:
             await env.fetch(NODE, key)
             self._contacted()

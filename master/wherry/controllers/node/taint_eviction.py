@@ -140,7 +140,6 @@ class TaintEvictionController:
         self.indices = (Index(POD, NODE_INDEX, node_name_index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         node: Node | None = env.caches[NODE].get(key)
         taints = _no_execute(node) if node is not None else []
         if not taints:

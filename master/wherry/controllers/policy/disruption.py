@@ -354,7 +354,6 @@ class DisruptionController:
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         budget: DisruptionBudget | None = env.caches[POD_DISRUPTION_BUDGET].get(key)
         if budget is None or budget.metadata.deleting or not env.current:
             return Result()

@@ -144,7 +144,6 @@ class ResourceQuotaController:
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         quota: ResourceQuota | None = env.caches[RESOURCE_QUOTA].get(key)
         if quota is None or quota.metadata.deleting:
             return Result()

@@ -408,7 +408,6 @@ class StatefulSetController:
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         sts: StatefulSet | None = env.caches[STATEFUL_SET].get(key)
         if sts is None:
             return NOTHING

@@ -86,6 +86,5 @@ class StaleDisruptionController:
     indices: tuple[Index, ...] = ()
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module."""
         pod: Pod | None = env.caches[POD].get(key)
         return Result() if pod is None or not env.current else reconcile(pod, env.now)

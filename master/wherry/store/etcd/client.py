@@ -202,7 +202,6 @@ class EtcdStore:
     # ---- Store
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
-        """See `Store.range`."""
         message = wire.range_request(request, serializable=serializable)
         reply = await self._read(
             lambda channel: rpc_pb2_grpc.KVStub(channel).Range(message), agreed=not serializable
@@ -219,7 +218,6 @@ class EtcdStore:
         success: Sequence[Op],
         failure: Sequence[Op] = (),
     ) -> TxnResult:
-        """See `Store.txn`."""
         transaction(NOBODY, compares, success, failure)  # raises what ours would
         message = wire.txn_request(compares, success, failure)
         reply = await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Txn(message))
@@ -267,7 +265,6 @@ class EtcdStore:
             await asyncio.sleep(backoff.next_s())
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
-        """See `Store.lease_grant`."""
         message = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease)
 
         async def once(channel: Channel) -> rpc_pb2.LeaseGrantResponse:
@@ -278,7 +275,6 @@ class EtcdStore:
         return (await self._read(once, agreed=True)).ID  # one that nobody knows of ends by itself
 
     async def lease_keepalive(self, lease: int) -> int:
-        """See `Store.lease_keepalive`."""
 
         async def once(channel: Channel) -> rpc_pb2.LeaseKeepAliveResponse:
             call = open_stream(rpc_pb2_grpc.LeaseStub(channel).LeaseKeepAlive)
@@ -296,12 +292,10 @@ class EtcdStore:
         return ttl_s
 
     async def lease_revoke(self, lease: int) -> None:
-        """See `Store.lease_revoke`."""
         message = rpc_pb2.LeaseRevokeRequest(ID=lease)
         await self._write(lambda channel: rpc_pb2_grpc.LeaseStub(channel).LeaseRevoke(message))
 
     async def compact(self, revision: int) -> None:
-        """See `Store.compact`."""
         message = rpc_pb2.CompactionRequest(revision=revision, physical=True)
         await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Compact(message))
 

@@ -833,7 +833,6 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def known(self) -> tuple[int, ...]:
-        """See `SyncObjMember`."""
         now = self.configuration
         return (*(one.id for one in now.voters), *now.removed)
 

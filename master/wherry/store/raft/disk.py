@@ -171,11 +171,9 @@ class Directory:
             raise ConfigError(f"{path} is in use by another store process") from error
 
     def names(self) -> list[str]:
-        """See `Disk`."""
         return sorted(entry.name for entry in self.path.iterdir() if entry.name != "LOCK")
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
-        """See `Disk`."""
         with (self.path / name).open("rb") as file:
             if size < 0:
                 # After a failed fsync the page cache holds, as clean, what the disk does not.
@@ -184,11 +182,9 @@ class Directory:
             return file.read(size)
 
     def size(self, name: str) -> int:
-        """See `Disk`."""
         return (self.path / name).stat().st_size
 
     def create(self, name: str, reserve_bytes: int = 0) -> DiskFile:
-        """See `Disk`."""
         flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         path = self.path / name
         unfinished = self.path / f"{name}.new" if reserve_bytes else path
@@ -206,7 +202,6 @@ class Directory:
         return _File(path, fd, 0, reserve_bytes)
 
     def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
-        """See `Disk`."""
         path = self.path / name
         with _final("open", path):
             fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
@@ -224,19 +219,16 @@ class Directory:
             reserve(fd, size)
 
     def replace(self, name: str, new_name: str) -> None:
-        """See `Disk`."""
         with _final("rename", self.path / name):
             (self.path / name).replace(self.path / new_name)
             sync_directory(self.path)
 
     def delete(self, name: str) -> None:
-        """See `Disk`."""
         with _final("delete", self.path / name):
             (self.path / name).unlink(missing_ok=True)
             sync_directory(self.path)
 
     async def run(self, call: Callable[[], T]) -> T:
-        """See `Disk`."""
         return await asyncio.to_thread(call)
 
     def free_bytes(self) -> int:

@@ -207,12 +207,10 @@ class RaftNode(Generic[R]):
             self._core.room = room
 
     def needed_without(self, room: msg.Room) -> tuple[str, ...]:
-        """See `RaftCore.needed_without`."""
         return self._core.needed_without(room) if self._core else ()
 
     @property
     def catching_up(self) -> tuple[str, ...]:
-        """See `RaftCore.catching_up`."""
         return self._core.catching_up if self._core else ()
 
     @property
@@ -297,7 +295,6 @@ class RaftNode(Generic[R]):
             self._rounds.end()
 
     def wake(self) -> None:
-        """See `Rounds.wake`."""
         self._rounds.wake()
 
     def wake_after_sending(self) -> None:
@@ -342,24 +339,20 @@ class RaftNode(Generic[R]):
     # ---- link.Receiver
 
     def connected(self, member: str) -> None:
-        """See `link.Receiver`."""
         if self._core is not None:
             self._core.connected(member)
             self.wake()
 
     def disconnected(self, member: str) -> None:
-        """See `link.Receiver`."""
         if self._core is not None:
             self._core.disconnected(member)
 
     def hung_up(self, member: str) -> None:
-        """See `link.Receiver`."""
         if self._core is not None:
             self._core.hung_up(member)
             self.wake()
 
     def receive(self, member: str, message: msg.Message) -> None:
-        """See `link.Receiver`."""
         if self._core is None:
             return
         try:
@@ -376,35 +369,28 @@ class RaftNode(Generic[R]):
     # ---- core.Owner
 
     def apply(self, command: bytes) -> R:
-        """See `core.Owner`."""
         self._snapshotter.applied_bytes += len(command)
         return self._machine.apply(command)
 
     def send_message(self, member: str, message: msg.Message) -> bool:
-        """See `core.Owner`."""
         return self._link.send(member, message)
 
     def members_changed(self, configuration: Configuration) -> None:
-        """See `core.Owner`."""
         self._on_members()
         self._link.follow(configuration)
 
     def was_removed(self, member_id: int) -> bool:
-        """See `link.Receiver`."""
         return member_id in self.members.removed
 
     def was_replaced(self, member: str, peer: str) -> bool:
-        """See `link.Receiver`."""
         now = self.members.named(member)
         return now is not None and now.peer in ("", peer) and self.members.replaceable(now)
 
     @property
     def committed_members(self) -> bytes:
-        """See `link.Receiver`."""
         return self._core.committed_members if self._core else b""
 
     def introduced(self, member: str, committed_members: bytes) -> bool:
-        """See `link.Receiver`."""
         try:
             if self._core is not None:
                 self._core.introduced(member, committed_members)
@@ -413,20 +399,16 @@ class RaftNode(Generic[R]):
         return self._core is not None
 
     def join(self, name: str, peer: str, reply: Callable[[Joined | str], None]) -> None:
-        """See `link.Receiver`."""
         self._on_join(name, peer, reply)
 
     def removed(self) -> None:
-        """See `core.Owner` and `link.Receiver`."""
         remedy = "to bring a master back, move its store directory aside"
         self._fail(RemovedError(f"{REMOVED}; {remedy}"))
 
     def receive_snapshot(self, member: str, chunk: msg.SnapshotChunk) -> None:
-        """See `core.Owner`."""
         self._snapshotter.receive(member, chunk)
 
     def doubt_snapshot(self, index: int, term: int) -> None:
-        """See `core.Owner`."""
         self._snapshotter.doubt(snapshot.SnapshotId(index, term))
 
     # ---- snapshots
@@ -436,11 +418,9 @@ class RaftNode(Generic[R]):
         return self._snapshotter.header()
 
     async def take_snapshot(self) -> None:
-        """See `Snapshotter.take`."""
         await self._snapshotter.take()
 
     def begin_segment(self) -> None:
-        """See `Wal.begin_segment`."""
         try:
             if self._core is not None and self._wal is not None:
                 self._wal.begin_segment()

@@ -91,7 +91,6 @@ class Channel:
         return future
 
     def published(self) -> int:
-        """See `net.Connection.published`."""
         return self._connection.published() if self.alive and self._connection is not None else 0
 
     def _give_up(self) -> None:
@@ -107,7 +106,6 @@ class Channel:
             self._loop.call_later(_LOOK_S, self._give_up)
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        """See `net.Handler`."""
         for frame in frames:
             answer = messages.decode_answer(frame)
             if self._check is not None:
@@ -130,7 +128,6 @@ class Channel:
                 self._connection.send(frame)
 
     def closed(self) -> None:
-        """See `net.Handler`."""
         self.alive = False
         pending, self._pending = self._pending, {}
         for future, _ in pending.values():
@@ -171,7 +168,6 @@ class WatchStream:
         connection.send(messages.encode(request))
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        """See `net.Handler`."""
         self._answers.extend(messages.decode_answer(frame) for frame in frames)
         self._wake()
         if len(self._answers) > _MAX_QUEUED and not self._paused and self._connection is not None:
@@ -179,7 +175,6 @@ class WatchStream:
             self._connection.pause()
 
     def closed(self) -> None:
-        """See `net.Handler`."""
         self._ended = True
         self._wake()
         if self._timer is not None:

@@ -199,7 +199,6 @@ class StoreClient:
     # ---- Store
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
-        """See `Store.range`."""
         if request.end is None:
             return await self._page(request, serializable=serializable)
         return await read_whole(partial(self._page, serializable=serializable), request)
@@ -219,7 +218,6 @@ class StoreClient:
         raise _error(answer)
 
     def known_revision(self) -> int:
-        """See `Store.known_revision`."""
         return self._endpoints.published()
 
     async def txn(
@@ -228,7 +226,6 @@ class StoreClient:
         success: Sequence[Op],
         failure: Sequence[Op] = (),
     ) -> TxnResult:
-        """See `Store.txn`."""
         outcome = await self._command(
             lambda origin: transaction(origin, compares, success, failure)
         )
@@ -239,7 +236,6 @@ class StoreClient:
     async def watch(
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
-        """See `Store.watch`."""
         position = revision
         backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
         while True:
@@ -273,25 +269,21 @@ class StoreClient:
             await asyncio.sleep(backoff.next_s())
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
-        """See `Store.lease_grant`."""
         outcome = await self._command(lambda origin: Grant(origin, ttl_s, lease))
         if not isinstance(outcome, Granted):
             raise TypeError(f"a grant gave {outcome!r}")
         return outcome.lease
 
     async def lease_keepalive(self, lease: int) -> int:
-        """See `Store.lease_keepalive`."""
         answer, _ = await self._ask(lambda number: messages.KeepAlive(number, lease))
         if isinstance(answer, messages.LeaseState):
             return answer.ttl_s
         raise _error(answer)
 
     async def lease_revoke(self, lease: int) -> None:
-        """See `Store.lease_revoke`."""
         await self._command(lambda origin: Revoke(origin, lease))
 
     async def compact(self, revision: int) -> None:
-        """See `Store.compact`."""
         await self._command(lambda origin: Compact(origin, revision))
 
     # ---- beyond `Store`

@@ -283,7 +283,6 @@ class Sockets:
     trust: PeerTrust | None = None
 
     async def dial(self, endpoint: str, handler: Handler) -> Connection:
-        """See `Network`."""
         loop = asyncio.get_running_loop()
         stream = _Stream(lambda _: handler, self.trust, dialled=True)
         path = unix_path(endpoint)
@@ -305,7 +304,6 @@ class Sockets:
         return stream
 
     async def listen(self, endpoint: str, accept: Accept) -> Listener:
-        """See `Network`."""
         loop = asyncio.get_running_loop()
         path = unix_path(endpoint)
         try:

@@ -123,7 +123,6 @@ class NetworkLink:
         self.receiver: Receiver | None = None
 
     def follow(self, configuration: Configuration) -> None:
-        """See `PeerLink`."""
         self._peers = {
             one.name: one.peer or self._given.get(one.name, "")
             for one in configuration.members
@@ -135,7 +134,6 @@ class NetworkLink:
         self._changed.set()
 
     def send(self, member: str, message: Message) -> bool:
-        """See `PeerLink`."""
         connection = self._outgoing.get(member)
         if connection is None:
             return False
@@ -148,7 +146,6 @@ class NetworkLink:
         return True
 
     async def run(self, receiver: Receiver) -> None:
-        """See `PeerLink`."""
         self.receiver = receiver
         listener: Listener | None = None
         tasks: dict[str, asyncio.Task[None]] = {}
@@ -326,13 +323,11 @@ class _Outgoing:
         self.end: asyncio.Future[None] = loop.create_future()
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        """See `Handler`."""
         if self.welcome.done() or len(frames) != 1:
             raise ValueError("more than a welcome")
         self.welcome.set_result(_decode_answer.decode(frames[0]))
 
     def closed(self) -> None:
-        """See `Handler`."""
         if not self.welcome.done():
             self.welcome.set_exception(ConnectionResetError("no welcome"))
         if not self.end.done():
@@ -348,7 +343,6 @@ class Incoming:
         self._member = ""
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        """See `Handler`."""
         receiver = self._link.receiver
         for frame in frames:
             if not self._member:
@@ -357,7 +351,6 @@ class Incoming:
                 receiver.receive(self._member, decode(frame))
 
     def closed(self) -> None:
-        """See `Handler`."""
         if self._member:
             self._link.ended(self._member, self)
 

@@ -132,7 +132,6 @@ class Client:
     # ---- net.Handler
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        """See `Handler`."""
         if not self._server.allowed(self):
             return
         for frame in frames:
@@ -142,7 +141,6 @@ class Client:
             self.connection.pause()
 
     def closed(self) -> None:
-        """See `Handler`."""
         self._server.forget(self)
         for push in self._watches.values():
             push.close()

@@ -18,17 +18,14 @@ class ReadOnly:
         self.path = path
 
     def names(self) -> list[str]:
-        """See `Reader`."""
         return sorted(each.name for each in self.path.iterdir() if each.name != "LOCK")
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
-        """See `Reader`."""
         with (self.path / name).open("rb") as file:
             file.seek(offset)
             return file.read(size)
 
     def size(self, name: str) -> int:
-        """See `Reader`."""
         return (self.path / name).stat().st_size
 
     def changed_at(self, name: str) -> float:

@@ -104,12 +104,10 @@ class _Untouched(ReadOnly):
     """`Disk` for opening a log that shall not be written."""
 
     def create(self, name: str, reserve_bytes: int = 0) -> DiskFile:
-        """See `Disk`."""
         del name, reserve_bytes
         return _Nowhere()
 
     def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
-        """See `Disk`."""
         del name, end, reserve_bytes
         return _Nowhere()
 

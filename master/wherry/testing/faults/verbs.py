@@ -121,7 +121,6 @@ class FaultyVerbs:
     # -- reading ----------------------------------------------------------------------------
 
     async def get(self, request: ApiRequest, revision: str = "") -> bytes:
-        """See `Verbs.get`."""
         return await self._perform(request, partial(self._get, request, revision))
 
     async def _get(self, request: ApiRequest, revision: str) -> bytes:
@@ -135,7 +134,6 @@ class FaultyVerbs:
         return await self._verbs.get(request, revision)
 
     async def list(self, request: ApiRequest, options: ListOptions) -> Page:
-        """See `Verbs.list`."""
         return await self._perform(request, partial(self._list, request, options))
 
     async def _list(self, request: ApiRequest, options: ListOptions) -> Page:
@@ -168,7 +166,6 @@ class FaultyVerbs:
         options: WatchOptions,
         push: Push | None = None,  # noqa: ARG002  # a pushed event could not be held back
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """See `Verbs.watch`."""
         user, call = request.user.name, _call(request)
         if (rule := self._schedule.take(user, call)) is not None:
             raise self._refusal(rule, call)
@@ -207,30 +204,25 @@ class FaultyVerbs:
     # -- writing ----------------------------------------------------------------------------
 
     async def create(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
-        """See `Verbs.create`."""
         meta = _metadata(obj)
         name = request.name or str(meta.get("name") or "*")
         return await self._perform(request, partial(self._verbs.create, request, obj), name=name)
 
     async def update(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
-        """See `Verbs.update`."""
         act = partial(self._verbs.update, request, obj)
         return await self._perform(request, act, conditional=_states_revision(obj))
 
     async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
-        """See `Verbs.patch`."""
         act = partial(self._verbs.patch, request, patch, patch_type)
         return await self._perform(request, act, conditional=_states_revision(patch))
 
     async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
-        """See `Verbs.delete`."""
         act = partial(self._verbs.delete, request, options)
         return await self._perform(request, act, conditional=bool(options.revision))
 
     async def delete_collection(
         self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
     ) -> Page:
-        """See `Verbs.delete_collection`."""
         act = partial(self._verbs.delete_collection, request, selection, options)
         return await self._perform(request, act)
 

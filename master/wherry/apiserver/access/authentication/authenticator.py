@@ -158,7 +158,6 @@ class Authenticator:
         raise refusal
 
     def certified(self, certificate: bytes) -> Certified | None:
-        """See `Gate.certified`."""
         return self._certificates.certified(certificate)
 
     def trust(self, authorities: Authorities) -> None:

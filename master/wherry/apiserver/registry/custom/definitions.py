@@ -59,11 +59,9 @@ class Changes:
         self.event = asyncio.Event()
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002
-        """See `Follower.reset`."""
         self.event.set()
 
     def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
-        """See `Follower.follow`."""
         self.event.set()
 
 

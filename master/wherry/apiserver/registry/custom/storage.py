@@ -42,7 +42,6 @@ class ConvertingReader(Reader):
         self._converter = converter
 
     async def get(self, resource: Resource, namespace: str, name: str, revision: str = "") -> bytes:
-        """See `Reader.get`."""
         raw = await super().get(resource, namespace, name, revision)
         if resource.custom is not None:
             [raw] = await self._converter.shown(resource.custom, [raw])
@@ -62,7 +61,6 @@ class ConvertingReader(Reader):
     def watch(
         self, resource: Resource, namespace: str, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """See `Reader.watch`."""
         if resource.custom is None:
             return super().watch(resource, namespace, options, push)
         return self._watch(resource, resource.custom, namespace, options)
@@ -119,7 +117,6 @@ class ConvertingWriter(Writer):
         self._converter = converter
 
     async def create(self, request: ApiRequest, make: Callable[[int], Awaitable[Plan]]) -> Outcome:
-        """See `Writer.create`."""
         version = request.resource.custom
         if version is None:
             return await super().create(request, make)
