@@ -10,6 +10,7 @@ pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
 BUILT_FROM = (
     "scripts/env",
+    "scripts/hatch_build.py",
     "pyproject.toml",
     "README.md",
     "requirements",

@@ -6,7 +6,6 @@ the API server's imports.
 
 import gc
 import importlib
-import importlib.metadata
 import os
 import sys
 from typing import Final
@@ -14,6 +13,7 @@ from typing import Final
 import click
 
 from wherry.api.errors import WherryError
+from wherry.system import release
 
 SUBCOMMANDS: Final = {
     "store": ("wherry.store.command", "Replicated key-value store (as etcd)."),
@@ -103,8 +103,8 @@ def wherry() -> None:
 
 @wherry.command()
 def version() -> None:
-    """Print Wherry's version."""
-    click.echo(f"wherry {importlib.metadata.version('wherry')}")
+    """Print Wherry's version and git revision."""
+    click.echo(f"wherry {release.describe()}")
 
 
 def main() -> None:

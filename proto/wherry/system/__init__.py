@@ -1,1 +1,1 @@
-"""Below every layer that does I/O: tuning of malloc, random names, and text files."""
+"""Below every layer that does I/O: tuning of malloc, random names, text files, and the release."""

@@ -1,0 +1,71 @@
+"""Which Wherry this is: its version, its git revision, and the dependencies that it was tested with.
+
+A checkout asks git and reads `requirements/`. For a wheel, a build hook writes the answers to
+`release.json` beside this module, and `wherry install` does the same for its copy. The hook
+runs this file by its path, so it imports only the standard library.
+"""
+
+import json
+import re
+import subprocess
+from importlib import metadata
+from pathlib import Path
+from typing import Final
+
+DATA_FORMAT: Final = 1
+"""Raise this when earlier releases can no longer read the data directory that this one writes.
+`wherry install` then does not go back to them."""
+
+FILE: Final = Path(__file__).with_name("release.json")
+_CHECKOUT: Final = Path(__file__).parents[3]
+_LOCKS: Final = ("requirements/runtime.lock", "requirements/lab.lock")
+"""The second one has the extras."""
+
+
+def revision() -> str:
+    """Return the commit as `1dd1378a`, or `1dd1378a-dirty` with changed files; "" if unknown."""
+    if FILE.exists():
+        return str(json.loads(FILE.read_bytes())["revision"])
+    commit = _git("rev-parse", "HEAD")[:8]
+    if commit and _git("status", "--porcelain", "--untracked-files=no"):
+        return f"{commit}-dirty"
+    return commit
+
+
+def tested_versions() -> dict[str, str]:
+    """Return the version of each dependency in the lock files, by its normalised name."""
+    if FILE.exists():
+        return dict(json.loads(FILE.read_bytes())["tested"])
+    locks = [_CHECKOUT / name for name in _LOCKS]
+    text = "".join(lock.read_text() for lock in locks if lock.exists())
+    return dict(re.findall(r"^([a-z0-9-]+)==(\S+)", text, re.MULTILINE))
+
+
+def format_file() -> str:
+    """Return the content of `release.json`."""
+    values = {"revision": revision(), "dataFormat": DATA_FORMAT, "tested": tested_versions()}
+    return json.dumps(values, indent=2) + "\n"
+
+
+def describe() -> str:
+    """Return the version and the revision, as `0.1.0 (1dd1378a)`."""
+    version, commit = metadata.version("wherry"), revision()
+    return f"{version} ({commit})" if commit else version
+
+
+def _git(*arguments: str) -> str:
+    """Return git's output, "" if it fails. Root may ask in a user's checkout, and writes nothing."""
+    repository = _CHECKOUT / ".git"
+    if not repository.exists():
+        return ""
+    options = ("--no-optional-locks", f"--git-dir={repository}", f"--work-tree={_CHECKOUT}")
+    try:
+        done = subprocess.run(  # noqa: S603  # no shell
+            ["git", *options, *arguments],  # noqa: S607
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+    except (OSError, subprocess.CalledProcessError):
+        return ""
+    return done.stdout.strip()
