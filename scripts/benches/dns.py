@@ -22,6 +22,7 @@ import orjson
 import uvloop
 from _report import Report, fine_cpu_s
 
+from support.network.fakes import NoUpstream
 from support.ports import claim
 from wherry.api import kinds
 from wherry.client.clock import SystemClock
@@ -30,7 +31,6 @@ from wherry.dns.answer import Rcode, Type, name_of
 from wherry.dns.dns import Dns, DnsConfig
 from wherry.dns.listener import SocketListener
 from wherry.dns.message import build_query
-from wherry.dns.upstream import NoUpstream
 from wherry.host.file import MemoryFile
 from wherry.host.thread import HostThread
 

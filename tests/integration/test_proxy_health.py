@@ -10,18 +10,15 @@ from typing import Any
 
 import pytest
 
+from support.network.fakes import FakeConntrack, FakeIptables, FakeNodeHost, NoHostEvents
 from support.network.netns_lab import eventually
 from support.ports import claim
 from wherry.api import kinds
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
-from wherry.host.iptables import FakeIptables
-from wherry.host.netlink import NoHostEvents
 from wherry.proxy.config import ProxyConfig
-from wherry.proxy.conntrack import FakeConntrack
 from wherry.proxy.iptables.proxier import IptablesProxier
-from wherry.proxy.node_host import FakeNodeHost
 from wherry.proxy.proxy import Proxy
 
 pytestmark = pytest.mark.integration

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from support.network.fakes import FakeIptables
 from support.network.netns_lab import lab
 from support.objects.portals import every_feature
-from wherry.host.iptables import FakeIptables, Iptables, IptablesCommand
+from wherry.host.iptables import Iptables, IptablesCommand
 from wherry.host.ruleset import Chain, RuleSet, diff
 from wherry.host.thread import HostError
 from wherry.overlay.plan import OWNED_CHAINS as OVERLAY_CHAINS

@@ -43,17 +43,6 @@ class Upstream(Protocol):
         ...
 
 
-class NoUpstream:
-    """No upstream servers: only names of the cluster are answered."""
-
-    available = False
-
-    async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
-        """Refuse."""
-        del message, tcp, servers
-        raise UnavailableError("no upstream server")
-
-
 class SocketUpstream:
     """Asks the servers in order, each for `timeout_s`, and all of them twice.
 

@@ -38,14 +38,6 @@ class HostEvents(Protocol):
         ...
 
 
-class NoHostEvents:
-    """A host whose network never changes, for tests and the simulated world."""
-
-    async def changed(self) -> None:
-        """Wait for ever."""
-        await asyncio.Event().wait()
-
-
 class NetlinkEvents:
     """The kernel's multicast groups for links, addresses and IPv4 routes."""
 

@@ -50,22 +50,6 @@ class NetlinkConntrack:
             await self._host.call(_guarded, _delete, family, tuple(group))
 
 
-class FakeConntrack:
-    """A table in memory."""
-
-    def __init__(self) -> None:
-        self.flows: list[Flow] = []
-
-    async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
-        """Return a copy."""
-        return [f for f in self.flows if (f.protocol, family_of(f.source)) == (protocol, family)]
-
-    async def delete(self, flows: Iterable[Flow]) -> None:
-        """Remove the entries."""
-        gone = set(flows)
-        self.flows = [flow for flow in self.flows if flow not in gone]
-
-
 def _guarded(function: Any, family: str, *args: Any) -> Any:
     try:
         with NFCTSocket(ADDRESS_FAMILIES[family]) as table:

@@ -100,23 +100,6 @@ class NetlinkNodeHost:
             self._warned.add(name)
 
 
-class FakeNodeHost:
-    """A host in memory."""
-
-    def __init__(self, addresses: frozenset[str] = frozenset()) -> None:
-        self.addresses = addresses
-
-    async def local_addresses(self, family: str) -> frozenset[str]:
-        """Return the addresses that the test gave."""
-        return frozenset(address for address in self.addresses if family_of(address) == family)
-
-    async def prepare(self, *service_cidrs: str) -> None:
-        """Do nothing."""
-
-    async def tune(self, *, localnet: bool) -> None:
-        """Do nothing."""
-
-
 def _conntrack_setting(name: str) -> int:
     try:
         return int(Path("/proc/sys", _CONNTRACK + name).read_text())

@@ -3,12 +3,12 @@
 from random import Random
 from typing import Any
 
+from support.network.fakes import NoHostEvents
 from support.network.netns_lab import Lab
 from wherry.api.errors import UnavailableError
 from wherry.api.families import family_of
 from wherry.client.clock import SystemClock
 from wherry.host.file import MemoryFile
-from wherry.host.netlink import NoHostEvents
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.modes import proxiers

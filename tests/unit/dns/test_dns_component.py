@@ -12,6 +12,7 @@ from dnslib import EDNS0, RR, A, DNSRecord
 from prometheus_client import REGISTRY
 
 from support.controllers.default_rights import Rights
+from support.network.fakes import NoUpstream
 from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
@@ -19,7 +20,7 @@ from wherry.client.fake import FakeApi
 from wherry.dns.dns import Dns, DnsConfig
 from wherry.dns.listener import AtOnce, Handler
 from wherry.dns.message import build_query
-from wherry.dns.upstream import NoUpstream, Upstream
+from wherry.dns.upstream import Upstream
 from wherry.host.file import MemoryFile
 from wherry.host.thread import HostError
 

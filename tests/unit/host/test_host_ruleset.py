@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.host.iptables import FakeIptables
+from support.network.fakes import FakeIptables
 from wherry.host.ruleset import Chain, Jump, RuleSet, diff, parse_save, target
 
 SAVED = """\

@@ -10,10 +10,10 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from support.network.fakes import FakeIptables
 from wherry.api.errors import ConfigError
 from wherry.api.mesh import PILOT_PORT
 from wherry.cli import install, up, up_settings
-from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import parse_save
 from wherry.kinds.schema import prose
 from wherry.machine import preflight

@@ -12,19 +12,18 @@ from unittest.mock import patch
 
 import pytest
 
+from support.network.fake_kernel import FakeKernel
+from support.network.fakes import FakeIptables, NoHostEvents
 from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, UnavailableError
 from wherry.api.times import parse_time
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
-from wherry.host.iptables import FakeIptables
-from wherry.host.netlink import NoHostEvents
 from wherry.host.ruleset import Chain
 from wherry.host.thread import HostError
 from wherry.overlay.devices import Underlay
 from wherry.overlay.diff import Tables
-from wherry.overlay.kernel_fake import FakeKernel
 from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.overlay.plan import HostOptions

@@ -11,13 +11,12 @@ import orjson
 import pytest
 
 from support.apiserver.registry_world import World, in_world
+from support.network.fake_kernel import FakeKernel
+from support.network.fakes import FakeIptables, NoHostEvents
 from wherry.api import kinds
 from wherry.api.errors import InvalidError
 from wherry.host.file import MemoryFile
-from wherry.host.iptables import FakeIptables
-from wherry.host.netlink import NoHostEvents
 from wherry.overlay.devices import Underlay
-from wherry.overlay.kernel_fake import FakeKernel
 from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.store.kv import Put, Range, prefix_end

@@ -10,22 +10,19 @@ from typing import Any
 
 import pytest
 
+from support.network.fakes import FakeConntrack, FakeIptables, FakeNodeHost, NoHostEvents
 from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.api.load_balancer import CONDITION, POOL_ADDRESS, message_for
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
-from wherry.host.iptables import FakeIptables
-from wherry.host.netlink import NoHostEvents
 from wherry.host.ruleset import Chain
 from wherry.host.thread import HostError
 from wherry.proxy.balancer.candidates import Candidates
 from wherry.proxy.config import ProxyConfig
-from wherry.proxy.conntrack import FakeConntrack
 from wherry.proxy.iptables.proxier import IptablesProxier
 from wherry.proxy.iptables.render import chain_name
-from wherry.proxy.node_host import FakeNodeHost
 from wherry.proxy.proxy import Proxy
 from wherry.proxy.stale import Flow
 

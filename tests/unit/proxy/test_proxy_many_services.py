@@ -4,8 +4,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from support.network.fakes import FakeIptables
 from support.virtual_loop import run
-from wherry.host.iptables import FakeIptables, ensure
+from wherry.host.iptables import ensure
 from wherry.host.ruleset import Chain, Jump, RuleSet
 from wherry.proxy.config import Facts
 from wherry.proxy.iptables import proxier as module

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from support.network.fakes import FakeIptables
 from support.search import sized
 from wherry.explain.packet.tracer import Outcome, Packet, Tracer
-from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import RuleSet, diff
 from wherry.proxy.config import Facts
 from wherry.proxy.iptables.render import PortalRules, chain_name, combine, probability, render
