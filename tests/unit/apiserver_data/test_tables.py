@@ -8,7 +8,7 @@ from support.objects.every_kind import SERVED
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time
-from wherry.apiserver.rest.table import partial_object_list, table
+from wherry.apiserver.rest.table import table
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.columns import age, format_duration
 from wherry.kinds.pod.columns import PodState, pod_state
@@ -320,9 +320,3 @@ def test_the_document() -> None:
     assert table(resource, [obj], now=NOW, include="Object")["rows"][0]["object"] == obj
     assert "object" not in table(resource, [obj], now=NOW, include="None")["rows"][0]
     assert table(resource, [obj], now=NOW, with_columns=False)["columnDefinitions"] is None
-    assert partial_object_list([obj], revision=9) == {
-        "kind": "PartialObjectMetadataList",
-        "apiVersion": "meta.k8s.io/v1",
-        "metadata": {"resourceVersion": "9"},
-        "items": [partial],
-    }

@@ -18,7 +18,6 @@ from wherry.apiserver.access.gate import Gate, selected
 from wherry.apiserver.verbs import Attributes, User
 from wherry.kinds.rules import fields
 
-AUTHENTICATION = "authentication.k8s.io"
 AUTHORIZATION = "authorization.k8s.io"
 
 

@@ -68,24 +68,3 @@ def partial_object(obj: dict[str, Any], api_version: str = META) -> dict[str, An
         "apiVersion": api_version,
         "metadata": obj.get("metadata", {}),
     }
-
-
-def partial_object_list(
-    objects: Iterable[dict[str, Any]],
-    *,
-    revision: int | str = "",
-    continue_token: str = "",
-    remaining: int | None = None,
-) -> dict[str, Any]:
-    """Return the PartialObjectMetadataList of some objects; arguments as for `table`."""
-    metadata: dict[str, Any] = {"resourceVersion": str(revision)} if revision else {}
-    if continue_token:
-        metadata["continue"] = continue_token
-    if remaining is not None:
-        metadata["remainingItemCount"] = remaining
-    return {
-        "kind": "PartialObjectMetadataList",
-        "apiVersion": "meta.k8s.io/v1",
-        "metadata": metadata,
-        "items": [partial_object(obj) for obj in objects],
-    }

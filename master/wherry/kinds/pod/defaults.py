@@ -27,11 +27,6 @@ def default_pod(spec: Object) -> None:
     POD.apply(spec)
 
 
-def default_spec(spec: Object) -> None:
-    """Fill in the spec of a pod or of a template."""
-    POD_SPEC.apply(spec)
-
-
 def default_template(template: Object) -> None:
     """Fill in a template. Its creationTimestamp means nothing, and old clients send it."""
     template.setdefault("metadata", {}).pop("creationTimestamp", None)

@@ -50,15 +50,6 @@ def not_negative(path: str, obj: Object, *names_: str) -> list[Cause]:
     ]
 
 
-def positive(path: str, obj: Object, *names_: str) -> list[Cause]:
-    """Check that all of the numbers of `obj` that are there are above 0."""
-    return [
-        fields.invalid(f"{path}.{name}", obj[name], POSITIVE)
-        for name in names_
-        if obj.get(name, 1) <= 0
-    ]
-
-
 def in_range(path: str, value: int, least: int, most: int) -> list[Cause]:
     """Check a number against both ends of its range."""
     if least <= value <= most:

@@ -351,7 +351,6 @@ def _active(voters: Sequence[MemberInfo], progress: Progress) -> int:
 
 _encoder = msgspec.msgpack.Encoder()
 _decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
-_decode_change: msgspec.msgpack.Decoder[Change] = msgspec.msgpack.Decoder(Change)
 
 
 def encode(configuration: Configuration) -> bytes:
@@ -362,16 +361,6 @@ def encode(configuration: Configuration) -> bytes:
 def decode(data: bytes) -> Configuration:
     """Decode a configuration; raises `msgspec.MsgspecError` for other bytes."""
     return _decode_configuration(data)
-
-
-def encode_change(asked: Change) -> bytes:
-    """Return a change's bytes."""
-    return _encoder.encode(asked)
-
-
-def decode_change(data: bytes) -> Change:
-    """Decode a change; raises `msgspec.MsgspecError` for other bytes."""
-    return _decode_change.decode(data)
 
 
 def cluster_id(members: Sequence[str], token: str = "wherry") -> str:  # noqa: S107  # not a secret
