@@ -7,7 +7,7 @@ from textwrap import dedent
 from typing import Any, Final
 
 from wherry.api.errors import ConfigError
-from wherry.process.config_file import documents, is_json, name_repeats
+from wherry.process.manifest import flatten, parse_manifest
 from wherry.system.text import read_text
 
 Object = dict[str, Any]
@@ -26,11 +26,11 @@ def read(sources: Iterable[Source]) -> list[Object]:
     """
     found = []
     for source in sources:
-        objects = [obj for where, value in _values(source) for obj in _objects(where, value)]
+        objects = [_checked(where, value) for where, value in _values(source)]
         if not objects:
             raise ConfigError(f"no objects passed to apply: {str(source)[:200]!r}")
         found += objects
-    return sorted(found, key=lambda obj: (obj["kind"] in _LAST) - (obj["kind"] in _FIRST))
+    return sorted(found, key=lambda obj: (obj["kind"] in _LAST, obj["kind"] not in _FIRST))
 
 
 def _values(source: Source) -> Iterator[tuple[str, Any]]:
@@ -49,26 +49,21 @@ def _values(source: Source) -> Iterator[tuple[str, Any]]:
             yield from _parse(str(file), read_text(file))
     else:
         for number, value in enumerate([source] if isinstance(source, Mapping) else source, 1):
-            yield f"object {number}", value
+            for item in flatten(value):
+                yield f"object {number}", item
 
 
 def _parse(name: str, text: str) -> list[tuple[str, Any]]:
     try:
-        found = documents(text)
-        for document in found:
-            name_repeats(document, (lambda _: None) if is_json(text) else None)
+        found = parse_manifest(text)
     except ValueError as error:
         raise ConfigError(f"cannot read {name}: {error}") from error
     return [(f"{name}, line {each.line}", each.value) for each in found]
 
 
-def _objects(where: str, value: Any) -> Iterator[Object]:
+def _checked(where: str, value: Any) -> Object:
     if not isinstance(value, Mapping):
         raise ConfigError(f"{where}: expected an object with apiVersion, kind and metadata")
-    if str(value.get("kind")).endswith("List") and isinstance(value.get("items"), list):
-        for item in value["items"]:
-            yield from _objects(where, item)
-        return
     metadata = value.get("metadata")
     metadata = metadata if isinstance(metadata, Mapping) else {}
     needed = {
@@ -79,4 +74,4 @@ def _objects(where: str, value: Any) -> Iterator[Object]:
     for field, given in needed.items():
         if not (given and isinstance(given, str)):
             raise ConfigError(f"{where}: {field} must be set, to a string")
-    yield dict(value)
+    return dict(value)

@@ -110,6 +110,11 @@ def test_the_form_refuses_what_it_cannot_read(bad) -> None:
         from_form(Form(**{"name": "web", "image": "nginx", "namespace": "shop"} | bad))
 
 
+def test_in_json_the_later_of_two_keys_counts() -> None:
+    text = '{"apiVersion": "v1", "kind": "Pod", "kind": "Secret", "metadata": {"name": "a"}}'
+    assert [each["kind"] for each in from_yaml(text)] == ["Secret"]
+
+
 def test_yaml_may_be_a_list_and_come_from_windows() -> None:
     items = "- {apiVersion: v1, kind: Pod, metadata: {name: a}}\r\n"
     items += "- {apiVersion: v1, kind: Namespace, metadata: {name: b}}\r\n"

@@ -4,14 +4,14 @@ web.yaml    line 1   v1 Namespace shop
 line 5   apps/v1 Deployment shop/web
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from wherry.api.kinds import Kind
-from wherry.api.yaml_text import Document
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.process.config_file import Warn, documents, is_json, name_repeats
+from wherry.process.config_file import Warn, documents
+from wherry.process.manifest import parse_manifest
 from wherry.system.text import decode
 
 NO_OBJECTS: Final = "{apiVersion: v1, kind: List, items: []}"
@@ -89,31 +89,15 @@ def parse(
     """
     try:
         text = decode(data)
-        given = documents(text)
-        lenient = is_json(text)
-        for document in given:
-            name_repeats(document, warn if lenient else None)
+        items = parse_manifest(text, warn)
     except ValueError as error:
         raise ManifestError(str(error)) from error
-    if not given:
+    if not items and not documents(text):  # an empty List is a document
         raise ManifestError(
             f"the file is empty; remove it to keep its objects, or write {NO_OBJECTS} to delete them"
         )
-    found = [_manifest(obj, each.line, custom) for each in given for obj in _objects(each)]
+    found = [_manifest(item.value, item.line, custom) for item in items]
     return sorted(found, key=lambda each: each.identity.kind.kind != "Namespace")
-
-
-def _objects(document: Document) -> Iterator[Any]:
-    """Yield the document's object, or those of its List."""
-    value = document.value
-    if (
-        isinstance(value, dict)
-        and str(value.get("kind")).endswith("List")
-        and isinstance(value.get("items"), list)
-    ):
-        yield from value["items"]
-    else:
-        yield value
 
 
 def _kind(api_version: str, name: str, custom: CustomKinds) -> Kind | None:

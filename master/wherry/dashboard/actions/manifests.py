@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from wherry.api.errors import BadRequestError
-from wherry.api.yaml_text import decode_all
+from wherry.process.manifest import parse_manifest
 
 Json = dict[str, Any]
 MOST_OBJECTS: Final = 200
@@ -95,14 +95,11 @@ def from_yaml(text: str) -> list[Json]:
     Raises:
         BadRequestError: the text is no YAML, or a document is no object with a kind and a name.
     """
-    objects: list[Json] = []
-    for document in decode_all(text.removeprefix("\ufeff")):
-        if document.repeats:
-            raise BadRequestError(f"yaml: {document.repeats[0]}")
-        value = document.value
-        is_list = isinstance(value, dict) and str(value.get("kind")).endswith("List")
-        items = value["items"] if is_list and isinstance(value.get("items"), list) else [value]
-        objects += [_checked(item, document.line) for item in items if item is not None]
+    try:
+        items = parse_manifest(text)
+    except ValueError as error:
+        raise BadRequestError(f"yaml: {error}") from error
+    objects = [_checked(item.value, item.line) for item in items if item.value is not None]
     if not 0 < len(objects) <= MOST_OBJECTS:
         raise BadRequestError(f"Expected 1 to {MOST_OBJECTS} objects, and found {len(objects)}.")
     return sorted(objects, key=lambda obj: obj["kind"] not in _FIRST)

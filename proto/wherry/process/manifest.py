@@ -1,0 +1,47 @@
+"""Reads the Kubernetes objects of a YAML or JSON text, as `kubectl apply -f` does. Pure.
+
+The manifests directory, the test kit and the dashboard all read with it. Each then checks the
+fields that it needs.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from wherry.process.config_file import Warn, documents, is_json, name_repeats
+
+
+class Item(NamedTuple):
+    """What should be an object, and the line on which its document begins."""
+
+    value: Any
+    line: int
+
+
+def parse_manifest(text: str, warn: Warn = lambda _: None) -> list[Item]:
+    """Return the value of each document that is not empty; a List is replaced by its items.
+
+    A repeated key is an error in YAML. In JSON the later value counts, and `warn` is called.
+
+    Raises:
+        ValueError: the text is neither YAML nor JSON; the message names the line.
+    """
+    text = text.removeprefix("\ufeff")
+    on_repeat = warn if is_json(text) else None
+    found = []
+    for document in documents(text):
+        name_repeats(document, on_repeat)
+        found += [Item(value, document.line) for value in flatten(document.value)]
+    return found
+
+
+def flatten(value: Any) -> Iterator[Any]:
+    """Yield the items of a List, such as a PodList, or else the value itself."""
+    if (
+        isinstance(value, Mapping)
+        and str(value.get("kind")).endswith("List")
+        and isinstance(value.get("items"), list)
+    ):
+        for item in value["items"]:
+            yield from flatten(item)
+    else:
+        yield value
