@@ -16,7 +16,6 @@ from typing import Annotated
 
 import click
 
-from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_OFFSET, parse_ranges
 from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenConfig
@@ -41,7 +40,7 @@ from wherry.http.message import DEFAULT_LIMITS, Limits
 from wherry.kinds.pod_network import network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
-from wherry.process.flags import FILE, PORT, Flag, with_flags
+from wherry.process.flags import FILE, PORT, Flag, duration_s, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import Child, Supervisor
 from wherry.system.memory import keep_freed
@@ -62,10 +61,7 @@ _NO_TOKENS = (
 
 
 def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> float:
-    try:
-        seconds = parse_duration(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
+    seconds = duration_s(text)
     if seconds <= 0:
         raise click.BadParameter(f"{text} is not more than 0s")
     return seconds

@@ -1,11 +1,12 @@
 """`wherry controller-manager`: creates the component from flags."""
 
 import asyncio
+import math
 import re
 import ssl
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import click
 
@@ -21,23 +22,21 @@ from wherry.controllers.node.zones import EvictionRates
 from wherry.pki.subject import KeyPair
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
+from wherry.process.flags import DIRECTORY, FILE, Flag, duration_s, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.system.memory import collect_regularly
 from wherry.system.text import decode
 
-_UNIT_S: Final = {"h": 3600.0, "m": 60.0, "s": 1.0}
-
 
 def _duration(_context: click.Context, _param: click.Parameter, text: str) -> float:
-    """Read `8760h0m0s`, or a number of seconds."""
-    parts = re.findall(r"(\d+(?:\.\d+)?)([hms])", text)
-    if parts and "".join(number + unit for number, unit in parts) == text:
-        return sum(float(number) * _UNIT_S[unit] for number, unit in parts)
+    """Parse a duration such as `8760h0m0s`, or a plain number of seconds."""
     try:
-        return float(text)
-    except ValueError as error:
-        raise click.BadParameter(f"{text!r}: expected something like 8760h or 90s") from error
+        seconds = float(text)
+    except ValueError:
+        seconds = duration_s(text)
+    if seconds < 0 or math.isnan(seconds):
+        raise click.BadParameter(f"{text!r}: expected a duration of 0s or more")
+    return seconds
 
 
 def _controllers(

@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Final
 
+from wherry.api.duration import parse_duration
+
 _MONTHS = {
     name: n
     for n, name in enumerate(
@@ -42,10 +44,6 @@ _ZONES = ("TZ=", "CRON_TZ=")
 """Beginnings of schedules that name their zone, as they did before there was a field for it."""
 _NUMBER = re.compile(r"\+?[0-9]+")
 _LONGEST_NUMBER = 18
-_DURATION = re.compile(r"[+-]?(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:ns|us|µs|μs|ms|s|m|h))+|[+-]?0")
-_PART = re.compile(r"([0-9.]+)(ns|us|µs|μs|ms|s|m|h)")
-_UNITS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "μs": 1e-6}
-_LONGEST_S = 2**63 / 1e9
 _YEARS: Final = 5
 """How far a schedule is looked ahead: the 31st of February never comes."""
 
@@ -146,13 +144,14 @@ def _is_any(expression: str) -> bool:
 
 
 def _seconds(text: str) -> int:
+    """Return the interval of a schedule such as `@every 90s`: whole seconds, at least one."""
     duration = text.removeprefix("@every ")
-    valid = _DURATION.fullmatch(duration)
-    parts = _PART.findall(duration) if valid else []
-    length_s = sum(float(number) * _UNITS.get(unit, 0) for number, unit in parts)
-    if not valid or length_s > _LONGEST_S:
-        raise ScheduleError(f'failed to parse duration {text}: time: invalid duration "{duration}"')
-    return 1 if duration.startswith("-") else max(int(length_s), 1)
+    try:
+        return max(int(parse_duration(duration)), 1)
+    except ValueError as error:
+        raise ScheduleError(
+            f'failed to parse duration {text}: time: invalid duration "{duration}"'
+        ) from error
 
 
 def _values(expression: str, least: int, most: int, names: dict[str, int]) -> frozenset[int]:

@@ -26,6 +26,8 @@ from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hi
 
 import click
 
+from wherry.api.duration import parse_duration
+
 FILE: Final = click.Path(dir_okay=False, path_type=Path)
 DIRECTORY: Final = click.Path(file_okay=False, path_type=Path)
 PORT: Final = click.IntRange(0, 65535)
@@ -37,6 +39,22 @@ class Flag:
     def __init__(self, *spellings: str, **details: Any) -> None:
         self.spellings = spellings
         self.details = details
+
+
+def duration_s(text: str) -> float:
+    """Parse the value of a duration flag, such as `1h30m`."""
+    try:
+        return parse_duration(text)
+    except ValueError as error:
+        raise click.BadParameter(f"{text!r}: expected something like 12h or 30m") from error
+
+
+def minutes_or_off(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
+    """Parse a duration flag that is at least `1m`, or `0` for off; return whole seconds."""
+    seconds = duration_s(text)
+    if seconds < 60 and seconds != 0:
+        raise click.BadParameter(f"{text!r}: expected at least 1m, or 0 for none")
+    return int(seconds)
 
 
 def with_flags(kind: type) -> Callable[[Callable[..., None]], Callable[..., None]]:

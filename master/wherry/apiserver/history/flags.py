@@ -5,26 +5,14 @@ from typing import Annotated, Final
 
 import click
 
-from wherry.api.duration import parse_duration
 from wherry.api.errors import InvalidQuantityError
 from wherry.api.quantity import parse_quantity
-from wherry.process.flags import Flag
+from wherry.process.flags import Flag, minutes_or_off
 
 IN_MEMORY: Final = "memory://"
 _HOURS: Final = 168
 _MIB: Final = 256
-_LEAST_S: Final = 60
 _LEAST_BYTES: Final = 1 << 20
-
-
-def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
-    try:
-        seconds = parse_duration(text)
-    except ValueError as error:
-        raise click.BadParameter(f"{text!r}: expected something like 168h or 30m") from error
-    if seconds < 0 or 0 < seconds < _LEAST_S:
-        raise click.BadParameter(f"{text!r}: expected at least 1m, or 0 for no history")
-    return int(seconds)
 
 
 def _bytes(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
@@ -44,7 +32,7 @@ class HistoryFlags:
     history_max_age: Annotated[
         int,
         "How long a master keeps the changes of objects, for 'wherry history'. 0: no history.",
-        Flag(type=str, default=f"{_HOURS}h", metavar="DURATION", callback=_seconds),
+        Flag(type=str, default=f"{_HOURS}h", metavar="DURATION", callback=minutes_or_off),
     ]
     history_max_bytes: Annotated[
         int,

@@ -2,25 +2,12 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import click
 
-from wherry.api.duration import parse_duration
-from wherry.process.flags import DIRECTORY, Flag
+from wherry.process.flags import DIRECTORY, Flag, minutes_or_off
 from wherry.store.backup.schedule import Schedule
-
-_LEAST_S: Final = 60
-
-
-def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
-    try:
-        seconds = parse_duration(text)
-    except ValueError as error:
-        raise click.BadParameter(f"{text!r}: expected something like 12h or 30m") from error
-    if seconds < 0 or 0 < seconds < _LEAST_S:
-        raise click.BadParameter(f"{text!r}: expected at least 1m, or 0 for none")
-    return int(seconds)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,7 +17,7 @@ class SnapshotFlags:
     snapshot_interval: Annotated[
         int,
         "How often a master saves a snapshot of the store; masters take turns. 0: never.",
-        Flag(type=str, default="12h", metavar="DURATION", callback=_seconds),
+        Flag(type=str, default="12h", metavar="DURATION", callback=minutes_or_off),
     ]
     snapshot_retention: Annotated[
         int, click.IntRange(min=1), "How many snapshots of this master are kept."
