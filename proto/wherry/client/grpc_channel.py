@@ -18,7 +18,7 @@ import grpc.aio
 
 from wherry.api.errors import ConfigError
 from wherry.client.grpc_renewals import Renewals
-from wherry.pki.tls import TlsFiles, client_context
+from wherry.pki.tls import TlsFiles, client_context, modification_times
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 
 if TYPE_CHECKING:
@@ -97,8 +97,7 @@ class Files:
             raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from error
 
     def _times(self) -> tuple[int, ...]:
-        paths = [p for p in (self._ca, self._cert, self._key) if p is not None]
-        return tuple(p.stat().st_mtime_ns for p in paths)
+        return modification_times(p for p in (self._ca, self._cert, self._key) if p is not None)
 
 
 class Link:

@@ -2,6 +2,7 @@
 
 import logging
 import ssl
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -57,6 +58,11 @@ class _ServerSide(ssl.SSLObject):
             if isinstance(error, ssl.SSLCertVerificationError):
                 log.info("refused a client's certificate: %s", error.verify_message)
             raise ssl.SSLWantReadError from error
+
+
+def modification_times(files: Iterable[Path]) -> tuple[int, ...]:
+    """Return a value that changes when one of the files is written. Raises `OSError`."""
+    return tuple(path.stat().st_mtime_ns for path in files)
 
 
 def server_context(files: TlsFiles, *, require_client: bool = True) -> ssl.SSLContext:

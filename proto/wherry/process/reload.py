@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-from wherry.pki.tls import TlsFiles
+from wherry.api.errors import ConfigError
+from wherry.pki.tls import TlsFiles, modification_times
 
 log = logging.getLogger(__name__)
 EVERY_S: Final = 10.0
@@ -20,7 +21,7 @@ class Reload:
 
     Args:
         files: The files; the first one is named in the log.
-        load: Reads them. Raises OSError or ValueError where they cannot be used.
+        load: Reads them. Raises OSError, ValueError or ConfigError where they cannot be used.
         what: What the log calls them.
     """
 
@@ -33,7 +34,7 @@ class Reload:
         self._seen = self._times()
 
     async def run(self) -> None:
-        """Look from time to time, until cancelled."""
+        """Check the files every `EVERY_S` seconds, until cancelled."""
         while True:
             await asyncio.sleep(EVERY_S)
             self.check()
@@ -45,7 +46,7 @@ class Reload:
             return
         try:
             self._load()
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, ConfigError) as error:
             log.warning("keeping the old %s %s: %s", self._what, self._files[0], error)
         else:
             self._seen = times
@@ -53,7 +54,7 @@ class Reload:
 
     def _times(self) -> tuple[int, ...]:
         try:
-            return tuple(path.stat().st_mtime_ns for path in self._files)
+            return modification_times(self._files)
         except OSError:
             return ()
 
@@ -61,9 +62,9 @@ class Reload:
 class CertificateReload(Reload):
     """Loads certificate, key and authority into a context whenever the files were written.
 
-    Connections that stand keep the old ones. An authority that is new in its file is trusted
+    Open connections keep the old ones. An authority that is new in its file is trusted
     from then on; one that is gone from it, which OpenSSL cannot forget, until the next start:
-    who has to know it looks at each request (`wherry.pki.trust`). Files that do not belong
+    `wherry.pki.trust` checks each request for that case. Files that do not belong
     together, as between two renames, cannot be loaded.
     """
 

@@ -1,7 +1,6 @@
 """The gRPC server: TLS with renewed certificates, health, draining."""
 
 import asyncio
-import logging
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -14,9 +13,8 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.grpc.service import ClusterService
 from wherry.apiserver.grpc.unreadable import UnreadableInterceptor
 from wherry.pki.tls import TlsFiles
+from wherry.store.rpc.renewal import server_credentials
 from wherry.wire.v1.cluster_pb2_grpc import add_ClusterServicer_to_server
-
-log = logging.getLogger(__name__)
 
 SERVICE: Final = "wherry.wire.v1.Cluster"
 _BODY_BYTES = 4 << 20
@@ -71,7 +69,6 @@ class GrpcServer:
         self._host = host
         self._tls = tls
         self._reuse_port = reuse_port
-        self._loaded: tuple[int, ...] = ()
         self._health = health.aio.HealthServicer()  # type: ignore[attr-defined]  # set at import
         self.port = port
         self.listening = asyncio.Event()
@@ -109,25 +106,7 @@ class GrpcServer:
             await server.stop(_DRAIN_S)
 
     def _credentials(self) -> grpc.ServerCredentials:
-        configuration = self._configuration()
-        if configuration is None:
-            raise ConfigError(f"cannot read {self._tls.cert}")
-        return grpc.dynamic_ssl_server_credentials(
-            configuration,
-            self._configuration,  # type: ignore[arg-type]  # None means "unchanged"
-            require_client_authentication=True,
-        )
-
-    def _configuration(self) -> grpc.ServerCertificateConfiguration | None:
-        """Read the certificate files if they have changed; called at every handshake."""
-        files = (self._tls.cert, self._tls.key, self._tls.ca)
         try:
-            times = tuple(path.stat().st_mtime_ns for path in files)
-            if times == self._loaded:
-                return None
-            cert, key, ca = (path.read_bytes() for path in files)
+            return server_credentials(self._tls)
         except OSError as error:
-            log.warning("cannot read the certificate: %s", error)
-            return None
-        self._loaded = times
-        return grpc.ssl_server_certificate_configuration([(key, cert)], ca)
+            raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from error

@@ -12,13 +12,12 @@ import re
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
-from pathlib import Path
 from random import Random
 from ssl import OP_NO_RENEGOTIATION, OP_NO_TICKET, SSLContext, TLSVersion
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from wherry.api.clock import Clock
-from wherry.api.errors import ConfigError, WherryError
+from wherry.api.errors import WherryError
 from wherry.api.history import Raft
 from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.access.gate import Gate
@@ -45,7 +44,7 @@ from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import User, Verbs
 from wherry.http import HttpServer, Limits
 from wherry.pki.tls import TlsFiles, client_context, server_context
-from wherry.process.reload import CertificateReload
+from wherry.process.reload import CertificateReload, Reload
 from wherry.store.kv import Range, Store
 
 if TYPE_CHECKING:
@@ -61,7 +60,6 @@ _MEASURED_S: Final = 4.0
 _KEPT_S: Final = 5.0
 """How long a node's usage summary is reused for autoscalers."""
 _PROBED = Range(b"/registry/health", count_only=True)
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,26 +100,23 @@ class ServerConfig:
     floating_address: str = ""
 
 
-class Rotating(Generic[T]):
-    """Something made from files, made anew when one of them was written."""
+class AgentTls:
+    """The TLS context for connections to agents, made anew when its files change."""
 
-    def __init__(self, files: Sequence[Path], make: Callable[[], T]) -> None:
+    def __init__(self, files: TlsFiles) -> None:
         self._files = files
-        self._make = make
-        self._made: T | None = None
-        self._times: tuple[int, ...] = ()
+        self._context: SSLContext | None = None
+        self._reload = Reload((files.cert, files.key, files.ca), self._load)
 
-    def __call__(self) -> T:
-        """Return it; the old one while the files cannot be used."""
-        try:
-            times = tuple(path.stat().st_mtime_ns for path in self._files)
-            if self._made is None or times != self._times:
-                self._made, self._times = self._make(), times
-        except (OSError, ConfigError) as error:
-            if self._made is None:
-                raise ConfigError(f"cannot use certificates: {error}") from error
-            log.warning("keeping the old certificates: %s", error)
-        return self._made
+    def __call__(self) -> SSLContext:
+        """Return the context; the previous one while the new files cannot be used."""
+        self._reload.check()
+        if self._context is None:
+            self._context = client_context(self._files, check_hostname=False)
+        return self._context
+
+    def _load(self) -> None:
+        self._context = client_context(self._files, check_hostname=False)
 
 
 class ApiServer:
@@ -188,9 +183,7 @@ class ApiServer:
         )
         agents = config.agent_tls
         self._verbs = verbs = Versions(registry, clock=clock)
-        dialer = dialer or TlsDialer(
-            Rotating(_files(agents), lambda: client_context(agents, check_hostname=False))
-        )
+        dialer = dialer or TlsDialer(AgentTls(agents))
         registry.outbound.use_agents(dialer)
         self._flows, limits = _flow_control(config, registry, clock)
         self._filters = filters = Filters(gate, audit, self._flows)
@@ -353,10 +346,6 @@ def _flow_control(
 
 def _watch_s(least_s: float, rng: Random | None) -> float | None:
     return least_s * (1 + rng.random()) if rng is not None and least_s else None
-
-
-def _files(tls: TlsFiles) -> tuple[Path, Path, Path]:
-    return tls.cert, tls.key, tls.ca
 
 
 def _optional_client(files: TlsFiles, least: TLSVersion) -> SSLContext:

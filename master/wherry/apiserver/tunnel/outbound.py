@@ -25,6 +25,7 @@ from wherry.apiserver.tunnel.routes import Routes, Way
 from wherry.apiserver.verbs import User, Verbs
 from wherry.http.client import Answer, Connection, exchange
 from wherry.http.message import JSON
+from wherry.pki.tls import modification_times
 
 Headers = Sequence[tuple[str, str]]
 API_SERVER: Final = User("system:apiserver", ("system:masters",))
@@ -205,7 +206,7 @@ def pem_certificates(text: str) -> list[str]:
 def tls_of(backend: Backend) -> ssl.SSLContext:
     """Return the context that verifies a server and has our certificate."""
     try:
-        written = tuple(path.stat().st_mtime_ns for path in backend.identity or ())
+        written = modification_times(backend.identity or ())
         return _context(backend.ca_bundle, backend.identity, written, insecure=backend.insecure)
     except OSError as error:
         raise UnavailableError(f"unable to load the client certificate: {error}") from error

@@ -7,7 +7,6 @@ certificates (`peer_trust.py`).
 """
 
 import asyncio
-import logging
 import ssl
 import threading
 from typing import Final
@@ -17,8 +16,6 @@ import grpc
 from wherry.pki.tls import TlsFiles
 from wherry.process.reload import CertificateReload, Reload
 from wherry.store.rpc.net import Sockets
-
-log = logging.getLogger(__name__)
 
 
 async def keep_renewed(files: TlsFiles, *networks: Sockets) -> None:
@@ -53,7 +50,8 @@ class RenewedPair:
     def __init__(self, files: TlsFiles) -> None:
         self._files: Final = files
         self._lock: Final = threading.Lock()
-        self._seen = self._times()
+        self._new: grpc.ServerCertificateConfiguration | None = None
+        self._reload: Final = Reload((files.cert, files.key, files.ca), self._load_new)
 
     def load(self) -> grpc.ServerCertificateConfiguration:
         """Read all files."""
@@ -64,20 +62,11 @@ class RenewedPair:
     def renewed(self) -> grpc.ServerCertificateConfiguration | None:
         """Return the files' content if they were written since the last call, else None."""
         with self._lock:
-            try:
-                times = self._times()
-                if times == self._seen:
-                    return None
-                ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(
-                    self._files.cert, self._files.key
-                )  # fails between two renames, when they do not belong together
-                loaded = self.load()
-            except (OSError, ssl.SSLError) as error:
-                log.warning("keeping the old certificate %s: %s", self._files.cert, error)
-                return None
-            self._seen = times
-            return loaded
+            self._new = None
+            self._reload.check()
+            return self._new
 
-    def _times(self) -> tuple[int, ...]:
-        files = (self._files.cert, self._files.key, self._files.ca)
-        return tuple(path.stat().st_mtime_ns for path in files)
+    def _load_new(self) -> None:
+        # Raises if key and certificate do not belong together, as between two renames.
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(self._files.cert, self._files.key)
+        self._new = self.load()
