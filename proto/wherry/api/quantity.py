@@ -69,6 +69,14 @@ def whole(text: str) -> int:
     return _ceil(parse_quantity(text))
 
 
+def format_size(count: int) -> str:
+    """Format bytes for people, rounded: `1.5 GiB`, `20.0 MiB`, `3 KiB`."""
+    for unit, size in (("GiB", 1 << 30), ("MiB", 1 << 20)):
+        if count >= size:
+            return f"{count / size:.1f} {unit}"
+    return f"{count >> 10} KiB"
+
+
 def format_bytes(count: int) -> str:
     """Format bytes with the largest binary suffix that leaves a whole number: `1536Mi`, `1000`."""
     for suffix in ("Ei", "Pi", "Ti", "Gi", "Mi", "Ki"):

@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.api.quantity import format_size
 from wherry.store.kv import Compare, Target
 from wherry.store.mvcc.entry import Command, Transact, Txn
 from wherry.store.mvcc.operation import EntryOp, PutOp, TxnOp, UpdateOp
@@ -186,7 +187,7 @@ def quota_problem(lacking: Shortage, quota: Quota) -> str | None:
         "delete objects that are not needed, or raise --quota-backend-bytes on every master "
         "(a master needs three times as much memory)"
     )
-    bound = f"its quota of {quota.backend_bytes / _MIB:.1f} MiB"
+    bound = f"its quota of {format_size(quota.backend_bytes)}"
     if lacking.over_quota:
         return f"the store's data exceeds {bound}, so writes are refused; {remedy}"
     if lacking.near_quota:
