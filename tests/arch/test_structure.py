@@ -4,6 +4,7 @@ import ast
 import re
 from collections import Counter
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
@@ -42,6 +43,22 @@ def test_no_package_is_a_heap_of_modules() -> None:
     modules = Counter(p.parent.relative_to(ROOT) for p in SOURCES if p.name != "__init__.py")
     del modules[Path("master/wherry/kinds")]
     assert {str(package): count for package, count in modules.items() if count > 25} == {}
+
+
+def test_no_modules_import_each_other_in_a_circle() -> None:
+    """Imports inside functions count too. `prepare` raises an error that names the circle."""
+    texts = {
+        ".".join(p.relative_to(ROOT).with_suffix("").parts[1:]).removesuffix(
+            ".__init__"
+        ): p.read_text()
+        for p in SOURCES
+    }
+    modules: TopologicalSorter[str] = TopologicalSorter()
+    for module, text in texts.items():
+        for source, names in re.findall(r"(?m)^ *from (wherry\S*) import (\([^)]*|.*)", text):
+            for name in re.findall(r"\w+", re.sub(r"#.*| as \w+", "", names)):
+                modules.add(module, f"{source}.{name}" if f"{source}.{name}" in texts else source)
+    modules.prepare()
 
 
 def bare_tasks(node: ast.AST, function: str = "") -> Iterator[str]:

@@ -3,16 +3,20 @@
 The catalogue collects `ROWS` from every module of this package; `wherry.kinds` says how to add one.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from importlib import import_module
 from pkgutil import iter_modules
 from types import MappingProxyType
-from typing import Final
+from typing import Any, Final
 
 import wherry.kinds
 from wherry.api.errors import ServiceUnavailableError
 from wherry.api.kinds import ORDER, Kind
 from wherry.kinds.resource import Resource
+from wherry.kinds.schema import GVK, Refuse, Schema, kubernetes_schema
+from wherry.kinds.schema.check import Check
+from wherry.kinds.schema.zeros import get_zeros
 
 
 def _described() -> dict[Kind, Resource]:
@@ -31,6 +35,28 @@ KINDS: Final = tuple(row.kind for row in BUILT_IN.values() if row.storage_prefix
 """The kinds with stored objects, which the garbage collector and the namespace controller visit."""
 GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
 """The API groups of the built-in kinds."""
+
+
+@cache
+def get_schema() -> Schema:
+    """Return the schema of all built-in kinds, Kubernetes' and Wherry's, loaded at first use."""
+    own = {name: each for row in BUILT_IN.values() for name, each in row.schema.items()}
+    return Schema(kubernetes_schema().definitions.with_types(own), get_zeros())
+
+
+def normalize(
+    kind: Kind | GVK,
+    obj: dict[str, Any],
+    field_validation: str = "Warn",
+    *,
+    found: Sequence[str] = (),
+    refuse: Refuse | None = None,
+    check: Check | None = None,
+) -> tuple[dict[str, Any], list[str]]:
+    """Check and normalise an object of a built-in kind, as `Schema.normalize` describes."""
+    return get_schema().normalize(
+        kind, obj, field_validation, found=found, refuse=refuse, check=check
+    )
 
 
 class Catalogue:

@@ -2,12 +2,12 @@
 
 import os
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from wherry.api import kinds
 from wherry.api.errors import NotFoundError, StatusError, WherryError
@@ -20,7 +20,6 @@ from wherry.explain.ask import ask
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.testing.cluster import Cluster, Operator
 
 Object = dict[str, Any]
 _LINES: Final = 30
@@ -33,6 +32,29 @@ _LOOKED_AT: Final = (
     kinds.PERSISTENT_VOLUME_CLAIM,
 )
 """Owners before what they own; custom kinds come before all of them."""
+
+
+class ReportedOperator(Protocol):
+    """What the report reads of an `Operator`."""
+
+    name: str
+
+    @property
+    def returncode(self) -> int | None: ...
+    @property
+    def output(self) -> str: ...
+
+
+class ReportedCluster(Protocol):
+    """What the report reads of a `Cluster`, whose module imports this one."""
+
+    kubeconfig: Path
+
+    @property
+    def operators(self) -> Sequence[ReportedOperator]: ...
+    def call(self, call: str, /) -> Any: ...
+    def get(self, what: str, /, *, all_namespaces: bool) -> Any: ...
+    def served(self) -> list[Kind]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +72,7 @@ class Folder:
 
 
 def sections(
-    cluster: Cluster, folder: Callable[[], Folder] | None = Folder
+    cluster: ReportedCluster, folder: Callable[[], Folder] | None = Folder
 ) -> list[tuple[str, str]]:
     """Return title and text of each section that has something to say.
 
@@ -67,13 +89,13 @@ def sections(
     return found
 
 
-def save(cluster: Cluster, heading: str, folder: Folder) -> Path:
+def save(cluster: ReportedCluster, heading: str, folder: Folder) -> Path:
     """Write the uncut report to a new file."""
     parts = (f"--- {title}\n{text}\n" for title, text in sections(cluster, None))
     return folder.write("report", f"{heading.strip()}\n{''.join(parts)}")
 
 
-def _output(operator: Operator, folder: Callable[[], Folder] | None) -> list[str]:
+def _output(operator: ReportedOperator, folder: Callable[[], Folder] | None) -> list[str]:
     text = operator.output
     lines = text.splitlines()
     if folder is None or len(lines) <= _LINES:
@@ -87,7 +109,7 @@ def _output(operator: Operator, folder: Callable[[], Folder] | None) -> list[str
 
 
 def _sections(
-    cluster: Cluster, folder: Callable[[], Folder] | None
+    cluster: ReportedCluster, folder: Callable[[], Folder] | None
 ) -> Iterator[tuple[str, list[str]]]:
     log = cluster.call("log")
     for operator in cluster.operators:
@@ -150,7 +172,7 @@ def is_ready(kind: Kind, obj: Object) -> bool:
     return bool(by_kind.get(kind, usual))
 
 
-def _not_ready(cluster: Cluster) -> Iterator[tuple[Kind, Object]]:
+def _not_ready(cluster: ReportedCluster) -> Iterator[tuple[Kind, Object]]:
     """Yield what is not ready, but for objects whose built-in owner's answer names them."""
     groups = {kind.group for kind in BUILT_IN}
     custom = {k.qualified: k for k in reversed(cluster.served()) if k.group not in groups}
@@ -165,7 +187,7 @@ def _not_ready(cluster: Cluster) -> Iterator[tuple[Kind, Object]]:
                     covered.update([meta["uid"]] if kind in _LOOKED_AT else ())
 
 
-def _explain(cluster: Cluster) -> list[str]:
+def _explain(cluster: ReportedCluster) -> list[str]:
     found, lines = list(_not_ready(cluster)), []
     with closing(RestReader(load(cluster.kubeconfig), SystemClock())) as server:
         reader = CachedReader(server, thorough=False)

@@ -36,7 +36,7 @@ from wherry.apiserver.rest.query import (
 from wherry.apiserver.verbs import ApiRequest
 from wherry.http.message import Limits, Peer, Query, Request
 from wherry.http.parser import RequestParser
-from wherry.kinds.schema import get_schema
+from wherry.kinds.catalogue import get_schema
 
 LONGEST_MESSAGE: Final = 8192
 _HEAD_BYTES: Final = 2048

@@ -14,7 +14,7 @@ from typing import Any
 import orjson
 
 from wherry.apiserver.bodies.protobuf import MAGIC
-from wherry.kinds.schema import get_schema
+from wherry.kinds.catalogue import get_schema
 from wherry.kinds.schema.definitions import (
     ANY_JSON,
     INT_OR_STRING,

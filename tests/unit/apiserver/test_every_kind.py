@@ -21,8 +21,8 @@ from wherry.apiserver.cache.storage import encode as encode_stored
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, WatchOptions
 from wherry.client.api import EventType, PatchType, WatchEvent
+from wherry.kinds.catalogue import normalize
 from wherry.kinds.resource import Resource
-from wherry.kinds.schema import normalize
 
 SAMPLES = samples()
 EACH = pytest.mark.parametrize("sample", SAMPLES, ids=[identify(each) for each in SAMPLES])

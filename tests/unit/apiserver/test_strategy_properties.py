@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from support.objects.strategy_cases import STRATEGIES, strategy_for
 from wherry.api.kinds import Kind
+from wherry.kinds.catalogue import get_schema, normalize
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.names import validate_metadata, validate_metadata_update
-from wherry.kinds.schema import get_schema, normalize
 from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
 
 SCHEMA = get_schema()

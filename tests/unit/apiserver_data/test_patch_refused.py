@@ -11,8 +11,7 @@ from wherry.apiserver.bodies.decode import decode_object
 from wherry.apiserver.registry.request import apply_patch
 from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
-from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.schema import normalize
+from wherry.kinds.catalogue import BUILT_IN, normalize
 from wherry.kinds.schema.unstructured import refusal
 
 TWICE = 'duplicate field "data.a"'

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from wherry.api.errors import BadRequestError
 from wherry.apiserver.bodies.decode import PROTOBUF_TYPE, decode_body
 from wherry.apiserver.bodies.protobuf import get_tables
-from wherry.kinds.schema import normalize
+from wherry.kinds.catalogue import normalize
 
 RECORDED = json.loads((Path(__file__).parent / "kubectl_bodies.json").read_text())
 """What kubectl 1.33 sent, and the object that it meant."""

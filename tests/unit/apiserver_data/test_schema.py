@@ -14,7 +14,8 @@ from wherry.api import kinds
 from wherry.api.errors import BadRequestError, InternalError
 from wherry.api.kinds import Kind
 from wherry.api.quantity import parse_quantity
-from wherry.kinds.schema import get_schema, normalize, scalar
+from wherry.kinds.catalogue import get_schema, normalize
+from wherry.kinds.schema import scalar
 
 ROOT = Path(__file__).resolve().parents[3]
 

@@ -11,8 +11,7 @@ from wherry.apiserver.cache.storage import encode
 from wherry.controllers.deployment.revision import REVISION, find_new
 from wherry.controllers.views import ControllerRevision, Deployment, ReplicaSet
 from wherry.controllers.workload import history
-from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.schema import get_schema, normalize
+from wherry.kinds.catalogue import BUILT_IN, get_schema, normalize
 from wherry.kinds.schema.zeros import get_zeros
 from wherry.store.kv import Put
 

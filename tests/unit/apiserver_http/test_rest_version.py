@@ -8,7 +8,7 @@ from kubernetes_asyncio.client import models
 
 from wherry.api import kinds, version
 from wherry.apiserver.rest.documents import VERSION
-from wherry.kinds.schema import normalize
+from wherry.kinds.catalogue import normalize
 
 SCHEMA = orjson.loads((files("wherry.kinds.schema") / "data/definitions.json").read_bytes())
 

@@ -28,9 +28,10 @@ from wherry.apiserver.apply.fieldset import FieldSet, difference, intersection, 
 from wherry.apiserver.apply.merge import merge, prune, remove
 from wherry.apiserver.apply.types import Type, type_of
 from wherry.apiserver.apply.walk import Changes, changes, configured
+from wherry.kinds.catalogue import normalize
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.resource import Conversion
-from wherry.kinds.schema import GVK, normalize
+from wherry.kinds.schema import GVK
 
 Object = dict[str, Any]
 BEFORE_FIRST_APPLY = "before-first-apply"

@@ -12,9 +12,10 @@ from wherry.apiserver.apply.fieldset import format_path
 from wherry.apiserver.apply.types import LEAF, SCALARS, Shape, Type, type_of
 from wherry.apiserver.apply.walk import step_of
 from wherry.apiserver.bodies.go import go_syntax, go_type, go_value
+from wherry.kinds.catalogue import get_schema
 from wherry.kinds.custom.structural import PRESERVE
 from wherry.kinds.custom.version import CustomVersion
-from wherry.kinds.schema import GVK, get_schema
+from wherry.kinds.schema import GVK
 
 _MAX_PROBLEMS = 100
 

@@ -17,9 +17,10 @@ from functools import cache
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from wherry.kinds.catalogue import get_schema
 from wherry.kinds.custom.structural import PRESERVE
 from wherry.kinds.custom.version import CustomVersion
-from wherry.kinds.schema import GVK, Definitions, get_schema
+from wherry.kinds.schema import GVK, Definitions
 from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
 from wherry.kinds.schema.zeros import get_zeros
 

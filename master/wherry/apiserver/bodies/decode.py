@@ -16,7 +16,8 @@ from wherry.api.errors import (
 from wherry.api.exchange import PatchType
 from wherry.api.kinds import Kind
 from wherry.apiserver.bodies import json_body, protobuf
-from wherry.kinds.schema import GVK, get_schema, gvk_of
+from wherry.kinds.catalogue import get_schema
+from wherry.kinds.schema import GVK, gvk_of
 from wherry.kinds.schema.scalar import json_type
 
 MAX_BODY_BYTES = 3 * 1024 * 1024

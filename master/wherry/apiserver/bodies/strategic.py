@@ -20,7 +20,8 @@ from typing import Any
 from wherry.api.errors import BadRequestError, InvalidError, UnsupportedMediaError
 from wherry.api.kinds import Kind
 from wherry.apiserver.bodies.go import go_value
-from wherry.kinds.schema import GVK, Definitions, get_schema, gvk_of
+from wherry.kinds.catalogue import get_schema
+from wherry.kinds.schema import GVK, Definitions, gvk_of
 
 _PATCH = "$patch"
 _RETAIN = "$retainKeys"

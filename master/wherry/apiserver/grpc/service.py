@@ -42,8 +42,7 @@ from wherry.apiserver.verbs import (
 from wherry.client.api import WatchEvent
 from wherry.client.grpc_batching import MOST_WRITES
 from wherry.client.grpc_failure import STATUS_KEY
-from wherry.kinds.catalogue import Catalogue
-from wherry.kinds.schema import normalize
+from wherry.kinds.catalogue import Catalogue, normalize
 from wherry.system.memory import Turnover
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterServicer

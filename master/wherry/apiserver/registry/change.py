@@ -23,11 +23,11 @@ from wherry.apiserver.registry.request import apply_patch, check_subresource, re
 from wherry.apiserver.registry.subresources import approval, ephemeral, resize, scale
 from wherry.apiserver.verbs import ApiRequest, Written
 from wherry.client.api import PatchType
+from wherry.kinds.catalogue import normalize
 from wherry.kinds.custom.validation import same
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules.names import check_finalizer
 from wherry.kinds.scale import SCALE_VIEW
-from wherry.kinds.schema import normalize
 
 Object = dict[str, Any]
 Edit = Callable[[Object], Awaitable[Edited]]

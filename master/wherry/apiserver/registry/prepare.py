@@ -14,10 +14,11 @@ from wherry.api.errors import BadRequestError, Cause, ConflictError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.verbs import ApiRequest
+from wherry.kinds.catalogue import normalize
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.names import validate_metadata, validate_metadata_update
 from wherry.kinds.rules.ratchet import ratcheted
-from wherry.kinds.schema import Refuse, normalize
+from wherry.kinds.schema import Refuse
 from wherry.kinds.strategy import keep
 
 Object = dict[str, Any]

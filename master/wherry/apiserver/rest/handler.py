@@ -55,9 +55,8 @@ from wherry.http.message import (
     status_response,
 )
 from wherry.kinds import metrics as metrics_kinds
-from wherry.kinds.catalogue import GROUPS, Catalogue
+from wherry.kinds.catalogue import GROUPS, Catalogue, normalize
 from wherry.kinds.resource import Resource
-from wherry.kinds.schema import normalize
 
 log = logging.getLogger(__name__)
 

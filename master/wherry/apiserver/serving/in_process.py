@@ -14,8 +14,8 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, User
+from wherry.kinds.catalogue import normalize
 from wherry.kinds.resource import Resource
-from wherry.kinds.schema import normalize
 
 
 class InProcessApi(LocalApi):

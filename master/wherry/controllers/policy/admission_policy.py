@@ -19,11 +19,11 @@ from wherry.control.framework import (
     Source,
     own_key,
 )
-from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.catalogue import BUILT_IN, get_schema
 from wherry.kinds.cel.admission import ANYTHING, Compiler
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.types import DYN, Type, type_of
-from wherry.kinds.schema import GVK, get_schema, gvk_of
+from wherry.kinds.schema import GVK, gvk_of
 from wherry.kinds.schema.definitions import OBJECT_META
 
 _MOST_KINDS: Final = 10

@@ -9,7 +9,7 @@ import msgspec
 from wherry.api.kinds import POD, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.control.framework import Json, controller_reference
-from wherry.kinds.schema import get_schema
+from wherry.kinds.catalogue import get_schema
 from wherry.kinds.schema.problem import Report
 
 T = TypeVar("T")

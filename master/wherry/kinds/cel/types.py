@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final
 
-from wherry.kinds.schema import get_schema
+from wherry.kinds.schema import kubernetes_schema
 from wherry.kinds.schema.definitions import INT_OR_STRING, QUANTITY
 
 Schema = dict[str, Any]
@@ -77,7 +77,7 @@ def type_of(schema: Schema, *, resource: bool = False) -> Type:
     if "$ref" in schema:
         if schema["$ref"] in (INT_OR_STRING, QUANTITY):
             return DYN
-        schema = get_schema().definitions.resolve(schema)
+        schema = kubernetes_schema().definitions.resolve(schema)
     if resource or schema.get("x-kubernetes-embedded-resource"):
         schema = _as_resource(schema)
     match schema.get("type", ""):

@@ -12,7 +12,7 @@ each mutating webhook, and on every object that is read from the store.
 from functools import cached_property
 from typing import Any, Final
 
-from wherry.kinds.schema import get_schema
+from wherry.kinds.schema import kubernetes_schema
 from wherry.kinds.schema.definitions import OBJECT_META
 from wherry.kinds.schema.problem import Path, Report, format_path
 
@@ -82,7 +82,11 @@ class Structural:
         for name, item in value.items():
             below = self.properties.get(name, self.values)
             if self.is_resource and name in HEAD:
-                check = get_schema().named(OBJECT_META) if name == "metadata" else _ANYTHING.prune
+                check = (
+                    kubernetes_schema().named(OBJECT_META)
+                    if name == "metadata"
+                    else _ANYTHING.prune
+                )
                 if item is not None:
                     out[name] = check(item, (path, name), report)
             elif below is not None:

@@ -16,7 +16,7 @@ from wherry.kinds.custom.formats import FORMATS, is_known
 from wherry.kinds.custom.pattern import compiled
 from wherry.kinds.custom.structural import EMBEDDED, INT_OR_STRING, LIST_KEYS, LIST_TYPE, Schema
 from wherry.kinds.rules import fields, names
-from wherry.kinds.schema import get_schema
+from wherry.kinds.schema import kubernetes_schema
 from wherry.kinds.schema.definitions import OBJECT_META
 from wherry.kinds.schema.problem import Report
 
@@ -198,7 +198,7 @@ def check_embedded(prefix: str, value: dict[str, Any]) -> Iterator[Cause]:
         elif text.count("/") > 1:
             yield fields.invalid(prefix + name, text, f"unexpected GroupVersion string: {text}")
     report = Report()  # defaults, or what an older schema let in, were not pruned as metadata
-    meta = get_schema().named(OBJECT_META)(value.get("metadata", {}), None, report)
+    meta = kubernetes_schema().named(OBJECT_META)(value.get("metadata", {}), None, report)
     if report.problems:
         yield fields.invalid(f"{prefix}metadata", meta, report.problems[0].message)
         return

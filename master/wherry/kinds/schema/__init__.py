@@ -1,6 +1,6 @@
 """The schemas of all types: which field of which kind holds what. Pure.
 
-    definitions   the generated table (`scripts/schema`) and the rows' own schemas, by name and address
+    definitions   the generated table (`scripts/schema`), by name and address
     own           writes the schema of a kind that Kubernetes does not have
     scalar        values with a format: quantities, times, base64, int-or-string
     zeros         which zero values Go leaves out, and which it always writes
@@ -11,7 +11,7 @@ Every object is checked here before it is stored: one pod with `image: true` wou
 client's list of pods fail, because it cannot decode the answer.
 """
 
-from wherry.kinds.schema.check import Refuse, Schema, get_schema, normalize
+from wherry.kinds.schema.check import Refuse, Schema, kubernetes_schema
 from wherry.kinds.schema.definitions import GVK, Definitions, gvk_of
 from wherry.kinds.schema.problem import Problem
 
@@ -21,7 +21,6 @@ __all__ = [
     "Problem",
     "Refuse",
     "Schema",
-    "get_schema",
     "gvk_of",
-    "normalize",
+    "kubernetes_schema",
 ]

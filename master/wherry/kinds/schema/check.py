@@ -379,21 +379,6 @@ def _cannot_be_handled(kind: Kind | GVK, problem: Problem) -> BadRequestError:
 
 
 @cache
-def get_schema() -> Schema:
-    """Return the one schema of this process, loaded at first use."""
+def kubernetes_schema() -> Schema:
+    """Return the schema of Kubernetes' types; `catalogue.get_schema` adds Wherry's own kinds."""
     return Schema(Definitions.load(), get_zeros())
-
-
-def normalize(
-    kind: Kind | GVK,
-    obj: dict[str, Any],
-    field_validation: str = "Warn",
-    *,
-    found: Sequence[str] = (),
-    refuse: Refuse | None = None,
-    check: Check | None = None,
-) -> tuple[dict[str, Any], list[str]]:
-    """Check and normalise with the process's schema; see `Schema.normalize`."""
-    return get_schema().normalize(
-        kind, obj, field_validation, found=found, refuse=refuse, check=check
-    )

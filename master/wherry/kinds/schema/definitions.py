@@ -6,6 +6,7 @@ keys. Names are those of the published OpenAPI documents (`io.k8s.api.core.v1.Po
 clients see them.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from importlib.resources import files
 from typing import Any
@@ -47,20 +48,19 @@ class Definitions:
 
     @classmethod
     def load(cls) -> "Definitions":
-        """Read the generated data of this package, and add the schemas in the catalogue's rows."""
-        from wherry.kinds.catalogue import BUILT_IN  # not above: the rows import this package
-
+        """Read Kubernetes' types from the generated data of this package."""
         raw = files("wherry.kinds.schema").joinpath("data/definitions.json").read_bytes()
         data = orjson.loads(raw)
-        types: dict[str, dict[str, Any]] = data["definitions"]
-        for row in BUILT_IN.values():
-            types |= row.schema
+        return cls(data["version"], {}, {}).with_types(data["definitions"])
+
+    def with_types(self, types: Mapping[str, dict[str, Any]]) -> "Definitions":
+        """Return a copy that also has these definitions."""
         names = {
             (gvk["group"], gvk["version"], gvk["kind"]): name
             for name, definition in types.items()
             for gvk in definition.get(GVK_KEY, ())
         }
-        return cls(data["version"], types, names)
+        return Definitions(self.version, {**self.types, **types}, self.names | names)
 
     def name(self, kind: Kind | GVK) -> str | None:
         """Return the definition's name; DeleteOptions is known in every group and version."""

@@ -27,7 +27,7 @@ from wherry.api.errors import BadRequestError, UnreadableError
 from wherry.api.yaml_text import MAX_DEPTH
 from wherry.apiserver.bodies.json_body import depth, too_deep
 from wherry.apiserver.bodies.unicode import replaced
-from wherry.kinds.schema import get_schema
+from wherry.kinds.catalogue import get_schema
 from wherry.kinds.schema.definitions import (
     ANY_JSON,
     EXTENSIONS,

@@ -22,9 +22,9 @@ from wherry.api import version
 from wherry.apiserver.documents.document import Document
 from wherry.apiserver.documents.openapi import custom, gnostic, gnostic_v3, v2, v3
 from wherry.apiserver.documents.openapi.operations import Operation, operations
-from wherry.kinds.catalogue import Catalogue
+from wherry.kinds.catalogue import Catalogue, get_schema
 from wherry.kinds.resource import Resource
-from wherry.kinds.schema import Definitions, get_schema
+from wherry.kinds.schema import Definitions
 from wherry.kinds.schema.prose import describe
 
 Rows = Sequence[Resource]

@@ -16,7 +16,8 @@ from wherry.apiserver.registry.request import eviction_options, not_served
 from wherry.apiserver.registry.subresources import eviction
 from wherry.apiserver.registry.subresources.binding import bound
 from wherry.apiserver.verbs import ApiRequest, Written
-from wherry.kinds.schema import GVK, normalize
+from wherry.kinds.catalogue import normalize
+from wherry.kinds.schema import GVK
 from wherry.store.kv import Compare, Op, Put, Target
 
 Object = dict[str, Any]
