@@ -32,7 +32,7 @@ _GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "Cluster": {"nodes": "dns", "namespaces": "folder", "events": "notifications"},
 }
 """The kinds that the navigation names, with their icons. All others are one click further."""
-_MOST_CUSTOM: Final = 8
+_MAX_CUSTOM: Final = 8
 _KEYS: Final = {
     "g": "Go to a page or a kind",
     "n": "Choose the namespace",
@@ -119,7 +119,7 @@ class Navigation:
         for page in pages:
             grouped.setdefault(page.group, []).append((page.path, page.title, page.icon))
         custom = sorted(filter(is_custom, allowed), key=lambda kind: (kind.kind, kind.group))
-        if len(custom) <= _MOST_CUSTOM:
+        if len(custom) <= _MAX_CUSTOM:
             grouped["Custom"] = [(object_path(k), title_of(k), "extension") for k in custom]
         return grouped
 

@@ -18,7 +18,7 @@ from wherry.dashboard.widgets import toast
 
 WINDOWS_S: Final = (900, 3600, 6 * 3600, 86400)
 """The lengths of the slider; 0 stands for all that is recorded."""
-_MOST_PAGES: Final = 5
+_MAX_PAGES: Final = 5
 
 
 class Slider(ui.element, component="static/slider.js"):
@@ -71,7 +71,7 @@ class Slider(ui.element, component="static/slider.js"):
     async def _count(self, since: float, until: float) -> Counter[int]:
         """Count the changes in each second, the newest first and as far back as a few pages reach."""
         counted: Counter[int] = Counter()
-        pages, length_s = _MOST_PAGES, 60.0
+        pages, length_s = _MAX_PAGES, 60.0
         while until > since and pages:
             start, token = max(since, until - length_s), ""
             while pages:

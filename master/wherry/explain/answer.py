@@ -14,7 +14,7 @@ from wherry.control.explanation import FINE, HINT, Json, Ref, State, worst
 from wherry.explain.views import Event
 from wherry.process.text_table import format_columns
 
-MOST_EVENTS: Final = 10
+MAX_EVENTS: Final = 10
 _LABELS: Final = {
     "sockets": "Sockets",
     "change": "Last change",
@@ -103,7 +103,7 @@ def walk(answer: Answer) -> Iterator[Answer]:
 
 def event_table(events: Sequence[Event]) -> tuple[Table, ...]:
     """Show the newest events."""
-    rows = [(e.date, e.reason, e.count or 1, e.message) for e in events[-MOST_EVENTS:]]
+    rows = [(e.date, e.reason, e.count or 1, e.message) for e in events[-MAX_EVENTS:]]
     return (Table("EVENTS", ("SEEN", "REASON", "COUNT", "MESSAGE"), rows),) if rows else ()
 
 

@@ -109,7 +109,7 @@ _CALLERS: Final = (INGRESS, HTTP_ROUTE, GRPC_ROUTE, API_SERVICE, *WEBHOOK_KINDS)
 _HAS_OWN_DELETION: Final = (POD, NAMESPACE)
 _HALTED: Final = ("ScaledToZero", "Suspended", "Completed")
 """Such an object starts no pod, so what it lacks does no harm now."""
-MOST_OWNERS: Final = 3
+MAX_OWNERS: Final = 3
 """From a CronJob down to a pod; objects may also own each other in a circle."""
 
 
@@ -136,7 +136,7 @@ def ask(kind: Kind, name: str, namespace: str, reader: CachedReader) -> Answer:
 
 def judge(kind: Kind, name: str, namespace: str, reader: CachedReader) -> Answer:
     """Return state and causes of an object; `with_evidence` changes neither."""
-    return with_marks(_judge(kind, name, namespace, reader, MOST_OWNERS), reader)
+    return with_marks(_judge(kind, name, namespace, reader, MAX_OWNERS), reader)
 
 
 def _judge(kind: Kind, name: str, namespace: str, reader: CachedReader, depth: int) -> Answer:

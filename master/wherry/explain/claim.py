@@ -28,7 +28,7 @@ from wherry.explain.views import Event, Pod
 
 _PATIENCE_S: Final = 120.0
 """A provisioner that has said nothing for so long is taken to be absent."""
-_MOST_VOLUMES: Final = 2
+_MAX_VOLUMES: Final = 2
 _CREATE: Final = "create a PersistentVolume of the claim's class, size and access modes"
 
 
@@ -54,7 +54,7 @@ def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     elif claim.status.phase == "Bound":
         answer = _bound(about, name, reader)
     else:
-        answer = _as_told(about, events)
+        answer = _answer_from_events(about, events)
         with suppress(ForbiddenError):
             answer = _pending(about, claim, events, reader)
     return replace(answer, details=event_table(events))
@@ -87,7 +87,7 @@ def _bound(about: Ref, name: str, reader: CachedReader) -> Answer:
     return Answer(about, FINE, "Bound", f"is bound to volume {name}")
 
 
-def _as_told(about: Ref, events: Sequence[Event]) -> Answer:
+def _answer_from_events(about: Ref, events: Sequence[Event]) -> Answer:
     if not events:
         helps = "see whether the controller manager runs (kubectl get componentstatuses)"
         cause = "waits for a volume, and no controller has said anything about it"
@@ -107,7 +107,7 @@ def _pending(
     volumes = reader.all(PERSISTENT_VOLUME, PersistentVolume)
     if named := claim.spec.volume_name:
         near = _misfits(claim, [v for v in volumes if v.metadata.name == named])
-        return _no_volume(about, "", near) if near else _as_told(about, events)
+        return _no_volume(about, "", near) if near else _answer_from_events(about, events)
     near = _misfits(claim, [v for v in volumes if v.class_name == name or is_free(v)])
     fits = bool(candidates(claim, volumes))
     if name and found is None and not fits:
@@ -121,8 +121,8 @@ def _pending(
         why = f"its class {name} has no provisioner" if name else "it has no StorageClass"
         return _no_volume(about, why, near)
     if found is None:
-        return _as_told(about, events)
-    answer = _as_told(about, events)
+        return _answer_from_events(about, events)
+    answer = _answer_from_events(about, events)
     if not fits or found.waits_for_consumer:
         answer = _provisioned(about, claim, found, events, reader)
     return _beside_volume(answer, claim, volumes)
@@ -158,7 +158,7 @@ def _provisioned(
     events: Sequence[Event],
     reader: CachedReader,
 ) -> Answer:
-    meta, provisioner, told = claim.metadata, of.provisioner, _as_told(about, events)
+    meta, provisioner, told = claim.metadata, of.provisioner, _answer_from_events(about, events)
     if of.waits_for_consumer and SELECTED_NODE not in meta.annotations:
         users = [pod for pod in users_of(meta, reader) if not pod.finished]
         if waiting := [pod for pod in users if not pod.spec.node_name]:
@@ -197,7 +197,7 @@ def _provisioned(
 
 def _no_volume(about: Ref, why: str, near: Sequence[tuple[str, str]]) -> Answer:
     said = (
-        "; ".join(cause for cause, _ in near[:_MOST_VOLUMES]) or "there is no free PersistentVolume"
+        "; ".join(cause for cause, _ in near[:_MAX_VOLUMES]) or "there is no free PersistentVolume"
     )
     cause = f"gets no volume: {why}, and {said}" if why else f"gets no volume: {said}"
     return Answer(about, BROKEN, "NoMatchingVolume", cause, near[0][1] if near else _CREATE)

@@ -46,7 +46,7 @@ _OWNED: Final = (
 """The kinds that are searched for an object's dependents."""
 _PATIENCE_S: Final = 30.0
 """So long a controller may take to remove its finalizer."""
-MOST_NAMED: Final = 3
+MAX_NAMED: Final = 3
 
 
 def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
@@ -62,8 +62,8 @@ def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
         left = [f"{k.kind.lower()}/{m.name}" for k, m in dependents(kind, meta, reader)]
         if kind == PERSISTENT_VOLUME_CLAIM:
             left += [f"pod/{pod.metadata.name}" for pod in users_of(meta, reader)]
-        more = ", ..." if len(left) > MOST_NAMED else ""
-        there = f"; still there: {', '.join(left[:MOST_NAMED])}{more}" if left else ""
+        more = ", ..." if len(left) > MAX_NAMED else ""
+        there = f"; still there: {', '.join(left[:MAX_NAMED])}{more}" if left else ""
         cause = f"{since} its finalizer {known[0]}{there}"
         users = users_of(meta, reader) if kind == PERSISTENT_VOLUME_CLAIM else ()
         for pod in (each.metadata for each in users if overdue and not each.metadata.deleting):

@@ -246,7 +246,7 @@ def _may_drain(reader: CachedReader) -> bool:
     return True
 
 
-def explain_quota(quota: ResourceQuota, _sight: CachedReader) -> Answer:
+def explain_quota(quota: ResourceQuota, _reader: CachedReader) -> Answer:
     """Say how much of a ResourceQuota is left."""
     hard: Mapping[str, str] = quota.status.get("hard") or quota.spec.get("hard") or {}
     used: Mapping[str, str] = quota.status.get("used") or {}

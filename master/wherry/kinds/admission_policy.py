@@ -40,7 +40,7 @@ from wherry.kinds.strategy import Object, Strategy
 
 _NO_EXPRESSION = "expression is not specified"
 _EXCLUSIVE = "name and selector are mutually exclusive"
-_MOST_NOTE_BYTES = 5 * 1024
+_MAX_NOTE_BYTES = 5 * 1024
 
 
 def _version(path: str, text: str) -> list[Cause]:
@@ -183,7 +183,7 @@ def _few_notes(path: str, notes: list[Object]) -> list[Cause]:
 def _note(path: str, text: str) -> list[Cause]:
     if not text.strip():
         return [fields.required(path, "valueExpression is not specified")]
-    if len(text.strip().encode()) <= _MOST_NOTE_BYTES:
+    if len(text.strip().encode()) <= _MAX_NOTE_BYTES:
         return []
     return [fields.required(path, "must not exceed 5120 bytes in length")]
 

@@ -23,7 +23,7 @@ from wherry.kinds.rules.table import (
     said,
 )
 
-_MOST_CONDITIONS: Final = 64
+_MAX_CONDITIONS: Final = 64
 RULE: Final = Defaults(absent={"scope": "*"})
 MATCH: Final = Defaults(
     absent={"matchPolicy": "Equivalent"},
@@ -97,14 +97,14 @@ def check_expression(path: str, text: str, compiler: Compiler, purpose: Purpose)
 def _conditions(path: str, owner: Object) -> list[Cause]:
     wrong: list[Cause] = []
     compiler = Compiler(owner | {"variables": ()}, strict=True)
-    for index, condition in enumerate(owner.get("matchConditions", ())[:_MOST_CONDITIONS]):
+    for index, condition in enumerate(owner.get("matchConditions", ())[:_MAX_CONDITIONS]):
         at = f"{path}.matchConditions[{index}].expression"
         wrong += check_expression(at, condition.get("expression", ""), compiler, CONDITION)
     return wrong
 
 
 CONDITIONS: Final[tuple[Row, ...]] = (
-    ("matchConditions", Few(_MOST_CONDITIONS)),
+    ("matchConditions", Few(_MAX_CONDITIONS)),
     ("matchConditions[].expression", TEXT, said()),
     ("matchConditions[].name", REQUIRED, QUALIFIED, UNIQUE),
     ("", _conditions),

@@ -38,8 +38,8 @@ _SOURCES = {
 }
 _LOOKED_AT = ("object", "external", "pods", "resource", "containerResource")
 """The order in which upstream looks for sources, of which it reads the first."""
-_MOST_STABILIZATION_S = 3600
-_MOST_PERIOD_S = 1800
+_MAX_STABILIZATION_S = 3600
+_MAX_PERIOD_S = 1800
 _SCALE_DOWN = {"type": "Percent", "value": 100, "periodSeconds": 15}
 _SCALE_UP = {"type": "Pods", "value": 4, "periodSeconds": 15}
 
@@ -202,7 +202,7 @@ _SCALING = Rules(
     (
         "stabilizationWindowSeconds",
         at_least(0, _NOT_BELOW_ZERO),
-        at_most(_MOST_STABILIZATION_S, f"must be less than or equal to {_MOST_STABILIZATION_S}"),
+        at_most(_MAX_STABILIZATION_S, f"must be less than or equal to {_MAX_STABILIZATION_S}"),
     ),
     ("selectPolicy", one_of("Disabled", "Max", "Min")),
     ("policies", Required("must specify at least one Policy")),
@@ -212,7 +212,7 @@ _SCALING = Rules(
         "policies[].periodSeconds",
         NUMBER,
         _ABOVE_ZERO,
-        at_most(_MOST_PERIOD_S, f"must be less than or equal to {_MOST_PERIOD_S}"),
+        at_most(_MAX_PERIOD_S, f"must be less than or equal to {_MAX_PERIOD_S}"),
     ),
     ("tolerance", _tolerance),
 )

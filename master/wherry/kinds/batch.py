@@ -37,7 +37,7 @@ from wherry.kinds.workload import Templated, check_labels_selected
 
 _UID_LABELS = ("controller-uid", "batch.kubernetes.io/controller-uid")
 _NAME_LABELS = ("job-name", "batch.kubernetes.io/job-name")
-_MOST_NAME = 52
+_MAX_NAME = 52
 """A CronJob appends eleven characters to its name; a Job's name has at most 63."""
 _MANY = 100_000
 _MANY_AT_ONCE = 10_000
@@ -250,8 +250,8 @@ class CronJobStrategy(Templated):
     def check_name(name: str, /) -> Sequence[str]:
         """Leave room for the time that is appended to the names of its jobs."""
         wrong = names.dns1123_subdomain(name)
-        if len(name) > _MOST_NAME:
-            return (*wrong, f"must be no more than {_MOST_NAME} characters")
+        if len(name) > _MAX_NAME:
+            return (*wrong, f"must be no more than {_MAX_NAME} characters")
         return wrong
 
     first_status: ClassVar[Object] = {}

@@ -57,8 +57,8 @@ _USAGES = frozenset(
     }
 )
 _LEGACY_SIGNER = "kubernetes.io/legacy-unknown"
-_MOST_DOMAIN = 253
-_MOST_SIGNER = _MOST_DOMAIN + 1 + 63 + 1 + 253
+_MAX_DOMAIN = 253
+_MAX_SIGNER = _MAX_DOMAIN + 1 + 63 + 1 + 253
 """A domain, a namespace and a name."""
 _TOLD_BY_SERVER = ("username", "uid", "groups", "extra")
 
@@ -222,14 +222,14 @@ def check_signer(path: str, name: str) -> list[Cause]:
         detail = "must be a fully qualified domain and path of the form 'example.com/signer-name'"
         return [fields.invalid(path, name, detail)]
     domain, _, rest = name.partition("/")
-    wrong = [fields.too_long(path, _MOST_DOMAIN)] if len(domain) > _MOST_DOMAIN else []
+    wrong = [fields.too_long(path, _MAX_DOMAIN)] if len(domain) > _MAX_DOMAIN else []
     wrong += _labels(path, domain, names.dns1123_label)
     if "." not in domain:
         detail = "should be a domain with at least two segments separated by dots"
         wrong.append(fields.invalid(path, domain, detail))
     wrong += _labels(path, rest, names.dns1123_subdomain)
-    if len(name) > _MOST_SIGNER:
-        wrong.append(fields.too_long(path, _MOST_SIGNER))
+    if len(name) > _MAX_SIGNER:
+        wrong.append(fields.too_long(path, _MAX_SIGNER))
     return wrong
 
 

@@ -16,7 +16,7 @@ from wherry.kinds.rules.table import Rules
 from wherry.kinds.schema.scalar import json_type
 from wherry.kinds.strategy import Object, Strategy
 
-MOST_BYTES = 1 << 20
+MAX_BYTES = 1 << 20
 """Size of all values together."""
 _TLS = "kubernetes.io/tls"
 _ACCOUNT = "kubernetes.io/service-account.name"
@@ -43,7 +43,7 @@ class ConfigMapStrategy(Strategy):
             wrong += names.check(f"binaryData[{key}]", key, names.config_key)
         size = sum(len(v.encode()) for v in text.values())
         size += sum(len(v) * 3 // 4 - v[-2:].count("=") for v in binary.values())
-        return [*wrong, fields.too_long("[]", MOST_BYTES)] if size > MOST_BYTES else wrong
+        return [*wrong, fields.too_long("[]", MAX_BYTES)] if size > MAX_BYTES else wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Let an immutable one stay as it is."""
@@ -76,7 +76,7 @@ def _values_of(path: str, data: Object) -> list[Cause]:
             size += len(base64.b64decode(value, validate=True))
         except binascii.Error:
             wrong.append(fields.invalid(f"{path}[{key}]", "<secret>", "must be base64"))
-    return [*wrong, fields.too_long(path, MOST_BYTES)] if size > MOST_BYTES else wrong
+    return [*wrong, fields.too_long(path, MAX_BYTES)] if size > MAX_BYTES else wrong
 
 
 def _of_type(_: str, obj: Object) -> list[Cause]:

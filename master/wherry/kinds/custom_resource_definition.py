@@ -32,9 +32,9 @@ from wherry.kinds.rules.table import (
 from wherry.kinds.strategy import Object, Strategy
 from wherry.kinds.webhook import check_client_config, check_review_versions
 
-_MOST_STEPS: Final = 64
+_MAX_STEPS: Final = 64
 """Of a path of the scale subresource, which creates the objects on its way."""
-_MOST_SELECTABLE: Final = 8
+_MAX_SELECTABLE: Final = 8
 _REVIEWED: Final = "conversionReviewVersions"
 _ONLY_DEPRECATED: Final = "can only be set for deprecated versions"
 _COLUMN_TYPES: Final = ("boolean", "date", "integer", "number", "string")
@@ -59,7 +59,7 @@ def _below(*roots: str) -> Check:
     where = f"either {' or '.join(roots)}" if len(roots) > 1 else roots[0]
     starts = tuple(f"{root}." for root in roots)
     is_below = _must(
-        lambda text: text.startswith(starts) and text.count(".") <= _MOST_STEPS,
+        lambda text: text.startswith(starts) and text.count(".") <= _MAX_STEPS,
         f"should be a json path under {where}",
     )
     return lambda path, text: _SIMPLE_PATH(path, text) or is_below(path, text)
@@ -273,8 +273,8 @@ def _selectable(path: str, version: Object) -> Iterator[Cause]:
         if text in seen:
             yield fields.duplicate(at, text)
         seen.add(text)
-    if len(seen) > _MOST_SELECTABLE:
-        yield fields.too_many(path, len(seen), _MOST_SELECTABLE)
+    if len(seen) > _MAX_SELECTABLE:
+        yield fields.too_many(path, len(seen), _MAX_SELECTABLE)
 
 
 def _ignored(version: Object) -> Iterator[str]:

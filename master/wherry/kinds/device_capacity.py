@@ -8,7 +8,7 @@ from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.schema.scalar import quantity
 from wherry.kinds.strategy import Object
 
-_MOST_VALUES = 10
+_MAX_VALUES = 10
 _BOTH = (
     'exactly one policy can be specified, cannot specify "validValues" and "validRange" at the '
     "same time"
@@ -33,8 +33,8 @@ def check_capacity(path: str, capacity: Object, *, shared: bool) -> list[Cause]:
 
 
 def _values(path: str, values: list[str], default: str, whole: str) -> list[Cause]:
-    if len(values) > _MOST_VALUES:
-        return [fields.too_many(path, len(values), _MOST_VALUES)]
+    if len(values) > _MAX_VALUES:
+        return [fields.too_many(path, len(values), _MAX_VALUES)]
     amounts = list(map(amount_of, values))
     wrong: list[Cause] = []
     for index, amount in enumerate(amounts):

@@ -29,9 +29,9 @@ from wherry.kinds.rules.table import (
 )
 from wherry.kinds.strategy import Object
 
-_MOST = 32
-_MOST_BYTES = 10 * 1024
-_MOST_IDENTIFIER = 32
+_MAX_ENTRIES = 32
+_MAX_BYTES = 10 * 1024
+_MAX_IDENTIFIER = 32
 _IDENTIFIER = re.compile("[A-Za-z_][A-Za-z0-9_]*")
 _IDENTIFIER_TEXT = (
     "a valid C identifier must start with alphabetic character or '_', followed by a string of "
@@ -66,8 +66,8 @@ CLAIM: Final = Defaults(
 
 
 def _expression(path: str, text: str) -> list[Cause]:
-    if len(text.encode()) > _MOST_BYTES:
-        return [fields.too_long(path, _MOST_BYTES)]
+    if len(text.encode()) > _MAX_BYTES:
+        return [fields.too_long(path, _MAX_BYTES)]
     try:
         compile_selector(text)
     except CompileError as error:
@@ -92,8 +92,8 @@ def by_name(check: Check) -> Check:
 
 def check_raw(path: str, value: Any) -> list[Cause]:
     """Check what only a driver understands: a JSON object that is not too large."""
-    if len(orjson.dumps(value)) > _MOST_BYTES:
-        return [fields.too_long(path, _MOST_BYTES)]
+    if len(orjson.dumps(value)) > _MAX_BYTES:
+        return [fields.too_long(path, _MAX_BYTES)]
     if isinstance(value, dict):
         return []
     return [fields.invalid(path, "<value omitted>", "must be a valid JSON object")]
@@ -121,7 +121,7 @@ _BINDING_CONDITIONS = Rules(
     *((field, Few(4), Rules(("[]", QUALIFIED, UNIQUE))) for field in _BINDING)
 )
 SELECTORS: Final[tuple[Row, ...]] = (
-    ("selectors", Few(_MOST)),
+    ("selectors", Few(_MAX_ENTRIES)),
     ("selectors[].cel", PRESENT),
     ("selectors[].cel.expression", TEXT, _expression),
 )
@@ -187,7 +187,7 @@ def _one_request(path: str, request: Object) -> list[Cause]:
 
 
 _REQUESTS = Rules(
-    ("requests", Few(_MOST)),
+    ("requests", Few(_MAX_ENTRIES)),
     ("requests[].name", TEXT, LABEL),
     ("requests[]", _one_request),
     ("requests", _unique),
@@ -201,8 +201,8 @@ def validate_claim(path: str, spec: Object) -> list[Cause]:
     wrong = _REQUESTS(at, devices)
     for field, check in (("constraints", _constraint), ("config", CONFIGURATION)):
         found = devices.get(field, [])
-        if len(found) > _MOST:
-            wrong.append(fields.too_many(f"{at}.{field}", len(found), _MOST))
+        if len(found) > _MAX_ENTRIES:
+            wrong.append(fields.too_many(f"{at}.{field}", len(found), _MAX_ENTRIES))
         for index, each in enumerate(found):
             where = f"{at}.{field}[{index}]"
             wrong += check_references(f"{where}.requests", each.get("requests", []), known)
@@ -243,7 +243,7 @@ def check_references(
     path: str, found: list[str], known: Mapping[str, Collection[Any]]
 ) -> list[Cause]:
     """Check the requests that a constraint or a configuration is about."""
-    wrong = [] if len(found) <= _MOST else [fields.too_many(path, len(found), _MOST)]
+    wrong = [] if len(found) <= _MAX_ENTRIES else [fields.too_many(path, len(found), _MAX_ENTRIES)]
     for index, name in enumerate(found):
         wrong += check_reference(f"{path}[{index}]", name, known)
     return wrong + [
@@ -268,8 +268,8 @@ def _attribute(path: str, text: str, *, full: bool = True) -> list[Cause]:
         wrong += check_driver_name(path, domain)
     if not name:
         return [*wrong, fields.invalid(path, "", "the name must not be empty")]
-    if len(name) > _MOST_IDENTIFIER:
-        wrong.append(fields.too_long(path, _MOST_IDENTIFIER))
+    if len(name) > _MAX_IDENTIFIER:
+        wrong.append(fields.too_long(path, _MAX_IDENTIFIER))
     if not _IDENTIFIER.fullmatch(name):
         wrong.append(fields.invalid(path, name, _IDENTIFIER_TEXT))
     return (

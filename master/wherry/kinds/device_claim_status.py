@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from wherry.api.errors import Cause
-from wherry.api.objects.resource_claim import MOST_CONSUMERS, MOST_DEVICES, Allocation
+from wherry.api.objects.resource_claim import MAX_CONSUMERS, MAX_DEVICES, Allocation
 from wherry.kinds.device_claim import (
     CONFIGURATION,
     check_binding,
@@ -60,7 +60,7 @@ _DEVICE: Final = Rules(
     ("shareID", _uid),
 )
 _STATUS: Final = Rules(
-    ("reservedFor", Few(MOST_CONSUMERS)),
+    ("reservedFor", Few(MAX_CONSUMERS)),
     ("reservedFor[].resource", REQUIRED),
     ("reservedFor[].name", REQUIRED),
     ("reservedFor[].uid", REQUIRED, UNIQUE),
@@ -72,7 +72,7 @@ _STATUS: Final = Rules(
     ("devices[].networkData.ips", Few(16), Rules(("[]", _interface_address, UNIQUE))),
 )
 _ALLOCATION: Final = Rules(
-    ("devices.results", Few(MOST_DEVICES)),
+    ("devices.results", Few(MAX_DEVICES)),
     ("devices.results[]", _DEVICE, check_binding),
     ("devices.config", Few(64)),
     ("devices.config[].source", REQUIRED, one_of("FromClaim", "FromClass")),

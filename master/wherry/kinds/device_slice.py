@@ -33,7 +33,7 @@ from wherry.kinds.strategy import Object
 
 _PLACES: Final = ("nodeName", "nodeSelector", "allNodes")
 _PER_DEVICE: Final = "perDeviceNodeSelection"
-_MOST_PROPERTIES: Final = 32
+_MAX_PROPERTIES: Final = 32
 _EACH: Final = f"`{_PER_DEVICE}` is set to true in the ResourceSlice spec"
 _OF_SLICE: Final = (
     f"exactly one of `nodeName`, `nodeSelector`, `allNodes`, `{_PER_DEVICE}` is required"
@@ -121,8 +121,8 @@ def _properties(path: str, device: Object) -> list[Cause]:
     capacity = device.get("capacity", {})
     shared = device.get("allowMultipleAllocations", False)
     wrong = by_name(partial(check_capacity, shared=shared))(f"{path}.capacity", capacity)
-    if (count := len(capacity) + len(device.get("attributes", ()))) > _MOST_PROPERTIES:
-        detail = f"the total number of attributes and capacities must not exceed {_MOST_PROPERTIES}"
+    if (count := len(capacity) + len(device.get("attributes", ()))) > _MAX_PROPERTIES:
+        detail = f"the total number of attributes and capacities must not exceed {_MAX_PROPERTIES}"
         wrong.append(fields.invalid(path, count, detail))
     return wrong
 

@@ -126,12 +126,12 @@ _ENDPOINTS = {
     "IPv6": _endpoint(_of_family("IPv6")),
 }
 _UNKNOWN = _endpoint(lambda path, address: [])  # noqa: ARG005
-_MOST_ENDPOINTS = Rules(("endpoints", Few(1000)))
+_MAX_ENDPOINTS = Rules(("endpoints", Few(1000)))
 
 
 def _of_type(path: str, each: Object) -> list[Cause]:
     """Check the endpoints against the slice's type; of addresses of another nothing is known."""
-    if too_many := _MOST_ENDPOINTS(path, each):
+    if too_many := _MAX_ENDPOINTS(path, each):
         return too_many
     return _ENDPOINTS.get(each.get("addressType", ""), _UNKNOWN)(
         "endpoints", each.get("endpoints", [])

@@ -16,8 +16,8 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.strategy import Object, Strategy
 
 _TYPES = ("Normal", "Warning")
-_MOST_TEXT = 128
-_MOST_NOTE = 1024
+_MAX_TEXT = 128
+_MAX_NOTE = 1024
 _LEAST_REPEATED = 2
 _OLD_NAMES: Final = ("firstTimestamp", "lastTimestamp", "count", "source")
 _UNCHANGED: Final[Sequence[tuple[str, Any]]] = (
@@ -117,10 +117,10 @@ def _new_form(event: Object, reporter_at: str) -> list[Cause]:
     for field in ("reportingInstance", "action", "reason"):
         if not event.get(field):
             wrong.append(fields.required(field))
-        elif len(event[field].encode()) > _MOST_TEXT:
-            wrong.append(fields.invalid(field, "", f"can have at most {_MOST_TEXT} characters"))
-    if len(event.get("message", "").encode()) > _MOST_NOTE:
-        wrong.append(fields.invalid("message", "", f"can have at most {_MOST_NOTE} characters"))
+        elif len(event[field].encode()) > _MAX_TEXT:
+            wrong.append(fields.invalid(field, "", f"can have at most {_MAX_TEXT} characters"))
+    if len(event.get("message", "").encode()) > _MAX_NOTE:
+        wrong.append(fields.invalid("message", "", f"can have at most {_MAX_NOTE} characters"))
     return wrong
 
 

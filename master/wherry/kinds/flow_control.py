@@ -28,9 +28,9 @@ from wherry.kinds.strategy import Object, Strategy
 
 _EXEMPT_NAME = "exempt"
 _POSITIVE = "must be positive"
-_MOST_PRECEDENCE = 10000
-_MOST_QUEUES = 10_000_000
-_MOST_HASH_BITS = 60
+_MAX_PRECEDENCE = 10000
+_MAX_QUEUES = 10_000_000
+_MAX_HASH_BITS = 60
 """Bits of the hash that a flow's hand of queues is dealt by."""
 _STATUS = Rules(
     ("status.conditions[].type", TEXT, UNIQUE, REQUIRED),
@@ -93,7 +93,7 @@ class FlowSchemaStrategy(_FlowStrategy):
         (
             "spec.matchingPrecedence",
             at_least(1, "must be a positive value"),
-            at_most(_MOST_PRECEDENCE, f"must not be greater than {_MOST_PRECEDENCE}"),
+            at_most(_MAX_PRECEDENCE, f"must not be greater than {_MAX_PRECEDENCE}"),
         ),
         ("", _first),
         ("spec.distinguisherMethod", _method),
@@ -164,18 +164,18 @@ def _queues(path: str, queuing: Object) -> list[Cause]:
         wrong.append(fields.invalid(f"{path}.queueLengthLimit", limit, _POSITIVE))
     if queues <= 0:
         wrong.append(fields.invalid(f"{path}.queues", queues, _POSITIVE))
-    elif queues > _MOST_QUEUES:
-        detail = f"must not be greater than {_MOST_QUEUES}"
+    elif queues > _MAX_QUEUES:
+        detail = f"must not be greater than {_MAX_QUEUES}"
         wrong.append(fields.invalid(f"{path}.queues", queues, detail))
     detail = ""
     if hand <= 0:
         detail = _POSITIVE
     elif hand > queues:
         detail = f"should not be greater than queues ({queues})"
-    elif math.ceil(math.log2(queues) * hand) > _MOST_HASH_BITS:
+    elif math.ceil(math.log2(queues) * hand) > _MAX_HASH_BITS:
         detail = (
             f"required entropy bits of deckSize {queues} and handSize {hand} should not be greater "
-            f"than {_MOST_HASH_BITS}"
+            f"than {_MAX_HASH_BITS}"
         )
     return [*wrong, fields.invalid(f"{path}.handSize", hand, detail)] if detail else wrong
 

@@ -10,9 +10,9 @@ from wherry.kinds.rules.table import QUALIFIED, TEXT, Few, Part, Required, Rules
 
 Object = dict[str, Any]
 
-_MOST_RULES = 20
-_MOST_CODES = 255
-_MOST_INDEXES_TEXT = 64 * 1024
+_MAX_RULES = 20
+_MAX_CODES = 255
+_MAX_INDEXES_TEXT = 64 * 1024
 _LONGEST_INDEX = 18
 """Digits of an index: what is longer is above any bound, and costs time to read."""
 _CONTAINERS = ("containers", "initContainers")
@@ -72,8 +72,8 @@ def _exit_codes(path: str, codes: Object, known: Collection[Any]) -> list[Cause]
         wrong.append(fields.invalid(f"{path}.containerName", codes["containerName"], detail))
     if not values:
         wrong.append(fields.invalid(at, codes.get("values"), "at least one value is required"))
-    elif len(values) > _MOST_CODES:
-        wrong.append(fields.too_many(at, len(values), _MOST_CODES))
+    elif len(values) > _MAX_CODES:
+        wrong.append(fields.too_many(at, len(values), _MAX_CODES))
     seen: set[int] = set()
     for index, value in enumerate(values):
         if operator == "In" and value == 0:
@@ -94,8 +94,8 @@ def validate_success_policy(path: str, spec: Object) -> list[Cause]:
     if not rules:
         detail = "at least one rules must be specified when the successPolicy is specified"
         wrong.append(fields.required(at, detail))
-    if len(rules) > _MOST_RULES:
-        wrong.append(fields.too_many(at, len(rules), _MOST_RULES))
+    if len(rules) > _MAX_RULES:
+        wrong.append(fields.too_many(at, len(rules), _MAX_RULES))
     for index, rule in enumerate(rules):
         wrong += _success_rule(f"{at}[{index}]", rule, spec.get("completions", 0))
     return wrong
@@ -110,8 +110,8 @@ def _success_rule(path: str, rule: Object, completions: int) -> list[Cause]:
     total = 0
     if indexes is not None:
         at = f"{path}.succeededIndexes"
-        if len(indexes) > _MOST_INDEXES_TEXT:
-            wrong.append(fields.too_long(at, _MOST_INDEXES_TEXT))
+        if len(indexes) > _MAX_INDEXES_TEXT:
+            wrong.append(fields.too_long(at, _MAX_INDEXES_TEXT))
         try:
             total = sum(last - first + 1 for first, last in parse_indexes(indexes, completions))
         except IndexesError as error:

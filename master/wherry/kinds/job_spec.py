@@ -11,9 +11,9 @@ from wherry.kinds.rules.table import NOT_NEGATIVE, Rules
 
 Object = dict[str, Any]
 
-_MOST_INDEXED = 100_000
+_MAX_INDEXED = 100_000
 """Pods at a time of an indexed job, failed indexes that are remembered, and many completions."""
-_MOST_AT_MANY = 10_000
+_MAX_AT_MANY = 10_000
 """The same where completions are many and each index has its own backoff limit."""
 
 
@@ -49,28 +49,28 @@ def _indexed(path: str, spec: Object) -> list[Cause]:
     wrong: list[Cause] = []
     if completions is None:
         wrong.append(fields.required(f"{path}.completions", "when completion mode is Indexed"))
-    if parallel > _MOST_INDEXED:
-        detail = f"must be less than or equal to {_MOST_INDEXED} when completion mode is Indexed"
+    if parallel > _MAX_INDEXED:
+        detail = f"must be less than or equal to {_MAX_INDEXED} when completion mode is Indexed"
         wrong.append(fields.invalid(f"{path}.parallelism", parallel, detail))
     if failed is not None:
         if completions is not None and failed > completions:
             detail = "must be less than or equal to completions"
             wrong.append(fields.invalid(at, failed, detail))
-        if failed > _MOST_INDEXED:
-            detail = f"must be less than or equal to {_MOST_INDEXED}"
+        if failed > _MAX_INDEXED:
+            detail = f"must be less than or equal to {_MAX_INDEXED}"
             wrong.append(fields.invalid(at, failed, detail))
-    if (completions or 0) <= _MOST_INDEXED or "backoffLimitPerIndex" not in spec:
+    if (completions or 0) <= _MAX_INDEXED or "backoffLimitPerIndex" not in spec:
         return wrong
     if failed is None:
-        detail = f"must be specified when completions is above {_MOST_INDEXED}"
+        detail = f"must be specified when completions is above {_MAX_INDEXED}"
         wrong.append(fields.required(at, detail))
     detail = (
-        f"must be less than or equal to {_MOST_AT_MANY} when completions are above {_MOST_INDEXED} "
+        f"must be less than or equal to {_MAX_AT_MANY} when completions are above {_MAX_INDEXED} "
         "and used with backoff limit per index"
     )
-    if parallel > _MOST_AT_MANY:
+    if parallel > _MAX_AT_MANY:
         wrong.append(fields.invalid(f"{path}.parallelism", parallel, detail))
-    if failed is not None and failed > _MOST_AT_MANY:
+    if failed is not None and failed > _MAX_AT_MANY:
         wrong.append(fields.invalid(at, failed, detail))
     return wrong
 

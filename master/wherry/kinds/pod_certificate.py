@@ -26,9 +26,9 @@ _ANSWERS: Final = ("Issued", "Denied", "Failed")
 _HOUR_S: Final = 3600
 _DAY_S: Final = 86_400
 _MARGIN_S: Final = 600
-_MOST_UID: Final = 128
-_MOST_KEY_BYTES: Final = 10 << 10
-_MOST_CHAIN_BYTES: Final = 100 << 10
+_MAX_UID: Final = 128
+_MAX_KEY_BYTES: Final = 10 << 10
+_MAX_CHAIN_BYTES: Final = 100 << 10
 _CHAIN: Final = "status.certificateChain"
 _REFRESH: Final = "status.beginRefreshAt"
 
@@ -87,8 +87,8 @@ class PodCertificateRequestStrategy(Strategy):
             wrong += names.check(f"spec.{what}Name", name, names.dns1123_subdomain)
             if not uid:
                 wrong.append(fields.invalid(f"spec.{what}UID", uid, "must not be empty"))
-            elif len(uid) > _MOST_UID:
-                wrong.append(fields.too_long(f"spec.{what}UID", _MOST_UID))
+            elif len(uid) > _MAX_UID:
+                wrong.append(fields.too_long(f"spec.{what}UID", _MAX_UID))
         if not _HOUR_S <= seconds <= _longest_s(signer):
             detail = f"must be in the range [{_HOUR_S}, {_longest_s(signer)}]"
             wrong.append(fields.invalid("spec.maxExpirationSeconds", seconds, detail))
@@ -126,8 +126,8 @@ def _key(spec: Object) -> list[Cause]:
         )
         return [fields.invalid_whole("spec", detail)]
     try:
-        if long := [field for field in given if len(decode(spec[field])) > _MOST_KEY_BYTES]:
-            return [fields.too_long(f"spec.{long[0]}", _MOST_KEY_BYTES)]
+        if long := [field for field in given if len(decode(spec[field])) > _MAX_KEY_BYTES]:
+            return [fields.too_long(f"spec.{long[0]}", _MAX_KEY_BYTES)]
         requested_key(spec)
     except ValueError as error:
         return [fields.invalid_whole(f"spec.{given[0]}", str(error))]
@@ -152,8 +152,8 @@ def _issued(status: Object, spec: Object) -> list[Cause]:
     from wherry.pki.pod import leaf_validity, requested_key
 
     chain = status.get("certificateChain", "")
-    if len(chain) > _MOST_CHAIN_BYTES:
-        return [fields.too_long(_CHAIN, _MOST_CHAIN_BYTES)]
+    if len(chain) > _MAX_CHAIN_BYTES:
+        return [fields.too_long(_CHAIN, _MAX_CHAIN_BYTES)]
     found = list(blocks(chain.encode()))
     if any(block.label != "CERTIFICATE" for block in found):
         detail = "issued certificate chain must consist entirely of CERTIFICATE PEM blocks"

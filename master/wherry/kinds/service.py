@@ -36,7 +36,7 @@ _DISTRIBUTIONS = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _ONLY_BALANCED = "may only be used when `type` is 'LoadBalancer'"
 _AFFINITIES = ("ClientIP", "None")
 _AFFINITY_S = 10800
-_MOST_AFFINITY_S = 86400
+_MAX_AFFINITY_S = 86400
 _HINTS = "service.kubernetes.io/topology-aware-hints"
 _MODE = "service.kubernetes.io/topology-mode"
 _RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
@@ -308,10 +308,10 @@ def _affinity(spec: Object) -> list[Cause]:
     if spec.get("sessionAffinity") != "ClientIP":
         return []  # The default has dropped the configuration of none.
     seconds = spec["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"]
-    if 0 < seconds <= _MOST_AFFINITY_S:
+    if 0 < seconds <= _MAX_AFFINITY_S:
         return []
     path = "spec.sessionAffinityConfig.clientIP.timeoutSeconds"
-    detail = f"must be greater than 0 and less than {_MOST_AFFINITY_S}"
+    detail = f"must be greater than 0 and less than {_MAX_AFFINITY_S}"
     return [fields.invalid(path, seconds, detail)]
 
 

@@ -33,9 +33,9 @@ from wherry.kinds.volume import check_parameters, check_source
 from wherry.kinds.volume_claim_spec import check_access_modes
 
 _LEAST_PERIOD_S = 10
-_MOST_NODE_ID = 256
-_MOST_NOTES = 256 * 1024
-_MOST_MESSAGE = 1024
+_MAX_NODE_ID = 256
+_MAX_NOTES = 256 * 1024
+_MAX_MESSAGE = 1024
 
 
 def _file_systems(spec: Object) -> None:
@@ -116,9 +116,9 @@ class CSIDriverStrategy(Strategy):
 
 
 def _node_id(path: str, node: str) -> list[Cause]:
-    if len(node.encode()) <= _MOST_NODE_ID:
+    if len(node.encode()) <= _MAX_NODE_ID:
         return []
-    return [fields.invalid(path, node, f"must be {_MOST_NODE_ID} characters or less")]
+    return [fields.invalid(path, node, f"must be {_MAX_NODE_ID} characters or less")]
 
 
 def _topology_keys(path: str, driver: Object) -> list[Cause]:
@@ -208,12 +208,12 @@ _INLINE_SPEC = Rules(
 
 def _notes(path: str, notes: dict[str, str]) -> list[Cause]:
     size = sum(len(k.encode()) + len(v.encode()) for k, v in notes.items())
-    return [fields.too_long(path, _MOST_NOTES)] if size > _MOST_NOTES else []
+    return [fields.too_long(path, _MAX_NOTES)] if size > _MAX_NOTES else []
 
 
 def _message(path: str, text: str) -> list[Cause]:
     """Check the length; the number that upstream names is another."""
-    return [fields.too_long(path, _MOST_NOTES)] if len(text.encode()) > _MOST_MESSAGE else []
+    return [fields.too_long(path, _MAX_NOTES)] if len(text.encode()) > _MAX_MESSAGE else []
 
 
 def _code(path: str, code: int) -> list[Cause]:

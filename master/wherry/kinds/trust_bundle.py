@@ -14,7 +14,7 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.strategy import Object, Strategy
 
-_MOST_BYTES: Final = 1 << 20
+_MAX_BYTES: Final = 1 << 20
 _PATH: Final = "spec.trustBundle"
 
 
@@ -45,8 +45,8 @@ def name_faults(name: str, signer: str) -> list[str]:
 
 
 def _anchors(pem: bytes) -> list[Cause]:
-    if len(pem) > _MOST_BYTES:
-        return [fields.too_long(_PATH, _MOST_BYTES)]
+    if len(pem) > _MAX_BYTES:
+        return [fields.too_long(_PATH, _MAX_BYTES)]
     faults: list[str] = []
     places: dict[bytes, list[str]] = {}
     for index, block in enumerate(blocks(pem)):

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.api.objects.resource_claim import MOST_DEVICES
+from wherry.api.objects.resource_claim import MAX_DEVICES
 from wherry.api.selectors import selector_from
 from wherry.api.times import parse_time
 from wherry.kinds.rules.formats import amount_of
@@ -155,7 +155,7 @@ def _devices(spec: Object) -> Usage:
     for request in spec.get("devices", {}).get("requests", ()):
         most: Usage = {}
         for each in request.get("firstAvailable") or [request.get("exactly", {})]:
-            count = MOST_DEVICES if each.get("allocationMode") == "All" else each.get("count", 1)
+            count = MAX_DEVICES if each.get("allocationMode") == "All" else each.get("count", 1)
             most = _most(most, {f"{each.get('deviceClassName')}{_DEVICES}": str(count)})
         used = add(used, most)
     return used

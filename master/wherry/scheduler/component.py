@@ -30,7 +30,7 @@ from wherry.scheduler.config.configuration import PUBLISHED
 from wherry.scheduler.framework import BindPlugin, Profile
 from wherry.scheduler.loop import SchedulingLoop
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.queue import FIRST_BACKOFF_S, MOST_BACKOFF_S, SchedulingQueue
+from wherry.scheduler.queue import FIRST_BACKOFF_S, MAX_BACKOFF_S, SchedulingQueue
 from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
 
 LEASE_NAME: Final = "kube-scheduler"
@@ -59,7 +59,7 @@ class SchedulerConfig:
     profiles: Sequence[Profile] = (DEFAULT_PROFILE,)
     document: str = ""
     first_backoff_s: float = FIRST_BACKOFF_S
-    most_backoff_s: float = MOST_BACKOFF_S
+    most_backoff_s: float = MAX_BACKOFF_S
     leader_elect: bool = True
     lease_name: str = LEASE_NAME
     lease_s: float = 15.0

@@ -20,7 +20,7 @@ from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.cache.node_set import NodeSet, Partition
 from wherry.scheduler.framework import Cluster
 
-_MOST_CLASSES: Final = 100
+_MAX_CLASSES: Final = 100
 
 
 class EquivalenceClass:
@@ -69,7 +69,7 @@ class EquivalenceCache:
         key = _demands(pod)
         found = self._classes.pop(key, None) or EquivalenceClass()
         self._classes[key] = found  # the latest is last
-        if len(self._classes) > _MOST_CLASSES:
+        if len(self._classes) > _MAX_CLASSES:
             del self._classes[next(iter(self._classes))]
         return found
 

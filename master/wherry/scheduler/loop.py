@@ -38,7 +38,7 @@ from wherry.scheduler.queue import Place, Queued, SchedulingQueue
 from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
 
 log = logging.getLogger(__name__)
-MOST_CALLS: Final = 128
+MAX_CALLS: Final = 128
 """Bindings and reports under way at once."""
 _TURN: Final = 32
 """Decisions in a row before the loop yields to watches and bindings; these share one call."""
@@ -88,7 +88,7 @@ class SchedulingLoop:
         self._changed_nodes: set[str] = set()
         self._budgets: dict[str, PodDisruptionBudget] = {}
         self._wake = asyncio.Event()
-        self._slots = asyncio.Semaphore(MOST_CALLS)
+        self._slots = asyncio.Semaphore(MAX_CALLS)
         self._start = 0
 
     # -- what the watches say -----------------------------------------------------

@@ -26,7 +26,7 @@ from wherry.scheduler.cache.node_info import Group, PodInfo
 from wherry.scheduler.framework import NOWHERE_ELSE, ClusterEvent
 
 FIRST_BACKOFF_S: Final = 1.0
-MOST_BACKOFF_S: Final = 10.0
+MAX_BACKOFF_S: Final = 10.0
 LONGEST_PARKED_S: Final = 300.0
 
 
@@ -81,7 +81,7 @@ class SchedulingQueue:
     """
 
     def __init__(
-        self, first_backoff_s: float = FIRST_BACKOFF_S, most_backoff_s: float = MOST_BACKOFF_S
+        self, first_backoff_s: float = FIRST_BACKOFF_S, most_backoff_s: float = MAX_BACKOFF_S
     ) -> None:
         self._first_backoff_s = first_backoff_s
         self._most_backoff_s = most_backoff_s

@@ -12,9 +12,9 @@ from typing import Final
 
 from wherry.stack.model import File, Folder, Local, Missing, Outside, Unusable
 
-MOST_BYTES: Final = 1_000_000
+MAX_BYTES: Final = 1_000_000
 """A ConfigMap holds 1 MiB."""
-MOST_ENTRIES: Final = 500
+MAX_ENTRIES: Final = 500
 
 
 class _UnusableError(Exception):
@@ -48,10 +48,10 @@ class Readable:
 
     def _content(self, path: Path) -> File | Folder:
         files: dict[str, File] = {}
-        room = MOST_BYTES
+        room = MAX_BYTES
         for count, found in enumerate(self._walk(path)):
-            if count > MOST_ENTRIES:
-                raise _UnusableError(f"has more than {MOST_ENTRIES} entries")
+            if count > MAX_ENTRIES:
+                raise _UnusableError(f"has more than {MAX_ENTRIES} entries")
             if not found.is_dir():
                 file = _file(found, room)
                 if found == path:

@@ -23,7 +23,7 @@ from wherry.stack.model import Object, Project
 from wherry.system.text import read_text
 
 _TIMEOUT_S: Final = 120
-_MOST_FILES: Final = 1000
+_MAX_FILES: Final = 1000
 _DEFAULT_NAME: Final = re.compile(r"(docker-)?compose\.ya?ml")
 _OVERRIDES: Final = [
     f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yaml", "yml")
@@ -156,8 +156,8 @@ def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str
                 _check_encoding(path)
             if its_base and path in read and (path, its_base) not in pending:
                 pending.append((path, its_base))
-            if len(pending) > _MOST_FILES:
-                raise ConfigError(f"{key}: more than {_MOST_FILES} files; is there a cycle?")
+            if len(pending) > _MAX_FILES:
+                raise ConfigError(f"{key}: more than {_MAX_FILES} files; is there a cycle?")
     return read
 
 

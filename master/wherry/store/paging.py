@@ -16,7 +16,7 @@ from wherry.store.kv import CompactedError, FutureRevisionError, Range, RangeRes
 
 PAGE_BYTES: Final = 2 << 20
 _FEWEST_KEYS: Final = 8  # 12 MiB at most, whatever they hold
-_MOST_KEYS: Final = 1_000
+_MAX_KEYS: Final = 1_000
 _GROWTH: Final = 4
 Read = Callable[[Range], Awaitable[RangeResult]]
 
@@ -67,7 +67,7 @@ async def pages(
         if not page.more:
             return
         size = sum(len(kv.key) + len(kv.value) for kv in page.kvs)
-        fitting = min(len(page.kvs) * PAGE_BYTES // size, request.limit * _GROWTH, _MOST_KEYS)
+        fitting = min(len(page.kvs) * PAGE_BYTES // size, request.limit * _GROWTH, _MAX_KEYS)
         request = _rest(request, page, page, max(_FEWEST_KEYS, fitting))
 
 

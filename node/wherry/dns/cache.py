@@ -30,7 +30,7 @@ PATIENCE_S: Final = 1.0
 STALE_S: Final = 3600.0
 STALE_TTL_S: Final = 5
 _LARGEST_BYTES: Final = 4096
-_MOST_WAITING: Final = 500
+_MAX_WAITING: Final = 500
 """Half of the listener's queries in flight: silent servers must not hold up names of the cluster."""
 
 
@@ -74,7 +74,7 @@ class Cache:
         self._entries: OrderedDict[Question, _Entry] = OrderedDict()
         self._lookups: dict[Question, _Lookup] = {}
         self._queue: asyncio.Queue[_Lookup] = asyncio.Queue()
-        self._waiting = asyncio.Semaphore(_MOST_WAITING)
+        self._waiting = asyncio.Semaphore(_MAX_WAITING)
 
     async def run(self) -> None:
         """Ask the upstream servers until cancelled; a lookup outlasts clients that stop waiting."""

@@ -11,7 +11,7 @@ from wherry.dns.answer import Name
 from wherry.dns.message import UDP_BYTES, Query, split_addresses
 from wherry.dns.zone import Key
 
-MOST: Final = 20_000
+MAX_REPLIES: Final = 20_000
 
 
 @dataclass(slots=True)
@@ -54,7 +54,7 @@ class PreparedReplies:
             prepared = Prepared(query.type, head[2:], addresses, tail, len(addresses) // records)
         else:
             return
-        if len(self._replies) >= MOST:
+        if len(self._replies) >= MAX_REPLIES:
             self.clear()
         self._replies[message[2:]] = prepared
         self._queries.setdefault(self._service_of(query.name), []).append(message[2:])

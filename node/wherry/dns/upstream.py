@@ -22,7 +22,7 @@ from wherry.host.resolver import name_servers
 from wherry.host.thread import HostThread
 
 _SILENT_S: Final = 10.0
-_MOST_OPEN: Final = 400
+_MAX_OPEN: Final = 400
 """Queries to the same servers; each holds a socket. This also ends a forwarding loop."""
 
 
@@ -72,7 +72,7 @@ class SocketUpstream:
     async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
         """Ask one server after the other until one replies, whatever the reply says."""
         chosen = tuple(servers or self._servers())
-        if self._open[chosen] >= _MOST_OPEN:
+        if self._open[chosen] >= _MAX_OPEN:
             raise UnavailableError("too many queries wait for these servers")
         self._open[chosen] += 1
         try:

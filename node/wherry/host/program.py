@@ -10,7 +10,7 @@ from typing import Final, cast
 
 from wherry.api.errors import UnavailableError
 
-MOST_ERROR: Final = 1024
+MAX_ERROR: Final = 1024
 
 
 class Program:
@@ -38,7 +38,7 @@ class Program:
         self._stdin.close()
         output, errors = await self._process.communicate()
         if code := self._process.returncode:
-            said = errors[-MOST_ERROR:].decode(errors="replace").strip()
+            said = errors[-MAX_ERROR:].decode(errors="replace").strip()
             raise UnavailableError(f"{self._name}: exit status {code}: {said}")
         return output
 

@@ -17,7 +17,7 @@ _UNIT_S: Final = {
     "h": 3600.0,
 }
 _PART: Final = re.compile(r"([0-9]+\.?[0-9]*|\.[0-9]+)([^0-9.]*)")
-_MOST_S: Final = 2**63 / 1e9
+_MAX_S: Final = 2**63 / 1e9
 
 
 def parse_duration(text: str) -> float:
@@ -41,6 +41,6 @@ def parse_duration(text: str) -> float:
             raise ValueError(f'time: unknown unit "{part[2]}" in duration {quoted}')
         seconds += float(part[1]) * _UNIT_S[part[2]]
         at = part.end()
-    if seconds >= _MOST_S:
+    if seconds >= _MAX_S:
         raise ValueError(f"time: invalid duration {quoted}")
     return -seconds if text.startswith("-") else seconds

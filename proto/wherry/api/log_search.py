@@ -21,7 +21,7 @@ from wherry.api.times import format_time
 ALL_PODS: Final = "-"
 ALL_NAMESPACES: Final = "-"
 SECOND: Final = 10**9
-MOST_PATTERN: Final = 4096
+MAX_PATTERN: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +78,8 @@ class LogQuery:
         follow, deleted = (text(name).lower() in ("1", "true") for name in ("follow", "deleted"))
         if owner and not all(owner.partition("/")):
             raise BadRequestError(f"invalid log search: the owner {owner!r} is not KIND/NAME")
-        if len(pattern) > MOST_PATTERN:
-            raise BadRequestError(f"invalid log search: a pattern has at most {MOST_PATTERN} bytes")
+        if len(pattern) > MAX_PATTERN:
+            raise BadRequestError(f"invalid log search: a pattern has at most {MAX_PATTERN} bytes")
         if follow and until:
             raise BadRequestError("invalid log search: a search with an end cannot follow")
         labels, container = text("labelSelector"), text("container")

@@ -29,7 +29,7 @@ _BURST: Final = 25
 _REFILL_S: Final = 1.0
 _OBJECT_BURST: Final = 25
 _OBJECT_REFILL_S: Final = 300.0
-_MOST_GATHERED: Final = 64
+_MAX_GATHERED: Final = 64
 _GATHERED_PER_S: Final = 200
 """A flood of events must not slow down the writes that they report on."""
 GATHER_S: Final = 0.02
@@ -152,7 +152,7 @@ class EventRecorder:
     async def _write_gathered(self) -> None:
         await asyncio.sleep(self._gather_s)
         by_series: dict[int, list[_Recorded]] = {}
-        for _ in range(min(len(self._queue), _MOST_GATHERED)):
+        for _ in range(min(len(self._queue), _MAX_GATHERED)):
             entry = self._queue.popleft()
             by_series.setdefault(entry.series, []).append(entry)
         async with asyncio.TaskGroup() as tasks:

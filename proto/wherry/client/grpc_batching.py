@@ -20,8 +20,8 @@ from wherry.api.errors import (
 from wherry.client.grpc_failure import UnimplementedError
 from wherry.wire.v1 import cluster_pb2 as pb
 
-MOST_WRITES: Final = 64
-_MOST_BYTES: Final = 32 << 10
+MAX_WRITES: Final = 64
+_MAX_BYTES: Final = 32 << 10
 """A larger write goes alone, so that a call stays below the server's limit of 4 MiB."""
 
 Outcome = bytes | WherryError | None
@@ -43,14 +43,14 @@ class WriteBatcher:
             StatusError: The server refused this write.
             UnavailableError: The write may have happened.
         """
-        if request.ByteSize() > _MOST_BYTES:
+        if request.ByteSize() > _MAX_BYTES:
             return None
         resource, part = request.resource, getattr(request, "subresource", "")
         key = (method, resource.group, resource.plural, part, request.namespace)
         answer: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         batch = self._open.setdefault(key, [])
         batch.append((request, answer))
-        if len(batch) == MOST_WRITES:
+        if len(batch) == MAX_WRITES:
             del self._open[key]
         elif len(batch) == 1:
             await self._collect(key, batch)

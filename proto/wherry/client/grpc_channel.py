@@ -35,7 +35,7 @@ _PONG_OPTIONS: Final = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms
 """The second one counts, and is 60 s by default."""
 CONNECT_S: Final = 2.0
 """How long a TCP connection and its TLS handshake may take; another server may be up."""
-MOST_CONNECT_S: Final = 16.0
+MAX_CONNECT_S: Final = 16.0
 _OPTIONS: Final = (
     ("grpc.keepalive_time_ms", int(_PING_S * 1000)),
     ("grpc.http2.max_pings_without_data", 0),
@@ -196,7 +196,7 @@ class Server:
         When many clients connect at once, a slow server is busy with all their handshakes. If each
         client began again after two seconds, none might ever come to its end.
         """
-        if link is self._link and self._connect_s < MOST_CONNECT_S:
+        if link is self._link and self._connect_s < MAX_CONNECT_S:
             self._connect_s *= 2
             await self.give_up()
 

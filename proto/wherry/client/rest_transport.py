@@ -21,7 +21,7 @@ from wherry.client.kubeconfig import ClientConfig
 from wherry.http.client import HEAD_BYTES, Answer, Connection, exchange
 
 Headers = Sequence[tuple[str, str]]
-_MOST_IDLE: Final = 25
+_MAX_IDLE: Final = 25
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 5, "TCP_KEEPINTVL": 2, "TCP_USER_TIMEOUT": 10_000}
 """A watch notices within ten seconds that its master has lost power."""
 _AS_GIVEN: Final = "/?&=%:@!$'()*+,;[]"
@@ -145,7 +145,7 @@ class Transport:
             self._reading.pop(id(answer), None)
             # After a 5xx, a new connection may lead to a master that still has its store.
             reusable = answer.keep_alive and 200 <= answer.status < 500 and tls is self._tls
-            if reusable and not self._closed and len(self._idle) < _MOST_IDLE:
+            if reusable and not self._closed and len(self._idle) < _MAX_IDLE:
                 self._idle.append(answer.connection)
             else:
                 _drop(answer.connection)

@@ -16,7 +16,7 @@ from typing import Final
 from wherry.client.backoff import exponential_s
 
 FIRST_DELAY_S: Final = 0.005
-MOST_DELAY_S: Final = 1000.0
+MAX_DELAY_S: Final = 1000.0
 _KEYS_PER_TURN: Final = 32
 
 
@@ -35,7 +35,7 @@ class _Timer:
 class WorkQueue:
     """See the module; all methods are called from the event loop's thread."""
 
-    def __init__(self, rng: Random, *, most_delay_s: float = MOST_DELAY_S) -> None:
+    def __init__(self, rng: Random, *, most_delay_s: float = MAX_DELAY_S) -> None:
         self._rng = rng
         self._most_delay_s = most_delay_s
         self._queue: asyncio.Queue[str] = asyncio.Queue()

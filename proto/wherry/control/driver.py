@@ -32,7 +32,7 @@ from wherry.api.kinds import NAMESPACE, POD, Kind
 from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
-from wherry.client.workqueue import MOST_DELAY_S, WorkQueue
+from wherry.client.workqueue import MAX_DELAY_S, WorkQueue
 from wherry.control.caches import InformerSet
 from wherry.control.expectations import Expectations, Seen
 from wherry.control.framework import (
@@ -152,7 +152,7 @@ class Driver:
         rng: Random,
         events: EventRecorder,
         workers: int = WORKERS,
-        most_delay_s: float = MOST_DELAY_S,
+        most_delay_s: float = MAX_DELAY_S,
     ) -> None:
         self._controller = controller
         self._api = api

@@ -37,7 +37,7 @@ HELPERS: Final[Mapping[str, Subject]] = {
 """The processes beside the agent, by the names of their files."""
 
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
-_NAME_MOST = 64 - len(NODE_PREFIX)
+_MAX_NAME = 64 - len(NODE_PREFIX)
 """A common name has at most 64 characters (X.520, ub-common-name)."""
 
 
@@ -57,8 +57,8 @@ def why_no_node_name(name: str) -> str:
     """Return why a node may not have this name, "" if it may."""
     if not _NAME.fullmatch(name):
         return f"{name!r} is no node name: expected lower case letters, digits, '-' and '.'"
-    if len(name) > _NAME_MOST:
-        return f"{name!r} is no node name: it has more than {_NAME_MOST} characters"
+    if len(name) > _MAX_NAME:
+        return f"{name!r} is no node name: it has more than {_MAX_NAME} characters"
     if name.partition(".")[0] in ("kubernetes", "localhost"):
         return f"{name!r} is no node name: clients expect an API server there"
     return ""

@@ -12,7 +12,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
-_MOST: Final = 8
+_MAX_CHAIN_LENGTH: Final = 8
 """The longest chain: clients choose it, and each certificate costs a signature check."""
 
 Certificate = x509.Certificate
@@ -63,7 +63,7 @@ class Authorities:
             The earliest end among it, the authority and those between; None where it does not
             come from an authority, or one on the way is not valid now.
         """
-        return self._until(chain[0], list(chain[1:_MOST]), now_s)
+        return self._until(chain[0], list(chain[1:_MAX_CHAIN_LENGTH]), now_s)
 
     def _until(self, one: Certificate, between: list[Certificate], now_s: float) -> float | None:
         if not lasts(one, now_s):

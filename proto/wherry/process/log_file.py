@@ -1,6 +1,6 @@
 """The log of a child process: a pipe that the supervisor copies into a rotated file.
 
-NAME.log becomes NAME.log.1 when it has `MOST_BYTES`, and the earlier NAME.log.1 is dropped. The
+NAME.log becomes NAME.log.1 when it has `MAX_BYTES`, and the earlier NAME.log.1 is dropped. The
 child writes to a pipe and never to the disk, so a full or read-only disk costs log lines and
 nothing else; the last line is kept in memory, for the message about a child that ended.
 
@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-MOST_BYTES: Final = 10 << 20
+MAX_BYTES: Final = 10 << 20
 _PIPE_BYTES: Final = 1 << 20
 """What a child can write while the supervisor is stopped or waits for the disk."""
 _TAIL_BYTES: Final = 8192
@@ -24,7 +24,7 @@ _TAIL_BYTES: Final = 8192
 class LogFile:
     """See the module."""
 
-    def __init__(self, path: Path, *, most_bytes: int = MOST_BYTES) -> None:
+    def __init__(self, path: Path, *, most_bytes: int = MAX_BYTES) -> None:
         self._path = path
         self._most_bytes = most_bytes
         self._tail = b""

@@ -25,8 +25,8 @@ from typing import Final
 from wherry.process.command_line import set_command_line
 from wherry.process.parent import die_with_parent
 
-_MOST_BYTES: Final = 1 << 20
-_MOST_DESCRIPTORS: Final = 16
+_MAX_BYTES: Final = 1 << 20
+_MAX_DESCRIPTORS: Final = 16
 
 
 class Spare:
@@ -97,7 +97,7 @@ def _wait_for_order(orders: socket.socket, supervisors: Sequence[socket.socket])
     for each in supervisors:
         each.close()
     with orders:
-        order, descriptors, _, _ = socket.recv_fds(orders, _MOST_BYTES, _MOST_DESCRIPTORS)
+        order, descriptors, _, _ = socket.recv_fds(orders, _MAX_BYTES, _MAX_DESCRIPTORS)
     if not order:
         return
     argv = json.loads(order)

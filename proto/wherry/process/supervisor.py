@@ -43,7 +43,7 @@ STOP_ALL_S: Final = 45.0
 PATIENCE_S: Final = 15.0
 """After so long the log says why a child is not ready, and a new reason after three times as long."""
 PROBE_FIRST_S: Final = 0.05
-PROBE_MOST_S: Final = 1.0
+MAX_PROBE_S: Final = 1.0
 CONFIG_CODE: Final = 2
 """Exit code of a process whose configuration cannot work (`wherry.process.run`)."""
 _FAILING: Final = 3
@@ -126,7 +126,7 @@ def probe_delay_s(elapsed_s: float) -> float:
     A tenth of the time that it has taken: a start of 2 s is noticed within 0.2 s, and on a
     machine where it takes a minute the questions do not take the processor that it needs.
     """
-    return min(max(PROBE_FIRST_S, elapsed_s / 10), PROBE_MOST_S)
+    return min(max(PROBE_FIRST_S, elapsed_s / 10), MAX_PROBE_S)
 
 
 class Supervisor:

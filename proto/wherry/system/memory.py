@@ -15,7 +15,7 @@ from typing import Any, Final
 _TRIM_THRESHOLD: Final = -1  # mallopt(3)
 _MMAP_THRESHOLD: Final = -3
 _LARGEST_MMAP_THRESHOLD: Final = 32 << 20
-_MOST_LET_GO: Final = 64 << 20
+_MAX_LET_GO: Final = 64 << 20
 _REST_SWEEPS: Final = 15
 """How much later the rest of a storm is given back: longer than a handshake may last."""
 _COLLECT_S: Final = 60.0
@@ -63,7 +63,7 @@ class Turnover:
     little by itself.
     """
 
-    def __init__(self, most_bytes: int = _MOST_LET_GO) -> None:
+    def __init__(self, most_bytes: int = _MAX_LET_GO) -> None:
         self._most = most_bytes
         self._bytes = 0
         self._rest_in = 0  # sweeps; 0: there is none

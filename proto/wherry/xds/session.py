@@ -29,7 +29,7 @@ Store = Mapping[Key, Resource]
 """Each resource has the name by which Envoy knows it."""
 _WILDCARD: Final = (CLUSTER, LISTENER)
 """Envoy wants all of these; it asks for the others by name."""
-_MOST_NAMES: Final = 100_000
+_MAX_NAMES: Final = 100_000
 
 
 @dataclass(slots=True)
@@ -81,8 +81,8 @@ class Session:
                 # A cluster may be warming since an earlier stream.
                 one.versions[name] = "" if kind == ENDPOINTS else had.get(name, "")
                 one.changed.add(name)
-        if len(one.versions) > _MOST_NAMES:
-            raise ValueError(f"more than {_MOST_NAMES} resources of one type")
+        if len(one.versions) > _MAX_NAMES:
+            raise ValueError(f"more than {_MAX_NAMES} resources of one type")
         if request.response_nonce == one.unanswered:
             one.unanswered = ""
         if request.HasField("error_detail") and request.response_nonce == self._policies != "":

@@ -171,6 +171,6 @@ def test_an_answer_holds_what_somebody_can_read(field: str) -> None:
     obj: dict[str, Any] = {"spec": {"containers": [], field: [{} for _ in range(20_000)]}}
     pod.default(obj)
     causes = fields.collect(lambda: pod.validate(obj), lambda: pod.validate_create(obj))
-    assert len(causes) == fields.MOST
-    assert causes == pod.validate(obj)[: fields.MOST]
+    assert len(causes) == fields.MAX_CAUSES
+    assert causes == pod.validate(obj)[: fields.MAX_CAUSES]
     assert fields.collect(list, lambda: [fields.required("a")]) == [fields.required("a")]

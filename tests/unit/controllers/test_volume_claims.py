@@ -113,7 +113,7 @@ def test_which_volume_a_claim_gets() -> None:
 
 
 def test_provisioning_and_expansion(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(loop, "MOST_CALLS", 2)  # as many as there are pods that wait
+    monkeypatch.setattr(loop, "MAX_CALLS", 2)  # as many as there are pods that wait
 
     async def told(s: Story) -> None:
         await s.create(claim("data"), claim("none", storageClassName=""))

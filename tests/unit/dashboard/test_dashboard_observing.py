@@ -9,8 +9,8 @@ from wherry.dashboard.inside.causes import commands, consequences
 from wherry.dashboard.inside.elections import news, quorum
 from wherry.dashboard.observe.log_lines import (
     LINE_CHARACTERS,
-    MOST_CHARACTERS,
-    MOST_LINES,
+    MAX_CHARACTERS,
+    MAX_LINES,
     Line,
     Search,
     Tail,
@@ -46,7 +46,7 @@ def test_a_search_is_a_pattern_or_else_text(typed, parts) -> None:
 
 @pytest.mark.parametrize(
     ("text", "kept"),
-    [("a", MOST_LINES), ("a" * LINE_CHARACTERS, MOST_CHARACTERS // LINE_CHARACTERS)],
+    [("a", MAX_LINES), ("a" * LINE_CHARACTERS, MAX_CHARACTERS // LINE_CHARACTERS)],
     ids=["short lines", "long lines"],
 )
 def test_the_tail_keeps_the_newest_lines(text, kept) -> None:

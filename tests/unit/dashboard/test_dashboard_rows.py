@@ -10,7 +10,7 @@ from wherry.dashboard.rows import columns_of, rows_of, summary_of, tone_of
 from wherry.dashboard.views.kinds import title_of
 from wherry.dashboard.views.manifest import hide_values, to_yaml
 from wherry.dashboard.views.overview import LAST_APPLIED
-from wherry.dashboard.views.tree import MOST_CHILDREN, Branch, grow
+from wherry.dashboard.views.tree import MAX_CHILDREN, Branch, grow
 
 
 @pytest.mark.parametrize("name", ["web", "system:node", "a b?c#d&e", "<b>", "ü", "a\\b"])
@@ -104,6 +104,6 @@ def test_a_tree_shows_the_worst_dependents_and_ends_in_a_circle():
     pods = [found(f"web-{n:02}", "web") for n in range(20)]
     tree = grow(root, [root, *pods, found("web-z", "web", "broken"), found("other", "else")])
     assert [child.name for child in tree.children[:2]] == ["web-z", "web-00"]
-    assert tree.more == 21 - MOST_CHILDREN
+    assert tree.more == 21 - MAX_CHILDREN
     (again,) = tree.children[0].children
     assert (again.name, again.children) == ("web", ())

@@ -12,8 +12,8 @@ from wherry.addons.multicluster.links import allocate, choose
 from wherry.addons.multicluster.token import Token, parse
 from wherry.api.errors import ConfigError
 from wherry.api.objects import Node
-from wherry.api.objects.cluster_link import MOST_OFFERS, ClusterLink, Offer
-from wherry.proxy.link.session import MOST_BYTES, Message, decode
+from wherry.api.objects.cluster_link import MAX_OFFERS, ClusterLink, Offer
+from wherry.proxy.link.session import MAX_BYTES, Message, decode
 
 KEY = "A" * 43 + "="
 TOKEN = Token("0123456789abcdef", KEY, KEY, ("192.0.2.1:51830", "[2001:db8::1]:9"), 1)
@@ -62,8 +62,8 @@ BAD_MESSAGES = {
     "a port's name": sent(OFFER | {"name": "A B"}),
     "a protocol that no Service may have": sent(OFFER | {"appProtocol": "hé"}),
     "an endless affinity": sent(OFFER | {"affinitySeconds": 86401}),
-    "too many": sent(*[OFFER] * (MOST_OFFERS + 1)),
-    "too long": sent(more=" " * MOST_BYTES),
+    "too many": sent(*[OFFER] * (MAX_OFFERS + 1)),
+    "too long": sent(more=" " * MAX_BYTES),
     "too deep": b'{"more": ' + b"[" * 100_000,
     "a key with more lines": sent(publicKey=KEY + "\nEndpoint = x:1"),
     "escape sequences": sent(OFFER | {"protocol": "\x1b[2J" * 500}),
@@ -83,7 +83,7 @@ def test_a_bad_message_is_refused_in_few_printable_words(name: str) -> None:
 def test_the_largest_valid_message_fits_and_unknown_fields_are_dropped() -> None:
     longest = dict.fromkeys(("namespace", "service", "name"), "a" * 63)
     longest |= {"appProtocol": ".".join(["a" * 62] * 4) + "/" + "A_" * 31 + "a"}
-    message = decode(sent(*[OFFER | longest | {"address": "192.0.2.1"}] * MOST_OFFERS))
+    message = decode(sent(*[OFFER | longest | {"address": "192.0.2.1"}] * MAX_OFFERS))
     assert isinstance(message, Message)
     assert decode(msgspec.json.encode(message)) == message
 

@@ -5,14 +5,14 @@ import os
 import pytest
 
 from support.clients.stack import write
-from wherry.stack.local import MOST_BYTES, Readable
+from wherry.stack.local import MAX_BYTES, Readable
 from wherry.stack.model import File, Folder, Missing, Outside, Unusable
 
 
 @pytest.fixture
 def home(tmp_path):
     write(tmp_path, {"key": "private", "p/conf/a/b": "1", "p/leak/a": "", "p/loop/a": ""})
-    write(tmp_path, {"p/big/a": "x" * MOST_BYTES, "p/big/b": "x"})
+    write(tmp_path, {"p/big/a": "x" * MAX_BYTES, "p/big/b": "x"})
     (tmp_path / "p/link").symlink_to("../key")
     (tmp_path / "p/up").symlink_to("..")
     (tmp_path / "p/leak/link").symlink_to("../../key")

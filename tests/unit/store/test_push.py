@@ -11,7 +11,7 @@ from wherry.store.mvcc.entry import NOBODY, Compact, encode_command, transaction
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import WatchHub
 from wherry.store.rpc import messages
-from wherry.store.rpc.server import MOST_UNSENT_BYTES, Push
+from wherry.store.rpc.server import MAX_UNSENT_BYTES, Push
 
 
 @dataclass
@@ -93,7 +93,7 @@ def test_who_is_slow_is_waited_for_and_then_reads_on() -> None:
     async def main() -> None:
         async with world() as w:
             w.push.begin()
-            w.put(b"/a/1", MOST_UNSENT_BYTES + 1)
+            w.put(b"/a/1", MAX_UNSENT_BYTES + 1)
             w.put(b"/a/2")
             w.put(b"/a/3")
             assert w.peer.revisions == [2], "it has not taken that yet"
@@ -111,7 +111,7 @@ def test_who_is_too_slow_is_told_from_where_it_can_read() -> None:
     async def main() -> None:
         async with world() as w:
             w.push.begin()
-            w.put(b"/a/1", MOST_UNSENT_BYTES + 1)
+            w.put(b"/a/1", MAX_UNSENT_BYTES + 1)
             for _ in range(60):
                 w.put(b"/a/2")
             w.peer.room.set()

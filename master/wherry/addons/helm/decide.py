@@ -25,7 +25,7 @@ from wherry.addons.helm.release import Revision
 from wherry.addons.helm.views import Status
 from wherry.api.times import parse_time
 
-MOST_ROLLBACKS: Final = 3
+MAX_ROLLBACKS: Final = 3
 """Without `backOffLimit`. Each attempt that has to be rolled back disturbs a running application."""
 _BACK_OFF_LIMIT: Final = 1000
 _READY_PERIOD_S: Final = 30
@@ -83,7 +83,7 @@ def _after_failure(
     if to_undo and status.retry_after and (history[-1].number, history[-1].digest) == attempted:
         return Step.ROLLBACK
     if wanted.back_off_limit is None:
-        spent = status.failures > _BACK_OFF_LIMIT or status.rollbacks >= MOST_ROLLBACKS
+        spent = status.failures > _BACK_OFF_LIMIT or status.rollbacks >= MAX_ROLLBACKS
     else:
         spent = status.failures > wanted.back_off_limit
     if wanted.failure_policy == "abort" or (spent and not to_undo):

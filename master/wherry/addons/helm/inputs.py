@@ -24,7 +24,7 @@ INLINE: Final = "chart.tgz"
 REGISTRY_CONFIG: Final = "registry.json"
 AUTHORITIES: Final = "authorities.pem"
 _STABLE: Final = "https://charts.helm.sh/stable"
-_MOST_TIMEOUT_S: Final = 24 * 3600
+_MAX_TIMEOUT_S: Final = 24 * 3600
 Data = Mapping[str, bytes]
 
 
@@ -77,7 +77,7 @@ def timeout_s(spec: Spec) -> float:
         seconds = parse_duration(spec.timeout or "5m")
     except ValueError as error:
         raise _invalid(f"spec.timeout: {error}") from error
-    if not 0 < seconds <= _MOST_TIMEOUT_S:
+    if not 0 < seconds <= _MAX_TIMEOUT_S:
         raise _invalid("spec.timeout must be more than 0, and at most 24h")
     return seconds
 

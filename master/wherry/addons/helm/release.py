@@ -36,7 +36,7 @@ _MAY_BE_KEPT: Final = re.compile(rf"\b({'|'.join(_KEPT)})\b")
 _BULKY: Final = re.compile(r"^kind: (ConfigMap|Secret|CustomResourceDefinition)$", re.MULTILINE)
 """Most of a large chart's text, and nothing that gets ready."""
 _SEPARATOR: Final = re.compile(r"^---(?=\s|\Z)", re.MULTILINE)
-_MOST_BYTES: Final = 128 << 20
+_MAX_BYTES: Final = 128 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +184,7 @@ class Record:
             data = base64.b64decode(self.stored.data["release"])
             if self.kind == kinds.SECRET:
                 data = base64.b64decode(data)
-            release = orjson.loads(zlib.decompressobj(31).decompress(data, _MOST_BYTES))
+            release = orjson.loads(zlib.decompressobj(31).decompress(data, _MAX_BYTES))
             manifest = str(release.get("manifest", ""))
             return {**release, "info": dict(release["info"]), "manifest": manifest}
         except (AttributeError, KeyError, TypeError, ValueError, zlib.error) as error:

@@ -18,7 +18,7 @@ from wherry.addons.ingress.foreign import PREFIX, Foreign, parse_foreign
 from wherry.addons.ingress.reader import Reader, one_of
 from wherry.addons.ingress.table import (
     ALL,
-    MOST_HEADER_BYTES,
+    MAX_HEADER_BYTES,
     Action,
     Cors,
     Field,
@@ -133,7 +133,7 @@ def _tuned(take: Reader) -> Action:
     }
     return Action(
         body_bytes=take("proxy-body-size", _size, 0),
-        header_bytes=min(take("proxy-buffer-size", _size, 0), MOST_HEADER_BYTES),
+        header_bytes=min(take("proxy-buffer-size", _size, 0), MAX_HEADER_BYTES),
         cors=_cors(take) if take.flag("enable-cors") else None,
         request_headers=_setting(headers),
         cookie=take("session-cookie-name", syntax.name, "INGRESSCOOKIE") if sticky else "",

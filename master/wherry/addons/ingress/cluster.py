@@ -18,7 +18,7 @@ from wherry.api.objects import EndpointSlice, Service
 NAMESPACE: Final = "kube-system"
 NAME: Final = "wherry-ingress"
 """Of the controller's Service, ConfigMap and DaemonSet."""
-_MOST_ALIASES: Final = 3
+_MAX_ALIASES: Final = 3
 """ExternalNames that lead to each other."""
 T = TypeVar("T")
 ObjectT = TypeVar("ObjectT", bound=Object)
@@ -93,7 +93,7 @@ class Cluster:
                 break
         if isinstance(port, str) or not 0 < port < 65536:
             raise ValueError(f"Service {meta.key!r} has no TCP port {port!r}")
-        if aliases >= _MOST_ALIASES:
+        if aliases >= _MAX_ALIASES:
             raise ValueError("too many ExternalNames lead to each other")
         try:
             return self.named_backend(meta.namespace, service.spec.external_name, port, aliases + 1)

@@ -22,7 +22,7 @@ from wherry.addons.ingress.session import session_of
 from wherry.addons.ingress.table import (
     ALL,
     LONGEST_MS,
-    MOST_RULES,
+    MAX_RULES,
     Action,
     Field,
     Match,
@@ -105,9 +105,9 @@ def _attach(
         max(len(r.matches), 1) * max(len(r.backend_refs), 1) * (2 if r.session_persistence else 1)
         for r in rules
     )
-    if len(state.rules) + len(hosts) * each_host > MOST_RULES:
+    if len(state.rules) + len(hosts) * each_host > MAX_RULES:
         what = "combinations of listener, hostname, match and backend"
-        return Problem("UnsupportedValue", f"the route has more than {MOST_RULES} {what}")
+        return Problem("UnsupportedValue", f"the route has more than {MAX_RULES} {what}")
     for listener, host in hosts:
         listener.routes.add(meta.key)
         if listener.serves:

@@ -19,7 +19,7 @@ from wherry.addons.ingress.table import (
     ACME_PATH,
     HTTP,
     HTTPS,
-    MOST_RULES,
+    MAX_RULES,
     Action,
     Certificate,
     Match,
@@ -36,7 +36,7 @@ _OLD_CLASS: Final = "kubernetes.io/ingress.class"
 _AUTH_URL: Final = f"{PREFIX}auth-url"
 _IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
 _CLOSED: Final = Action(status=503)
-_MOST_BYTES: Final = 8 << 20
+_MAX_BYTES: Final = 8 << 20
 """Of the entries of one Ingress: each path repeats the annotations and its endpoints."""
 
 
@@ -91,19 +91,19 @@ def _translate(ingress: Ingress, cluster: Cluster) -> Translated:
         rules = list(_rules(result, options[host], place, kind, backend, secured, cluster))
         result.rules += rules
         size += len(msgspec.msgpack.encode(rules))
-        if len(result.rules) > MOST_RULES or size > _MOST_BYTES:
+        if len(result.rules) > MAX_RULES or size > _MAX_BYTES:
             _close_hosts(result, protects=options[host].action.protects)
             break
     return result
 
 
 def _close_hosts(result: Translated, *, protects: bool) -> None:
-    why = f"more than {MOST_RULES // 2} paths, or too many for its annotations and endpoints"
+    why = f"more than {MAX_RULES // 2} paths, or too many for its annotations and endpoints"
     result.warnings.insert(0, ("TooLarge", f"the Ingress has {why}; it is not served"))
     hosts = dict.fromkeys(rule.host for rule in result.ingress.spec.rules if protects)
     result.rules = [
         Rule(result.owner, port, _all_below(host, "/"), _CLOSED)
-        for host in list(hosts)[: MOST_RULES // 2]
+        for host in list(hosts)[: MAX_RULES // 2]
         for port in (HTTP, HTTPS)
     ]
 
@@ -120,8 +120,8 @@ def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
     for tls in spec.tls:
         hosts = tls.hosts or [rule.host for rule in spec.rules] or [""]
         secured += hosts
-        if len(secured) > MOST_RULES:
-            result.warnings.append(("TooLarge", f"spec.tls has more than {MOST_RULES} hosts"))
+        if len(secured) > MAX_RULES:
+            result.warnings.append(("TooLarge", f"spec.tls has more than {MAX_RULES} hosts"))
             break
         try:
             if tls.secret_name:

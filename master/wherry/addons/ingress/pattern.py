@@ -15,7 +15,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 LONGEST_SUBJECT: Final = 4096
 """Bytes of a path or header that a regular expression is tried on."""
-_MOST_UNITS: Final = 20_000
+_MAX_UNITS: Final = 20_000
 """Of a compiled expression, by the estimate of `checked`. PCRE2 allows 65,535."""
 _DEEPEST: Final = 50
 _ESCAPED: Final = r"\\x[0-9a-fA-F]{2}|\\[^0-9a-zA-Z]|\\[nrt]"
@@ -70,7 +70,7 @@ def checked(text: str) -> str:
             units[-1] += size
             last = 0 if kind == "mark" else size
         at = token.end()
-    if units[1:] or units[0] > _MOST_UNITS:
+    if units[1:] or units[0] > _MAX_UNITS:
         raise _invalid(text, "a ) is missing" if units[1:] else "it is too large")
     return text
 

@@ -19,7 +19,7 @@ _USER: Final = re.compile(
     r"|\$2[aby]\$0[4-8]\$[./0-9A-Za-z]{53}|\{SHA\}[+/0-9A-Za-z]{27}=)(?::.*)?"
 )
 """Hashes that are computed fast: HAProxy serves nobody else meanwhile."""
-_MOST_USERS: Final = 1000
+_MAX_USERS: Final = 1000
 """HAProxy computes a hash for each at every start."""
 _CURVES: Final = ("secp256r1", "secp384r1", "secp521r1")
 
@@ -74,9 +74,9 @@ def users(data: SecretData) -> tuple[tuple[str, str], ...]:
     """
     lines = (each.strip() for each in _text(data.auth).splitlines())
     found = [_USER.fullmatch(each) for each in lines if each and not each.startswith("#")]
-    if not 0 < len(found) <= _MOST_USERS or not all(found):
+    if not 0 < len(found) <= _MAX_USERS or not all(found):
         raise ValueError(
-            f"the key auth needs 1 to {_MOST_USERS} lines of htpasswd, with its default hash or "
+            f"the key auth needs 1 to {_MAX_USERS} lines of htpasswd, with its default hash or "
             "that of -2, -5, -s, or -B up to cost 8"
         )
     return tuple({each[1]: each[2] for each in found if each}.items())

@@ -21,7 +21,7 @@ from wherry.control.framework import Emit, Patch
 from wherry.control.guarded import patch, patch_status, warning
 
 _PORT_PREFIX: Final = "gateway-"
-_MOST_EVENTS: Final = 10
+_MAX_EVENTS: Final = 10
 """Of one Ingress, so that those of others are not dropped from the queue."""
 _HTTP_ROUTE: Final = {"group": GROUP, "kind": HTTP_ROUTE.kind}
 _TRUE_IF_WRONG: Final = ("Conflicted", "PartiallyInvalid")
@@ -44,7 +44,7 @@ class Outcome:
         for each in self.plan.ingresses:
             entries: list[Entry] = [*each.certificates, *each.rules]
             refusals = [("Rejected", self.refused[e]) for e in entries if e in self.refused]
-            for reason, message in list(dict.fromkeys((*each.warnings, *refusals)))[:_MOST_EVENTS]:
+            for reason, message in list(dict.fromkeys((*each.warnings, *refusals)))[:_MAX_EVENTS]:
                 yield warning(INGRESS, each.ingress.metadata, reason, message)
 
     def patches(self) -> Iterator[Patch]:

@@ -15,8 +15,8 @@ from wherry.addons.ingress import pattern
 HTTP: Final = 80
 HTTPS: Final = 443
 STATUS_PORT: Final = 10254
-MOST_HEADER_BYTES: Final = 256 << 10
-MOST_RULES: Final = 2000
+MAX_HEADER_BYTES: Final = 256 << 10
+MAX_RULES: Final = 2000
 """Of one object. Its size would allow millions, which would stall all other objects."""
 ALL: Final = 1_000_000
 """Each request draws a number below this, by which requests are split between backends."""

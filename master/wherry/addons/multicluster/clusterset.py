@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, cast
 
-from wherry.addons.multicluster.views import SERVICE_EXPORT, Said
+from wherry.addons.multicluster.views import SERVICE_EXPORT, NewCondition
 from wherry.api.families import IPV4
 from wherry.api.kinds import ENDPOINT_SLICE, NAMESPACE, SERVICE
 from wherry.api.objects import EndpointSlice, Service, ServicePort
@@ -31,7 +31,7 @@ from wherry.api.objects.cluster_link import (
 from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL
 from wherry.control.framework import Caches, Index, split_key
 
-MOST_BACKENDS: Final = 32
+MAX_BACKENDS: Final = 32
 """Of one port, for the peer's connections: they all stand in one ClusterLink."""
 
 
@@ -60,7 +60,7 @@ class Merged:
         """Tell whether a ready pod of this cluster serves the port."""
         return any(o.ready and o.key == port.key for o in self.exports.get(LOCAL, ()))
 
-    def conflict(self) -> Said:
+    def conflict(self) -> NewCondition:
         """Return the condition Conflict of the local export."""
         found: dict[str, list[str]] = defaultdict(list)
         winner = next(iter(self.exports.values()))
@@ -119,7 +119,7 @@ def has_namespace(caches: Caches, name: str) -> bool:
     return namespace is not None and not namespace.metadata.deleting
 
 
-def validity(service: Service | None) -> Said:
+def validity(service: Service | None) -> NewCondition:
     """Return the condition Valid of a Service's export."""
     if service is None:
         return "Valid", False, "NoService", "there is no Service of this name"
@@ -148,7 +148,7 @@ def local_exports(caches: Caches, key: str) -> list[Export]:
         return []
     found, slices = [], local_slices(caches, key)
     for port in service.spec.ports:
-        backends = tuple(sorted(set(_ready(port, slices))))[:MOST_BACKENDS]
+        backends = tuple(sorted(set(_ready(port, slices))))[:MAX_BACKENDS]
         offer = Offer(
             namespace=service.metadata.namespace,
             service=service.metadata.name,

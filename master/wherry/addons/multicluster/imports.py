@@ -28,7 +28,7 @@ from wherry.addons.multicluster.views import (
     SERVICE_EXPORT,
     SERVICE_IMPORT,
     ImportSpec,
-    Said,
+    NewCondition,
     ServiceImport,
     changed_conditions,
 )
@@ -36,7 +36,7 @@ from wherry.api.conditions import find
 from wherry.api.families import IPV4
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, NAMESPACE, SERVICE, Kind
 from wherry.api.objects import EndpointSlice, ObjectMeta, Service
-from wherry.api.objects.cluster_link import CLUSTER_LINK, LOCAL, MOST_OFFERS, OWNER, ClusterLink
+from wherry.api.objects.cluster_link import CLUSTER_LINK, LOCAL, MAX_OFFERS, OWNER, ClusterLink
 from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL, derived_name
 from wherry.api.objects.view import null_free
 from wherry.control import guarded
@@ -57,7 +57,7 @@ from wherry.control.framework import (
 MANAGER: Final = "multicluster.wherry.io"
 _MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 _SOURCE_CLUSTER: Final = "multicluster.kubernetes.io/source-cluster"
-_MOST_PORTS: Final = 100
+_MAX_PORTS: Final = 100
 """Of one EndpointSlice."""
 
 
@@ -142,14 +142,14 @@ def _tell(key: str, found: Merged, env: Environment, *, pending: bool) -> Iterat
         yield guarded.patch_status(SERVICE_EXPORT, export.metadata, status)
 
 
-def _exported(key: str, found: Merged, failure: str, caches: Caches) -> Said:
+def _exported(key: str, found: Merged, failure: str, caches: Caches) -> NewCondition:
     if failure:
         return "Ready", False, "Failed", failure
     for link in caches[CLUSTER_LINK].values():
         exports = link.status.exports
         if sum(each.offer.key[0] == key for each in exports) < len(found.exports[LOCAL]):
-            if len(exports) == MOST_OFFERS:
-                return "Ready", False, "Failed", f"a link carries at most {MOST_OFFERS} ports"
+            if len(exports) == MAX_OFFERS:
+                return "Ready", False, "Failed", f"a link carries at most {MAX_OFFERS} ports"
             return "Ready", False, "Pending", ""
     if caches[SERVICE_IMPORT].get(key) is None:
         return "Ready", False, "Pending", ""
@@ -250,8 +250,8 @@ def _far(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
             if each.service == key and each.key in names
         ]
         endpoints = [{"addresses": [link.status.report.address], "conditions": {"ready": True}}]
-        for at in range(0, len(ports), _MOST_PORTS):
-            yield cluster, str(at), {"ports": ports[at : at + _MOST_PORTS], "endpoints": endpoints}
+        for at in range(0, len(ports), _MAX_PORTS):
+            yield cluster, str(at), {"ports": ports[at : at + _MAX_PORTS], "endpoints": endpoints}
 
 
 def _slices(service: Service, wanted: Sequence[_Slice], caches: Caches) -> Iterator[Action]:
@@ -278,7 +278,7 @@ def _slices(service: Service, wanted: Sequence[_Slice], caches: Caches) -> Itera
 
 def _import_status(actual: ServiceImport, found: Merged, far: list[str], now: float) -> Json:
     serving = dict.fromkeys([LOCAL] * any(map(found.is_near, found.ports)) + far)
-    said: Said = ("Ready", True, "Ready", f"connections go to: {', '.join(serving)}")
+    said: NewCondition = ("Ready", True, "Ready", f"connections go to: {', '.join(serving)}")
     if not serving:
         said = ("Ready", False, "NoEndpoints", "no connected cluster has a ready pod")
     status = changed_conditions(actual.metadata, actual.status.conditions, [said], now)

@@ -26,13 +26,13 @@ from wherry.addons.multicluster.clusterset import (
     merged,
 )
 from wherry.addons.multicluster.imports import concerned
-from wherry.addons.multicluster.views import SERVICE_EXPORT, Said, changed_conditions
+from wherry.addons.multicluster.views import SERVICE_EXPORT, NewCondition, changed_conditions
 from wherry.api import conditions, kinds
 from wherry.api.objects import Node
 from wherry.api.objects.cluster_link import (
     CLUSTER_LINK,
     FIRST_PORT,
-    MOST_OFFERS,
+    MAX_OFFERS,
     NAME,
     NAMESPACE,
     ClusterLink,
@@ -174,7 +174,7 @@ class LinkController:
 
 def _exports(link: ClusterLink, exports: Sequence[Export]) -> tuple[Export, ...]:
     before = {each.offer.key: each.offer.link_port for each in link.status.exports}
-    ports = allocate((each.offer.key for each in exports), before, MOST_OFFERS)
+    ports = allocate((each.offer.key for each in exports), before, MAX_OFFERS)
     return tuple(
         replace(each, offer=replace(each.offer, link_port=ports[each.offer.key]))
         for each in exports
@@ -236,7 +236,7 @@ def _writes(link: ClusterLink, status: Json, env: Environment) -> Iterator[Actio
         yield Patch(CLUSTER_LINK, "", meta.name, {"status": body}, "status", uid=meta.uid)
 
 
-def _connected(link: ClusterLink, now: float) -> Said:
+def _connected(link: ClusterLink, now: float) -> NewCondition:
     report, name = link.status.report, link.metadata.name
     if _is_expired(link, now):
         reason, message = "TokenExpired", f"unlink {name}, and link again for a new token"
@@ -265,7 +265,7 @@ def _connected(link: ClusterLink, now: float) -> Said:
     return "Connected", False, reason, message
 
 
-def _imported(link: ClusterLink, caches: Caches) -> Said:
+def _imported(link: ClusterLink, caches: Caches) -> NewCondition:
     keys = {offer.key[0] for offer in link.offers}
     if lacking := sorted(key for key in keys if not has_namespace(caches, split_key(key)[0])):
         names = ", ".join(lacking[:10]) + (", ..." if lacking[10:] else "")

@@ -12,7 +12,7 @@ from wherry.api.objects.service import SessionAffinityConfig
 
 SERVICE_EXPORT: Final = Kind("multicluster.x-k8s.io", "v1beta1", "ServiceExport", "serviceexports")
 SERVICE_IMPORT: Final = Kind("multicluster.x-k8s.io", "v1beta1", "ServiceImport", "serviceimports")
-Said = tuple[str, bool, str, str]
+NewCondition = tuple[str, bool, str, str]
 """A condition's type, status, reason and message."""
 
 
@@ -54,7 +54,7 @@ class ServiceImport(View, frozen=True, kw_only=True):
 
 
 def changed_conditions(
-    meta: ObjectMeta, old: Sequence[Condition], said: Sequence[Said], now: float
+    meta: ObjectMeta, old: Sequence[Condition], said: Sequence[NewCondition], now: float
 ) -> dict[str, Any]:
     """Return the part of a status that sets the conditions; empty if they are so already."""
     new = [

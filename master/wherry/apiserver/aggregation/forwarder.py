@@ -49,7 +49,7 @@ _ANSWER_S: Final = 4.0
 """`GrpcApi` waits 5 s."""
 _WATCH_S: Final = 120
 """A watch ends after this time, so that a server whose node has died is noticed."""
-_MOST_BYTES: Final = 16 << 20
+_MAX_BYTES: Final = 16 << 20
 """Of one event, or of a refusal."""
 _ONE: Final = f"{JSON};as=PartialObjectMetadata;g=meta.k8s.io;v=v1,{JSON}"
 _MANY: Final = f"{JSON};as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,{JSON}"
@@ -210,7 +210,7 @@ class Forwarder:
                 answer = await self._aggregator.open(api, target, request.user, [("Accept", _ONE)])
             async with aclosing(answer.body()) as pieces:
                 unread = bytearray()
-                while len(unread) <= _MOST_BYTES:
+                while len(unread) <= _MAX_BYTES:
                     try:
                         async with asyncio.timeout_at(end):
                             piece = await anext(pieces, b"")
@@ -224,7 +224,7 @@ class Forwarder:
                         for line in filter(bytearray.strip, lines):
                             yield [_event(request, line)]
                 else:
-                    raise UnavailableError(f"an event is longer than {_MOST_BYTES} bytes")
+                    raise UnavailableError(f"an event is longer than {_MAX_BYTES} bytes")
             if answer.status != 200:
                 raise _refusal(request, bytes(unread), answer.status)
 

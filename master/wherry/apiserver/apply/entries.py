@@ -144,7 +144,7 @@ def cap(managed: Managed) -> Managed:
     return out
 
 
-MOST_CONFLICTS = 100
+MAX_CONFLICTS = 100
 """A refusal names so many fields, and counts the others."""
 
 
@@ -155,7 +155,7 @@ def conflict(conflicts: Sequence[Owned]) -> ConflictError:
         for owned in conflicts
         for path in paths(owned.fields)
     )
-    count, found = len(found), found[:MOST_CONFLICTS]
+    count, found = len(found), found[:MAX_CONFLICTS]
     causes = [Cause("FieldManagerConflict", f"conflict with {who}", path) for who, path in found]
     if count == 1:
         who, path = found[0]

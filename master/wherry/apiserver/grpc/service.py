@@ -40,7 +40,7 @@ from wherry.apiserver.verbs import (
     propagation_causes,
 )
 from wherry.client.api import WatchEvent
-from wherry.client.grpc_batching import MOST_WRITES
+from wherry.client.grpc_batching import MAX_WRITES
 from wherry.client.grpc_failure import STATUS_KEY
 from wherry.kinds.catalogue import Catalogue, normalize
 from wherry.system.memory import Turnover
@@ -209,8 +209,8 @@ class ClusterService(ClusterServicer):
     async def WriteMany(self, message: pb.WriteManyRequest, context: Call) -> pb.WriteManyReply:
         """Perform independent writes at once, and answer them in their order."""
         caller = await self._accepted(context, "WriteMany")
-        if len(message.writes) > MOST_WRITES:
-            await abort(context, BadRequestError(f"a call takes at most {MOST_WRITES} writes"))
+        if len(message.writes) > MAX_WRITES:
+            await abort(context, BadRequestError(f"a call takes at most {MAX_WRITES} writes"))
         async with asyncio.TaskGroup() as tasks:
             writes = [tasks.create_task(self._batched(caller, one)) for one in message.writes]
         return pb.WriteManyReply(replies=[write.result() for write in writes])

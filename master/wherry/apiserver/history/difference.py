@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
-_MOST: Final = 8
+_MAX_PATHS: Final = 8
 _DEEPEST: Final = 8
 _BOOKKEEPING: Final = frozenset(
     {
@@ -18,7 +18,7 @@ _BOOKKEEPING: Final = frozenset(
 
 def changed_fields(old: Any, new: Any) -> tuple[str, ...]:
     """Return the first paths that differ, as `spec.containers[0].image`."""
-    return tuple(islice(_paths(old, new, "", _DEEPEST), _MOST))
+    return tuple(islice(_paths(old, new, "", _DEEPEST), _MAX_PATHS))
 
 
 def _paths(old: Any, new: Any, path: str, depth: int) -> Iterator[str]:

@@ -52,11 +52,11 @@ _TROUBLED_S: Final = 2.0
 """How long a read waits for a recorder whose last round has failed."""
 _AHEAD_US: Final = 60_000_000
 """By so much a client's clock may be ahead; it gets the present."""
-_MOST_OBJECTS: Final = 5000
-_MOST_CHANGES: Final = 500
+_MAX_OBJECTS: Final = 5000
+_MAX_CHANGES: Final = 500
 _PAGE_BYTES: Final = 8 << 20
 _STEP_ROWS: Final = 500
-_MOST_STEPS: Final = 40
+_MAX_STEPS: Final = 40
 _NEVER: Final = 2**63 - 1
 _TYPES: Final[Sequence[ChangeType]] = ("ADDED", "MODIFIED", "DELETED")
 _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
@@ -175,7 +175,7 @@ class Past:
             kept = [row for row in rows if state.since < row.time <= state.last]
             return self._steps(tables, kept, floors.__getitem__)
 
-        for _ in range(_MOST_STEPS):
+        for _ in range(_MAX_STEPS):
             rows = await self.read(partial(scan, after))
             for place in {place_of(row.key.encode()) for row in rows} - uids.keys():
                 if place is None or namespace not in ("", place.namespace):
@@ -217,7 +217,7 @@ class Past:
         )
         until = window.until or _NEVER
         await self._recorded_until(until)
-        return after, until, min(window.limit or _MOST_CHANGES, _MOST_CHANGES)
+        return after, until, min(window.limit or _MAX_CHANGES, _MAX_CHANGES)
 
     async def _recorded_until(self, time: int) -> State:
         state = await self.read(Tables.state)
@@ -281,7 +281,7 @@ class Moment:
         codec = registry.caches[resource].codec
         terms = custom_terms(resource, options.fields) if resource.custom else ()
         selection = Selection(codec, "", options.labels, "" if terms else options.fields)
-        limit = min(options.limit or _MOST_OBJECTS, _MOST_OBJECTS)
+        limit = min(options.limit or _MAX_OBJECTS, _MAX_OBJECTS)
         prefix = resource.prefix(request.namespace).decode()
         pinned, name = selection.trigger or ("", "")
         if pinned == "metadata.name" and (request.namespace or not resource.kind.namespaced):

@@ -69,7 +69,7 @@ _STEP_BYTES: Final = 8 << 20
 _MINUTE_US: Final = 60_000_000
 _DOUBT_S: Final = 3600.0
 """For so long after a start or a jump the clock may be wrong, and nothing is deleted by it."""
-_MOST_GAPS: Final = 100
+_MAX_GAPS: Final = 100
 _ALL: Final = b"\0"
 _COMPACTED: Final = "this master did not record, and the store has since been compacted or restored"
 _CLOCK: Final = "this master's clock was set back"
@@ -352,7 +352,7 @@ class Recorder:
             if root == NAMESPACES:  # the last root has them again
                 state = await self._append(packer, state)
         gaps = (*state.gaps, (state.until, packer.last, state.interrupted)) if state.since else ()
-        if len(gaps) > _MOST_GAPS:
+        if len(gaps) > _MAX_GAPS:
             gaps = ((gaps[0][0], *gaps[1][1:]), *gaps[2:])
         since = state.since or packer.last
         await self._append(packer, State(since, packer.last, packer.last, revision, author, gaps))

@@ -8,7 +8,7 @@ from wherry.apiserver.filters import Filters
 from wherry.apiserver.rest.info import PROXY
 from wherry.http.message import JSON, Reply, Request, Response
 
-_MOST_PROXIES = 10
+_MAX_PROXIES = 10
 
 
 def describe(record: Record, request: Request) -> None:
@@ -18,7 +18,7 @@ def describe(record: Record, request: Request) -> None:
     record.user_agent = headers.get("user-agent", "")
     record.source_ips = (request.peer.address,)
     if "x-forwarded-for" in headers:
-        forwarded = headers["x-forwarded-for"].replace(",", " ").split()[-_MOST_PROXIES:]
+        forwarded = headers["x-forwarded-for"].replace(",", " ").split()[-_MAX_PROXIES:]
         record.source_ips = (*filter(_is_address, forwarded), *record.source_ips)
     record.body, record.content_type = request.body, headers.get("content-type", "")
 

@@ -26,7 +26,7 @@ from wherry.kinds.resource import Resource
 YAML_TYPE = "application/yaml"
 _WARNINGS_CHARACTERS = 4096
 _WARNING_CHARACTERS = 256
-_MOST_WARNINGS = 80
+_MAX_WARNINGS = 80
 PIECE_BYTES = 128 * 1024
 """A client that stalls costs one rendered piece of about this size."""
 _YAML_STEP_BYTES = 4 * 1024
@@ -279,7 +279,7 @@ def warning_headers(texts: Sequence[str]) -> list[tuple[str, str]]:
         kept = [text[:_WARNING_CHARACTERS] for text in kept]
     headers: list[tuple[str, str]] = []
     left = _WARNINGS_CHARACTERS
-    for text in kept[:_MOST_WARNINGS]:
+    for text in kept[:_MAX_WARNINGS]:
         left -= len(text)
         if left < 0:
             break
@@ -298,7 +298,7 @@ def warning_header(text: str) -> str:
 
 
 _PEOPLE = ("curl", "Wget", "Mozilla/5.0")
-_MOST_BYTES = 1 << 20
+_MAX_BYTES = 1 << 20
 """Larger answers are not indented: rewriting 12 MB blocks the event loop for 0.6 s."""
 _TRUE = ("1", "t", "T", "TRUE", "true", "True")
 
@@ -325,7 +325,7 @@ def with_newline(reply: Reply) -> Reply:
 
 def indented(reply: Reply) -> Reply:
     """Return an answer of ours with line breaks; what is no JSON document, or large, stays as it is."""
-    if not isinstance(reply, Response) or len(reply.body) > _MOST_BYTES:
+    if not isinstance(reply, Response) or len(reply.body) > _MAX_BYTES:
         return reply
     if reply.content_type == JSON:
         value = orjson.loads(bytes(reply.body))

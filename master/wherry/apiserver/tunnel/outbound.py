@@ -29,8 +29,8 @@ from wherry.pki.tls import modification_times
 
 Headers = Sequence[tuple[str, str]]
 API_SERVER: Final = User("system:apiserver", ("system:masters",))
-_MOST_BYTES: Final = 64 << 20
-_MOST_IDLE: Final = 25
+_MAX_BYTES: Final = 64 << 20
+_MAX_IDLE: Final = 25
 """Connections to one endpoint, as in client-go."""
 _IDLE_S: Final = 60.0
 _PEM: Final = re.compile(
@@ -190,9 +190,9 @@ class Outbound:
 
     async def _read(self, key: tuple[Way, str, ssl.SSLContext], answer: Answer) -> bytes:
         try:
-            return b"" if answer.status == 101 else await answer.read(_MOST_BYTES)
+            return b"" if answer.status == 101 else await answer.read(_MAX_BYTES)
         finally:
-            if answer.keep_alive and len(idle := self._idle.setdefault(key, [])) < _MOST_IDLE:
+            if answer.keep_alive and len(idle := self._idle.setdefault(key, [])) < _MAX_IDLE:
                 idle.append(answer.connection)
             else:
                 answer.connection.writer.transport.abort()

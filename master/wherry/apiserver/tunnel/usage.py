@@ -32,7 +32,7 @@ Object = dict[str, Any]
 _NODE, _POD = BUILT_IN[kinds.NODE], BUILT_IN[kinds.POD]
 _MEASURED = {NODE_METRICS: _NODE, POD_METRICS: _POD}
 _AT_ONCE = 16
-_MOST_BYTES = 16 << 20
+_MAX_BYTES = 16 << 20
 
 
 @dataclass(slots=True)
@@ -190,7 +190,7 @@ class NodeUsage:
                 body = bytearray()
                 async for piece in answer.body():
                     body += piece
-                    if len(body) > _MOST_BYTES:
+                    if len(body) > _MAX_BYTES:
                         return None
             if answer.status != 200:
                 return None

@@ -10,7 +10,7 @@ from typing import Any, Final
 from wherry.api.kinds import POD, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE
 from wherry.api.objects import Pod
 from wherry.api.objects.pod import PodResourceClaim
-from wherry.api.objects.resource_claim import MOST_CONSUMERS, claim_name, resource_claim_keys
+from wherry.api.objects.resource_claim import MAX_CONSUMERS, claim_name, resource_claim_keys
 from wherry.control.framework import (
     CONTROLLER_UID,
     NOTHING,
@@ -111,6 +111,6 @@ def _reserve(pod: Pod, caches: Caches) -> Iterator[Action]:
     """Let a pod that bypassed the scheduler use claims that are allocated already."""
     keys = resource_claim_keys(pod) if pod.spec.node_name else ()
     for claim in filter(None, map(caches[RESOURCE_CLAIM].get, keys)):
-        room = len(claim.status.reserved_for) < MOST_CONSUMERS and not claim.metadata.deleting
+        room = len(claim.status.reserved_for) < MAX_CONSUMERS and not claim.metadata.deleting
         if room and claim.status.allocation and not claim.is_reserved_for(pod.metadata.uid):
             yield patch_status(RESOURCE_CLAIM, claim.metadata, claim.reserving(pod.metadata))

@@ -60,10 +60,10 @@ from wherry.controllers.live import confirmed
 from wherry.controllers.workload.ownership import claim, claimant_keys, still_there
 from wherry.controllers.workload.ranking import cost_of_deletion
 
-MOST_PODS: Final = 500
+MAX_PODS: Final = 500
 """Most pods created or deleted in one pass."""
 FIRST_BACKOFF_S: Final = 10.0
-MOST_BACKOFF_S: Final = 600.0
+MAX_BACKOFF_S: Final = 600.0
 """A failed pod is replaced after 10 s, the next in a row after 20 s, and so on up to this."""
 _COALESCE_S: Final = 0.05
 """Pod changes within this time share one pass."""
@@ -229,10 +229,10 @@ def _scale(
     wanted = 0 if job.spec.suspend else _wanted(job, len(active), count)
     surplus = _surplus(job, active, len(active) - wanted, now)
     if surplus:
-        return _remove(job, surplus[:MOST_PODS]), None
+        return _remove(job, surplus[:MAX_PODS]), None
     going = [pod for pod in pods if pod.metadata.deleting and not pod.finished]
     holders = [*active, *(going if replaces_only_failed(job) else [])]
-    missing = min(wanted - len(holders), MOST_PODS)
+    missing = min(wanted - len(holders), MAX_PODS)
     return _add(job, holders, pods, count, missing, now) if missing > 0 else ([], None)
 
 
@@ -321,7 +321,7 @@ def _backoff_s(job: Job, pods: Sequence[Pod], now: float) -> float:
 
 
 def _delay_s(failures: int) -> float:
-    return min(FIRST_BACKOFF_S * 2.0 ** min(failures - 1, 10), MOST_BACKOFF_S)
+    return min(FIRST_BACKOFF_S * 2.0 ** min(failures - 1, 10), MAX_BACKOFF_S)
 
 
 def _sooner(one: float | None, other: float | None) -> float | None:

@@ -30,7 +30,7 @@ from wherry.controllers.job.pod import failures_before, finished_at, index_of, i
 from wherry.controllers.job.policy import FAIL_INDEX, IGNORE, action_for
 from wherry.controllers.job.views import Job, JobStatus, UncountedPods
 
-MOST_UNCOUNTED: Final = 500
+MAX_UNCOUNTED: Final = 500
 """Uids in the status at once, and so pods counted in one pass: the status stays below 20 KB."""
 
 
@@ -119,7 +119,7 @@ def tally(job: Job, pods: Sequence[Pod]) -> Tally:
     retried = _retried(job, pods, ended, done, lost)
     waiting = {pod.metadata.uid for pod in retried.values()}
     over = [p for p, v in judged if v is not Verdict.RUNNING and p.metadata.uid not in waiting]
-    release = over[:MOST_UNCOUNTED]
+    release = over[:MAX_UNCOUNTED]
     status = _name(_moved(job, tracked), release, [] if job.indexed else won, new)
     succeeded = job.status.succeeded + len(uncounted.succeeded) + len(won)
     if job.indexed:

@@ -31,7 +31,7 @@ from wherry.controllers.load_balancer.wishes import (
     why_not_shared,
 )
 
-MOST_NODES: Final = 16
+MAX_NODES: Final = 16
 """The most node addresses in one status: each address costs rules on every node."""
 HOST_PORTS: Final = {
     "TCP": frozenset({22, *range(2379, 2383), *range(6443, 6446), *range(10248, 10260)}),
@@ -191,7 +191,7 @@ class Allocator:
             return Decision("NoNode", obstacle=f"there is no node that {' and '.join(needs)}")
         for port in granted:
             self._holders[port] = service.metadata.key
-        unique = dict.fromkeys(address for each in chosen[:MOST_NODES] for address in each)
+        unique = dict.fromkeys(address for each in chosen[:MAX_NODES] for address in each)
         return Decision(NODE_ADDRESSES, list(unique), refused=refused, unmet=unmet)
 
     def _port_conflicts(

@@ -9,7 +9,7 @@ CONFIG_MAP_KEY: Final = "kube-system/wherry-load-balancer"
 NODES: Final = "wherry.io/nodes"
 POOL: Final = "wherry.io/pool"
 _KEYS: Final = ("addresses", "defaultClass", "reservedPorts")
-_MOST_ADDRESSES: Final = 4096
+_MAX_ADDRESSES: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,8 +39,8 @@ def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Setti
     pool: list[str] = []
     for address in (each for text in ranges for each in _addresses(text)):
         pool.append(address)
-        if len(pool) > _MOST_ADDRESSES:
-            raise ValueError(f"addresses: more than {_MOST_ADDRESSES}")
+        if len(pool) > _MAX_ADDRESSES:
+            raise ValueError(f"addresses: more than {_MAX_ADDRESSES}")
     default = " ".join(classes) or (POOL if pool else default_class)
     if default not in (NODES, POOL, "none"):
         raise ValueError(f"defaultClass: {default!r} is not {NODES}, {POOL} or none")

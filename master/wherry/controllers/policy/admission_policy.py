@@ -26,7 +26,7 @@ from wherry.kinds.cel.types import DYN, Type, type_of
 from wherry.kinds.schema import GVK, gvk_of
 from wherry.kinds.schema.definitions import OBJECT_META
 
-_MOST_KINDS: Final = 10
+_MAX_KINDS: Final = 10
 
 
 class PolicyStatusController:
@@ -97,7 +97,7 @@ def _matches(rules: list[Json], gvk: GVK, plural: str) -> bool:
 
 
 def _warnings(spec: Json, matched: dict[GVK, Type], params: Type) -> Iterator[Json]:
-    compilers = {gvk: Compiler(spec, matched[gvk], params) for gvk in sorted(matched)[:_MOST_KINDS]}
+    compilers = {gvk: Compiler(spec, matched[gvk], params) for gvk in sorted(matched)[:_MAX_KINDS]}
     for index, validation in enumerate(spec.get("validations", ())):
         for field in filter(validation.get, ("expression", "messageExpression")):
             found = []

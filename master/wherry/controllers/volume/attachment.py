@@ -43,7 +43,7 @@ from wherry.controllers.volume.indices import (
     volumes_of,
 )
 
-MOST_UNMOUNT_S: Final = 360.0
+MAX_UNMOUNT_S: Final = 360.0
 _RECHECK_S: Final = 60.0
 _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 _FAILED: Final = "FailedAttachVolume"
@@ -149,7 +149,7 @@ def _may_detach(disk: str, node: Node | None, waited_s: float) -> bool:
     if any(taint.key == _OUT_OF_SERVICE for taint in node.spec.taints):
         return True
     ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
-    return not ready and waited_s >= MOST_UNMOUNT_S
+    return not ready and waited_s >= MAX_UNMOUNT_S
 
 
 def _attach(

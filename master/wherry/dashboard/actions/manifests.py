@@ -10,7 +10,7 @@ from wherry.api.errors import BadRequestError
 from wherry.process.manifest import parse_manifest
 
 Json = dict[str, Any]
-MOST_OBJECTS: Final = 200
+MAX_OBJECTS: Final = 200
 _FIRST: Final = ("Namespace", "CustomResourceDefinition")
 
 
@@ -100,8 +100,8 @@ def from_yaml(text: str) -> list[Json]:
     except ValueError as error:
         raise BadRequestError(f"yaml: {error}") from error
     objects = [_checked(item.value, item.line) for item in items if item.value is not None]
-    if not 0 < len(objects) <= MOST_OBJECTS:
-        raise BadRequestError(f"Expected 1 to {MOST_OBJECTS} objects, and found {len(objects)}.")
+    if not 0 < len(objects) <= MAX_OBJECTS:
+        raise BadRequestError(f"Expected 1 to {MAX_OBJECTS} objects, and found {len(objects)}.")
     return sorted(objects, key=lambda obj: obj["kind"] not in _FIRST)
 
 

@@ -10,7 +10,7 @@ from wherry.dashboard.controls import notice
 from wherry.dashboard.session import Session
 from wherry.dashboard.widgets import Tone, badge, box, button, diff, icon, state, text
 
-MOST_DIFF_LINES: Final = 1500
+MAX_DIFF_LINES: Final = 1500
 _TONES: Final[dict[str, Tone]] = {
     "created": "fine",
     "configured": "fine",
@@ -97,7 +97,7 @@ class Review:
                         tag="details",
                         open=len(outcomes) == 1 or each.result != "created" or bool(each.notes),
                     ):
-                        self._draw(each, MOST_DIFF_LINES // len(outcomes), dry_run=dry_run)
+                        self._draw(each, MAX_DIFF_LINES // len(outcomes), dry_run=dry_run)
 
     def _draw(self, outcome: Outcome, most_lines: int, *, dry_run: bool) -> None:
         with box("w-outcome", "summary"):

@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from wherry.addons.mesh.graph import Edge, Reading
 
 PERIOD_S: Final = 5.0
-MOST_PODS: Final = 100
-MOST_DRAWN: Final = 60
+MAX_PODS: Final = 100
+MAX_DRAWN: Final = 60
 """With more calls, the picture has the busiest."""
-MOST_ROWS: Final = 300
+MAX_ROWS: Final = 300
 _READINGS: Final = 7
 _ANSWER_BYTES: Final = 8 << 20
 _SIDECARS: Final = "wherry.io/sidecar=true"
@@ -52,11 +52,11 @@ async def _mesh(session: Session) -> None:
         listed = await session.list(
             POD, session.namespace, labels=_SIDECARS, fields="status.phase=Running"
         )
-        pods = [msgspec.convert(pod["metadata"], ObjectMeta) for pod in listed[:MOST_PODS]]
+        pods = [msgspec.convert(pod["metadata"], ObjectMeta) for pod in listed[:MAX_PODS]]
         readings = {pod.uid: readings.get(pod.uid) or deque(maxlen=_READINGS) for pod in pods}
         problems = await _read(session, pods, readings)
-        if len(listed) > MOST_PODS:
-            problems.insert(0, f"{MOST_PODS} of {len(listed)} pods are read: choose a namespace.")
+        if len(listed) > MAX_PODS:
+            problems.insert(0, f"{MAX_PODS} of {len(listed)} pods are read: choose a namespace.")
         pairs = [(each[0], each[-1]) for each in readings.values() if len(each) > 1]
         picture.clear()
         with place.clear():
@@ -117,9 +117,9 @@ def _time(ms: float | None) -> str:
 def _show(calls: Sequence["Edge"], picture: ui.element) -> None:
     busiest = sorted(calls, key=lambda call: -call.requests_per_s - call.connections_per_s)
     with picture:
-        _picture(busiest[:MOST_DRAWN])
-    shown = set(busiest[:MOST_ROWS])
-    with card("Calls", f"the busiest {MOST_ROWS}" * (len(calls) > MOST_ROWS), flush=True):
+        _picture(busiest[:MAX_DRAWN])
+    shown = set(busiest[:MAX_ROWS])
+    with card("Calls", f"the busiest {MAX_ROWS}" * (len(calls) > MAX_ROWS), flush=True):
         table(
             (
                 "Caller",

@@ -18,9 +18,9 @@ from wherry.dashboard.inside.causes import Json, actor, commands, consequences, 
 from wherry.dashboard.session import Session
 from wherry.dashboard.widgets import box, card, heading, link, state, text
 
-MOST_CHANGES: Final = 20_000
-MOST_COMMANDS: Final = 30
-MOST_STEPS: Final = 150
+MAX_CHANGES: Final = 20_000
+MAX_COMMANDS: Final = 30
+MAX_STEPS: Final = 150
 _WINDOWS_S: Final = (60, 600, 3600, 6 * 3600, 86_400)
 _LANES: Final = {
     "user": "User",
@@ -34,7 +34,7 @@ async def _between(session: Session, since: float, until: float) -> list[Change]
     """Return the changes of a time, without Events; None if there are too many."""
     found: list[Change] = []
     token = ""
-    while len(found) <= MOST_CHANGES:
+    while len(found) <= MAX_CHANGES:
         page = await history.timeline(
             session.api, session.namespace, since=since, until=until, continue_token=token
         )
@@ -51,10 +51,10 @@ async def _recent(session: Session, recorded_since: float, until: float) -> list
     for window_s in _WINDOWS_S:
         start = max(until - window_s, recorded_since)
         earlier = await _between(session, start, end) if start < end else None
-        if earlier is None or len(known) + len(earlier) > MOST_CHANGES:
+        if earlier is None or len(known) + len(earlier) > MAX_CHANGES:
             break
         known, end = {change.revision: change for change in earlier} | known, start
-        if len(commands(list(known.values()))) >= MOST_COMMANDS:
+        if len(commands(list(known.values()))) >= MAX_COMMANDS:
             break
     return [known[revision] for revision in sorted(known)]
 
@@ -70,13 +70,13 @@ async def _timeline(session: Session) -> None:
     changes = await _recent(session, recorded.since, until)
     place, objects, drawn = box("w-timeline-page"), dict[int, Json | None](), None
     while True:
-        given = commands(changes)[:MOST_COMMANDS]
+        given = commands(changes)[:MAX_COMMANDS]
         wanted = session.place.query.get("write")
         chosen = next((c for c in given if str(c[0].revision) == wanted), given[0] if given else [])
         steps = consequences(chosen, changes)
         if (now := ([c[-1].revision for c in given], len(steps))) != drawn:
             drawn = now
-            objects = await _objects(session, steps[:MOST_STEPS], objects)
+            objects = await _objects(session, steps[:MAX_STEPS], objects)
             with place.clear():
                 if given:
                     _commands(session, given, chosen)
@@ -91,7 +91,7 @@ async def _timeline(session: Session) -> None:
         if new is None:
             changes = await _recent(session, recorded.since, until := session.now)
         else:
-            changes = [*changes, *(each for each in new if each.revision > last)][-MOST_CHANGES:]
+            changes = [*changes, *(each for each in new if each.revision > last)][-MAX_CHANGES:]
 
 
 def _kind(change: Change) -> Kind:
@@ -114,7 +114,7 @@ async def _objects(
                     step.namespace,
                     since=step.time - 0.001,
                     until=steps[-1].time + 0.001,
-                    limit=MOST_STEPS,
+                    limit=MAX_STEPS,
                 )
                 found |= {each.revision: orjson.loads(bytes(each.object)) for each in page.items}
             found.setdefault(step.revision, None)
@@ -151,7 +151,7 @@ def _steps(session: Session, steps: Sequence[Change], objects: dict[int, Json | 
                 for title in _LANES.values():
                     text(title)
         before = 0
-        for step in steps[:MOST_STEPS]:
+        for step in steps[:MAX_STEPS]:
             lane, who = actor(step)
             at = list(_LANES).index(lane)
             with box("w-step"):
@@ -164,8 +164,8 @@ def _steps(session: Session, steps: Sequence[Change], objects: dict[int, Json | 
                     text(describe(step, objects.get(step.revision)))
                 text(who, "w-muted w-step-who")
             before = at
-        if len(steps) > MOST_STEPS:
-            text(f"and {len(steps) - MOST_STEPS:,} more", "w-muted w-step", "div")
+        if len(steps) > MAX_STEPS:
+            text(f"and {len(steps) - MAX_STEPS:,} more", "w-muted w-step", "div")
 
 
 def _url_then(session: Session, step: Change) -> str:

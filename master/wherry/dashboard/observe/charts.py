@@ -14,7 +14,7 @@ from wherry.dashboard.actions.plans import command_line
 from wherry.dashboard.extension import Subject, Tab
 from wherry.dashboard.observe.pods import has_pods, selector_of
 from wherry.dashboard.observe.sampler import (
-    MOST_LINES,
+    MAX_LINES,
     NODE_METRICS,
     PERIOD_S,
     POD_METRICS,
@@ -91,7 +91,7 @@ class _Chart:
     def show(self, samples: Sequence[Sample]) -> None:
         resource = self._resource
         newest_first = dict.fromkeys(name for each in reversed(samples) for name in each.parts)
-        names = sorted(list(newest_first)[:MOST_LINES])
+        names = sorted(list(newest_first)[:MAX_LINES])
         self._plot.options = self._options(names)
         self._plot.data = [
             [each.time for each in samples],

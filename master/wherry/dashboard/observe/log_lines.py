@@ -12,8 +12,8 @@ import re2
 from wherry.api.log_search import SECOND
 from wherry.api.times import parse_time
 
-MOST_LINES: Final = 5000
-MOST_CHARACTERS: Final = 2_000_000
+MAX_LINES: Final = 5000
+MAX_CHARACTERS: Final = 2_000_000
 LINE_CHARACTERS: Final = 8000
 _LATE_NS: Final = 2 * SECOND
 _STAMPED: Final = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[-+]\d\d:\d\d) ?")
@@ -82,7 +82,7 @@ class Tail:
     def add(self, lines: Sequence[Line]) -> None:
         """Take lines; `flush` puts them in their place."""
         self._new += lines
-        if len(self._new) > 2 * MOST_LINES:
+        if len(self._new) > 2 * MAX_LINES:
             self._new = self._newest(sorted(self._new, key=_TIME))
 
     def flush(self) -> tuple[list[Line], bool]:
@@ -100,8 +100,8 @@ class Tail:
         return new, at_end
 
     def _newest(self, lines: list[Line]) -> list[Line]:
-        start, room = len(lines), MOST_CHARACTERS
-        while start > max(len(lines) - MOST_LINES, 0) and room > 0:
+        start, room = len(lines), MAX_CHARACTERS
+        while start > max(len(lines) - MAX_LINES, 0) and room > 0:
             start -= 1
             room -= len(lines[start].text)
         self.dropped |= start > 0

@@ -22,9 +22,9 @@ from wherry.dashboard.observe.log_lines import Line, Tail, parse_line, plain
 from wherry.dashboard.observe.pods import Container
 from wherry.dashboard.source import PASSING
 
-MOST_CONTAINERS: Final = 20
+MAX_CONTAINERS: Final = 20
 TAIL_LINES: Final = 1000
-MOST_SEARCHED: Final = 200_000
+MAX_SEARCHED: Final = 200_000
 """Matching lines after which a search of the archives is given up."""
 _RETRY_S: Final = 2.0
 _LINES_PER_S: Final = 20_000
@@ -41,13 +41,13 @@ class Follower:
         self._wanted: dict[tuple[str, str], Container] = {}
 
     async def run(self, containers: AsyncGenerator[Sequence[Container], None]) -> None:
-        """Follow the first `MOST_CONTAINERS` that have a log, until cancelled."""
+        """Follow the first `MAX_CONTAINERS` that have a log, until cancelled."""
         reading: dict[tuple[str, str], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks, aclosing(containers):
             async for present in containers:
                 ran = [each for each in present if each.has_run]
                 ran.sort(key=lambda each: (each.uid, each.name) not in self._wanted)
-                self._wanted = {(each.uid, each.name): each for each in ran[:MOST_CONTAINERS]}
+                self._wanted = {(each.uid, each.name): each for each in ran[:MAX_CONTAINERS]}
                 self._report("", _too_many(len(ran)))
                 reading = {key: task for key, task in reading.items() if not task.done()}
                 for key in self._wanted.keys() - reading.keys():
@@ -91,7 +91,7 @@ async def read_previous(
     """Read the run before the last restart of each container."""
     crashed = [each for each in containers if each.crashed]
     report("", _too_many(len(crashed)))
-    for each in crashed[:MOST_CONTAINERS]:
+    for each in crashed[:MAX_CONTAINERS]:
         options = {"container": each.name, "timestamps": "true", "previous": "true"}
         try:
             batches = read_log(api, namespace, each.pod, {**options, "tailLines": TAIL_LINES})
@@ -116,15 +116,15 @@ async def read_archive(
         nonlocal count
         tail.add([Line(x.time_ns, x.pod, x.container, plain(x.text)) for x in lines])
         count += len(lines)
-        if count > MOST_SEARCHED:
+        if count > MAX_SEARCHED:
             raise _EnoughError
 
     try:
         await search(api, namespace, query, show, lambda node, why: report(f"Node {node}", why))
     except _EnoughError:
         advice = "Newer ones are missing: search for more, or in a shorter time."
-        report("", f"The search stopped after {MOST_SEARCHED:,} lines. {advice}")
+        report("", f"The search stopped after {MAX_SEARCHED:,} lines. {advice}")
 
 
 def _too_many(count: int) -> str:
-    return f"Only {MOST_CONTAINERS} of {count} containers are shown." * (count > MOST_CONTAINERS)
+    return f"Only {MAX_CONTAINERS} of {count} containers are shown." * (count > MAX_CONTAINERS)

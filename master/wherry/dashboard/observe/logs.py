@@ -17,7 +17,7 @@ from wherry.api.times import format_time
 from wherry.dashboard.actions.plans import command_line
 from wherry.dashboard.controls import choice, entry, notice
 from wherry.dashboard.extension import Page, Subject, Tab
-from wherry.dashboard.observe.log_lines import MOST_LINES, Line, Search, Tail
+from wherry.dashboard.observe.log_lines import MAX_LINES, Line, Search, Tail
 from wherry.dashboard.observe.log_sources import TAIL_LINES, Follower, read_archive, read_previous
 from wherry.dashboard.observe.pods import Container, containers_of, has_pods, pod_query
 from wherry.dashboard.session import Session
@@ -91,7 +91,7 @@ class _Screen:
         pod = "" if scope.query.owner.startswith("Pod/") else line.pod.removeprefix(scope.prefix)
         container = line.container if len(scope.containers) != 1 else ""
         source = " ".join(filter(None, (pod, container)))
-        if len(self._colours) > MOST_LINES:
+        if len(self._colours) > MAX_LINES:
             self._colours.clear()
         colour = self._colours.setdefault(source, len(self._colours) % _COLOURS)
         time = datetime.fromtimestamp(line.time_ns / SECOND).astimezone()

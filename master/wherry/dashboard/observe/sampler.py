@@ -1,7 +1,7 @@
 """Samples CPU and memory from metrics.k8s.io, which knows only the present.
 
-What a user has looked at is sampled from then on. Memory is bounded: `MOST_TARGETS` targets, each
-with `MOST_SAMPLES` samples of its total and of `MOST_LINES` pods.
+What a user has looked at is sampled from then on. Memory is bounded: `MAX_TARGETS` targets, each
+with `MAX_SAMPLES` samples of its total and of `MAX_LINES` pods.
 """
 
 import asyncio
@@ -20,9 +20,9 @@ from wherry.client.rest import RestApi
 POD_METRICS: Final = Kind("metrics.k8s.io", "v1beta1", "PodMetrics", "pods")
 NODE_METRICS: Final = Kind("metrics.k8s.io", "v1beta1", "NodeMetrics", "nodes", namespaced=False)
 PERIOD_S: Final = 10.0
-MOST_SAMPLES: Final = 360
-MOST_TARGETS: Final = 16
-MOST_LINES: Final = 8
+MAX_SAMPLES: Final = 360
+MAX_TARGETS: Final = 16
+MAX_LINES: Final = 8
 Usage = tuple[float, float]
 """Cores and bytes."""
 
@@ -51,7 +51,7 @@ class Series:
     """The samples of a target, the oldest first; `problem` is why the last one is empty."""
 
     wanted_at: float
-    samples: deque[Sample] = field(default_factory=lambda: deque(maxlen=MOST_SAMPLES))
+    samples: deque[Sample] = field(default_factory=lambda: deque(maxlen=MAX_SAMPLES))
     problem: WherryError | None = None
 
 
@@ -68,7 +68,7 @@ class Sampler:
         series = self.series.pop(target, None) or Series(0)
         series.wanted_at = self._clock.now()
         self.series[target] = series
-        if len(self.series) > MOST_TARGETS:
+        if len(self.series) > MAX_TARGETS:
             del self.series[next(iter(self.series))]
         if not series.samples:
             await self._sample(target, series)
@@ -79,7 +79,7 @@ class Sampler:
         while True:
             await asyncio.sleep(PERIOD_S)
             for target, series in list(self.series.items()):
-                if self._clock.now() - series.wanted_at > PERIOD_S * MOST_SAMPLES:
+                if self._clock.now() - series.wanted_at > PERIOD_S * MAX_SAMPLES:
                     self.series.pop(target, None)
                 else:
                     await self._sample(target, series)
@@ -94,7 +94,7 @@ class Sampler:
             series.problem = error
         total = (sum(u[0] for u in used.values()), sum(u[1] for u in used.values()))
         before = series.samples[-1].parts if series.samples else {}
-        lines = sorted(used, key=lambda name: (name not in before, -used[name][0]))[:MOST_LINES]
+        lines = sorted(used, key=lambda name: (name not in before, -used[name][0]))[:MAX_LINES]
         parts = {name: used[name] for name in lines}
         series.samples.append(Sample(self._clock.now(), total if used else None, parts))
 

@@ -23,8 +23,8 @@ from wherry.dashboard.session import Session
 from wherry.dashboard.widgets import Tone, badge, box, button, command, state, text
 
 SHELL: Final = "export TERM=xterm; command -v bash >/dev/null && exec bash; exec sh"
-_MOST_CHOICES: Final = 100
-_MOST_UNSHOWN: Final = 256 * 1024
+_MAX_CHOICES: Final = 100
+_MAX_UNSHOWN: Final = 256 * 1024
 _WRITE_S: Final = 60.0
 _HANG_UP_S: Final = 60.0
 _OPTIONS: Final = {
@@ -123,7 +123,7 @@ class _Console:
                         pid, written = (
                             (first[1], written[first.end() :]) if first else ("", written)
                         )
-                    self._unshown = (self._unshown + written)[-_MOST_UNSHOWN:]
+                    self._unshown = (self._unshown + written)[-_MAX_UNSHOWN:]
                     self._written.set()
         except asyncio.CancelledError:
             if pid:
@@ -150,7 +150,7 @@ async def _running(session: Session, subject: Subject) -> dict[str, Container]:
             pods = sorted(pods, key=lambda pod: "deletionTimestamp" in pod["metadata"])
             if found := [each for pod in pods for each in containers_of(pod) if each.running]:
                 waiting.delete()
-                return {f"{each.pod} / {each.name}": each for each in found[:_MOST_CHOICES]}
+                return {f"{each.pod} / {each.name}": each for each in found[:_MAX_CHOICES]}
             with waiting.clear():
                 state("terminal", "No container is running", "The shell opens when one starts.")
     raise AssertionError("the present is followed for ever")

@@ -16,8 +16,8 @@ from wherry.dashboard.source import PASSING
 from wherry.dashboard.widgets import Moment, badge, box, diff, icon, link, state, text
 from wherry.explain.changes import diff as diff_of
 
-MOST_CHANGES: Final = 100
-MOST_LINES: Final = 400
+MAX_CHANGES: Final = 100
+MAX_LINES: Final = 400
 _OPEN: Final = 3
 """How many of the newest changes that are not of the status show their diffs at once."""
 
@@ -31,9 +31,9 @@ async def show_changes(session: Session, subject: Subject) -> None:
     place = box("w-card w-changes w-loading")
     pairs, total, last = await _read(session, subject, None, quiet=quiet)
     place.classes(remove="w-loading")
-    if total > MOST_CHANGES:
+    if total > MAX_CHANGES:
         older = session.place.changed(at=format_micro_time(pairs[0][1].time - 1e-6)).url
-        link(f"{total - MOST_CHANGES:,} earlier changes", older, "w-muted")
+        link(f"{total - MAX_CHANGES:,} earlier changes", older, "w-muted")
     with place:
         empty = state("history", "No changes are recorded")
     while True:
@@ -42,7 +42,7 @@ async def show_changes(session: Session, subject: Subject) -> None:
             with place:  # the style sheet reverses the order
                 _show_change(session, before, change, opened=change in opened)
             empty.visible = False
-        while len(place.default_slot.children) > MOST_CHANGES + 1:
+        while len(place.default_slot.children) > MAX_CHANGES + 1:
             place.remove(1)
         if session.at is not None:
             return
@@ -60,7 +60,7 @@ async def _read(
     Returns:
         The newest of them, each after the one before it; how many there are; the last one read.
     """
-    kept: deque[tuple[Change | None, Change]] = deque(maxlen=MOST_CHANGES)
+    kept: deque[tuple[Change | None, Change]] = deque(maxlen=MAX_CHANGES)
     since, token, total = last.time if last else 0.0, "", 0
     while True:
         page = await history.changes(
@@ -101,8 +101,8 @@ def _show_change(session: Session, before: Change | None, change: Change, *, ope
         if len(entry.default_slot.children) == 1:
             with entry:
                 lines = diff_of(before, change)
-                if len(lines) > MOST_LINES:
-                    lines[MOST_LINES:] = ["@@ wherry history shows the rest"]
+                if len(lines) > MAX_LINES:
+                    lines[MAX_LINES:] = ["@@ wherry history shows the rest"]
                 diff(lines or ["@@ No field of the manifest changed"])
 
     # The state right after a deletion has no object to show.

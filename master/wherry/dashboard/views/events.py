@@ -12,7 +12,7 @@ from wherry.dashboard.source import Json, escaped
 from wherry.dashboard.views.overview import since
 from wherry.dashboard.widgets import badge, box, card, state, table
 
-MOST_EVENTS: Final = 200
+MAX_EVENTS: Final = 200
 
 
 async def show_events(session: Session, subject: Subject) -> None:
@@ -48,7 +48,7 @@ async def show_events(session: Session, subject: Subject) -> None:
                             or each.get("reportingComponent", ""),
                             each.get("message", ""),
                         )
-                        for each in reversed(found[-MOST_EVENTS:])
+                        for each in reversed(found[-MAX_EVENTS:])
                     ),
                 )
 

@@ -26,9 +26,9 @@ from wherry.scheduler.views import Pod
 
 _COUNTED: Final = (k.NODE, k.POD, k.DEPLOYMENT, k.STATEFUL_SET, k.DAEMON_SET, k.JOB, k.SERVICE)
 _NODE_METRICS: Final = "nodes.metrics.k8s.io"
-MOST_PROBLEMS: Final = 40
-MOST_NODES: Final = 24
-MOST_PODS: Final = 120
+MAX_PROBLEMS: Final = 40
+MAX_NODES: Final = 24
+MAX_PODS: Final = 120
 """Of each node; the worst are shown."""
 
 
@@ -129,9 +129,9 @@ async def show_home(session: Session) -> None:
                 with problems.clear().classes(remove="w-loading"):
                     _show_problems(session, overview.survey, complete=complete)
             shown, was_complete = overview, complete
-            nodes.props["nodes"] = [_node(session, p, usage) for p in overview.nodes[:MOST_NODES]]
-            more.text = f"{len(overview.nodes) - MOST_NODES} more nodes"
-            more.visible, right.visible = len(overview.nodes) > MOST_NODES, bool(overview.nodes)
+            nodes.props["nodes"] = [_node(session, p, usage) for p in overview.nodes[:MAX_NODES]]
+            more.text = f"{len(overview.nodes) - MAX_NODES} more nodes"
+            more.visible, right.visible = len(overview.nodes) > MAX_NODES, bool(overview.nodes)
 
 
 async def _usage(session: Session) -> dict[str, Resources]:
@@ -165,9 +165,9 @@ def _node(session: Session, placed: Placed, usage: Mapping[str, Resources]) -> d
         "load": load,
         "pods": [
             (f"{namespace}/{name}", state, session.url_of(k.POD, name, namespace))
-            for state, namespace, name in placed.pods[:MOST_PODS]
+            for state, namespace, name in placed.pods[:MAX_PODS]
         ],
-        "more": max(0, len(placed.pods) - MOST_PODS),
+        "more": max(0, len(placed.pods) - MAX_PODS),
     }
 
 
@@ -189,7 +189,7 @@ def _show_counts(session: Session, counts: Mapping[Kind, Counter[Tone]]) -> None
 def _show_problems(session: Session, found: Survey, *, complete: bool) -> None:
     count = len(found.problems)
     with card("What is wrong", f"{count} cause{'s' * (count > 1)}" if count else "", flush=True):
-        for problem in found.problems[:MOST_PROBLEMS]:
+        for problem in found.problems[:MAX_PROBLEMS]:
             with box("w-problem w-why"):
                 show_answer(session, problem.answer, where=not session.namespace)
                 _show_affected(session, problem)
@@ -201,9 +201,9 @@ def _show_problems(session: Session, found: Survey, *, complete: bool) -> None:
                 "Nothing is wrong",
                 "Workloads, Services and claims are as specified.",
             ).classes("w-all-fine")
-        if count > MOST_PROBLEMS:
+        if count > MAX_PROBLEMS:
             text(
-                f"{count - MOST_PROBLEMS} more: choose a namespace, or run wherry why.",
+                f"{count - MAX_PROBLEMS} more: choose a namespace, or run wherry why.",
                 "w-more w-muted",
             )
         served = (kind for kind in found.unread if kind.qualified in session.cluster.kinds)

@@ -36,8 +36,8 @@ _USUAL: Final[Mapping[Kind, Sequence[Kind]]] = {
 }
 _SELECTED: Final = (k.DEPLOYMENT, k.REPLICA_SET, k.STATEFUL_SET, k.DAEMON_SET, k.JOB)
 """Owners whose dependents all match their selector."""
-MOST_CHILDREN: Final = 12
-MOST_LEVELS: Final = 5
+MAX_CHILDREN: Final = 12
+MAX_LEVELS: Final = 5
 """Objects may own each other in a circle."""
 _SEARCH_EVERY_S: Final = 30.0
 
@@ -70,10 +70,10 @@ def grow(root: Found, candidates: Iterable[Found]) -> Branch:
     def below(found: Found, levels: int) -> Branch:
         own = owned.pop(found[1].get("uid", ""), []) if levels else []
         own.sort(key=lambda each: (SEVERITY[each[0].tone], each[0].title, each[0].name))
-        children = tuple(below(each, levels - 1) for each in own[:MOST_CHILDREN])
+        children = tuple(below(each, levels - 1) for each in own[:MAX_CHILDREN])
         return replace(found[0], children=children, more=len(own) - len(children))
 
-    return below(root, MOST_LEVELS)
+    return below(root, MAX_LEVELS)
 
 
 class _Family:
@@ -114,7 +114,7 @@ class _Family:
         return [await self._above(first, tree), *[await self._above(o, brief) for o in others[:5]]]
 
     async def _above(self, owner: Mapping[str, Any], tree: Branch) -> Branch:
-        for _ in range(MOST_LEVELS):
+        for _ in range(MAX_LEVELS):
             kind = self._session.cluster.kind_of(owner["apiVersion"], owner["kind"])
             if kind is None:
                 return Branch(

@@ -13,7 +13,7 @@ from wherry.dashboard.widgets import box, button, link, table, text, tone_icon
 from wherry.explain.answer import Answer, evidence_lines, plain, sentence
 from wherry.explain.ask import ask
 
-_MOST_ROWS: Final = 50
+_MAX_ROWS: Final = 50
 
 
 def show_ref(session: Session, ref: Ref, classes: str = "") -> None:
@@ -105,9 +105,9 @@ def _show_details(answer: Answer) -> None:
             shown = True
             with box("w-card-head"):
                 text(details.title.capitalize(), tag="h3")
-                cut = f", the first {_MOST_ROWS} of {len(details.rows)}"
-                text(each.subject + cut * (len(details.rows) > _MOST_ROWS), "w-muted")
+                cut = f", the first {_MAX_ROWS} of {len(details.rows)}"
+                text(each.subject + cut * (len(details.rows) > _MAX_ROWS), "w-muted")
             head = [name.capitalize() for name in details.head]
-            table(head, ([str(cell) for cell in row] for row in details.rows[:_MOST_ROWS]))
+            table(head, ([str(cell) for cell in row] for row in details.rows[:_MAX_ROWS]))
     if not shown:
         text("There are no more details.", "w-card-head w-muted", "p")

@@ -25,7 +25,7 @@ from wherry.proxy.policy.isolation import EGRESS
 DOMAIN: Final = PodSettings("").cluster_domain
 """The default; no object tells the agents' `--cluster-domain`."""
 SHADOWED: Final = "NameShadowed"
-_MOST_ALIASES: Final = 5
+_MAX_ALIASES: Final = 5
 _ZONE: Final = Domain(name_of(DOMAIN))
 
 
@@ -70,7 +70,7 @@ def resolve(name: str, client: End, pod: Pod, reader: CachedReader) -> Resolved:
     failures: list[Step] = []
     for full in (*searched, name):
         try:
-            found = _look_up(full, pod, reader, _MOST_ALIASES)
+            found = _look_up(full, pod, reader, _MAX_ALIASES)
         except ForbiddenError as error:
             # The search path also makes up namespaces, such as `local` of `cluster.local`.
             if name_of(full)[-len(_ZONE.name) - 2] != _ZONE.name[-1]:

@@ -61,7 +61,7 @@ from wherry.proxy.iptables.render import render
 from wherry.proxy.policy.isolation import EGRESS, INGRESS
 from wherry.proxy.portal import portals
 
-MOST_BRANCHES: Final = 5
+MAX_BRANCHES: Final = 5
 """Of more endpoints, those whose steps end alike are shown as one."""
 _WORKLOADS: Final = (DEPLOYMENT, REPLICA_SET, STATEFUL_SET, DAEMON_SET, JOB)
 _ZONE: Final = "topology.kubernetes.io/zone"
@@ -398,7 +398,7 @@ class _Way:
         self, ends: Sequence[Destination], connection: Connection, known: End | None
     ) -> Iterator[Step]:
         near = self._service or self._pod
-        if len(ends) > MOST_BRANCHES:
+        if len(ends) > MAX_BRANCHES:
             with suppress(ForbiddenError):
                 self._reader.raw(NODE)  # one request instead of one for each node
         alike: dict[object, list[tuple[Destination, list[Step]]]] = defaultdict(list)
@@ -409,7 +409,7 @@ class _Way:
             )
             steps = list(self._branch(server, to.port, connection))
             outcome = [(s.stage, s.reason) for s in steps if s.state != FINE]
-            alike[str(outcome) if len(ends) > MOST_BRANCHES else (to.address, to.port)].append(
+            alike[str(outcome) if len(ends) > MAX_BRANCHES else (to.address, to.port)].append(
                 (to, steps)
             )
         for (first, steps), *others in alike.values():

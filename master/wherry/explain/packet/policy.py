@@ -18,7 +18,7 @@ from wherry.proxy.policy.addresses import contains, parse_range
 from wherry.proxy.policy.isolation import EGRESS, INGRESS, Allow, isolate
 from wherry.proxy.policy.views import NetworkPolicy, Peer, Snapshot
 
-_MOST_NAMED: Final = 3
+_MAX_NAMED: Final = 3
 _DNS_PORT: Final = 53
 
 
@@ -116,8 +116,8 @@ def check(
                 objects=(each.ref,),
                 node=node,
             )
-    told = "; ".join(f"{each.ref} {_allows(each, direction)}" for each in found[:_MOST_NAMED])
-    more = f"; {len(found) - _MOST_NAMED} more policies" * (len(found) > _MOST_NAMED)
+    told = "; ".join(f"{each.ref} {_allows(each, direction)}" for each in found[:_MAX_NAMED])
+    more = f"; {len(found) - _MAX_NAMED} more policies" * (len(found) > _MAX_NAMED)
     text = f"{own} is isolated, and no rule allows {what}: {told}{more}"
     helps = _remedy(found, direction, peer, reader)
     if dns:
@@ -129,14 +129,14 @@ def check(
 def _allows(each: Isolating, direction: str) -> str:
     spec = each.policy.spec
     said = []
-    for rule in (spec.ingress if direction == INGRESS else spec.egress)[:_MOST_NAMED]:
+    for rule in (spec.ingress if direction == INGRESS else spec.egress)[:_MAX_NAMED]:
         peers = " or ".join(map(_peer, rule.sources or rule.to)) or "any address"
         ports = ", ".join(
             f"{p.port or 'all'}{f'-{p.end_port}' if p.end_port else ''}/{p.protocol}"
             for p in rule.ports
         )
         said.append(f"{peers} on {ports}" if ports else peers)
-    if len(spec.ingress if direction == INGRESS else spec.egress) > _MOST_NAMED:
+    if len(spec.ingress if direction == INGRESS else spec.egress) > _MAX_NAMED:
         said.append("more")
     return f"allows only {', and '.join(said)}" if said else "allows nothing"
 

@@ -40,7 +40,7 @@ from wherry.scheduler.explain.proposal import Proposal, propose
 from wherry.scheduler.explain.verdicts import Verdict, explain
 from wherry.scheduler.plugins import volume_binding, volume_restrictions
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.queue import LONGEST_PARKED_S, MOST_BACKOFF_S
+from wherry.scheduler.queue import LONGEST_PARKED_S, MAX_BACKOFF_S
 
 _NODE_STATES: Final = re.compile(
     r"node\.kubernetes\.io/(unreachable|not-ready|\w+-pressure|network-unavailable)|is cordoned"
@@ -49,7 +49,7 @@ _PATIENCE_S: Final = 60.0
 """So long a pod may wait for a node without a fault, where the cause cannot be looked up."""
 _QUEUE_S: Final = 3600.0
 """So long a pod may wait for the pods of Jobs to end."""
-MOST_REASONS: Final = 3
+MAX_REASONS: Final = 3
 """So many reasons are told at once; `-v` shows all."""
 
 
@@ -84,7 +84,7 @@ def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
     try:
         info, cache = _read(pod, reader)
     except ForbiddenError as error:
-        return _as_told(pod, error, reader)
+        return _answer_from_scheduler(pod, error, reader)
     return _among_nodes(pod, info, cache, who, reader)
 
 
@@ -126,7 +126,7 @@ def _add_claimable(cache: Cache, reader: CachedReader) -> None:
             objects.set(obj.metadata.key, obj)
 
 
-def _as_told(pod: Pod, error: ForbiddenError, reader: CachedReader) -> Answer:
+def _answer_from_scheduler(pod: Pod, error: ForbiddenError, reader: CachedReader) -> Answer:
     """Repeat the scheduler's message, for a user who may not list nodes and pods."""
     return Answer(
         Ref.of(POD, pod.metadata),
@@ -160,7 +160,7 @@ def _among_nodes(
     details = (*_tables(verdicts, found),)
     kept = pod.status.nominated_node_name
     if verdicts[0].fits:
-        soon = f"the scheduler tries it again within {MOST_BACKOFF_S:g} s"
+        soon = f"the scheduler tries it again within {MAX_BACKOFF_S:g} s"
         if not leader.is_known(who.lease, reader):
             soon = "the scheduler tries it again if it runs, which is not known: its Lease cannot be read"
         said = _said(pod)
@@ -330,9 +330,9 @@ def _reasons(found: Mapping[str, Sequence[Obstacle]]) -> str:
         for obstacle in each:
             by_reason.setdefault(obstacle.what, {})[node] = obstacle
     ranked = sorted(by_reason.items(), key=lambda item: (-len(item[1]), item[0]))
-    parts = [_counted(what, on, len(found)) for what, on in ranked[:MOST_REASONS]]
-    if len(ranked) > MOST_REASONS:
-        parts.append(f"{len(ranked) - MOST_REASONS} more reasons (-v)")
+    parts = [_counted(what, on, len(found)) for what, on in ranked[:MAX_REASONS]]
+    if len(ranked) > MAX_REASONS:
+        parts.append(f"{len(ranked) - MAX_REASONS} more reasons (-v)")
     return "; ".join(parts)
 
 

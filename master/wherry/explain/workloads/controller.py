@@ -84,12 +84,12 @@ class _Caches:
     def __init__(self, controller: Controller, namespace: str, reader: CachedReader) -> None:
         self._controller = controller
         self._namespace = namespace
-        self._sight = reader
+        self._reader = reader
         self._known: dict[Kind, _Cache] = {}
 
     def __getitem__(self, kind: Kind) -> _Cache:
         if kind not in self._known:
-            found = self._sight.all(kind, view_of(kind), self._namespace)
+            found = self._reader.all(kind, view_of(kind), self._namespace)
             objects = {each.metadata.key: each for each in found}  # type: ignore[attr-defined]  # all have
             indices = {i.name: i.keys_of for i in self._controller.indices if i.kind == kind}
             self._known[kind] = _Cache(objects, indices)

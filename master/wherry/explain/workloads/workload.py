@@ -46,7 +46,7 @@ from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod, Webhooks
 from wherry.explain.workloads.controller import next_step
 
-MOST_CAUSES: Final = 2
+MAX_CAUSES: Final = 2
 """So many pods are explained, each with another cause."""
 _MAX_SORTS: Final = 8
 _FAILED_S: Final = 86_400.0
@@ -93,7 +93,7 @@ def causes(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
     answers.sort(key=lambda each: -SEVERITY.index(each.state))
     # The phases of one crash loop are several sorts, and one cause.
     first = {(each.reason, each.container, each.culprit): each for each in reversed(answers)}
-    return tuple(each for each in answers if each in first.values())[:MOST_CAUSES]
+    return tuple(each for each in answers if each in first.values())[:MAX_CAUSES]
 
 
 def _failed(pods: Sequence[Pod], reader: CachedReader) -> list[Answer]:
@@ -497,7 +497,7 @@ def _running(meta: ObjectMeta, pods: Sequence[Pod], counts: str, reader: CachedR
     because = causes(active, reader)
     if last in failed and last is not None:
         state: State = BROKEN if len(failed) >= JOB_RETRIES and not succeeded else WAITING
-        because = (replace(explain_pod(last, reader), state=state), *because)[:MOST_CAUSES]
+        because = (replace(explain_pod(last, reader), state=state), *because)[:MAX_CAUSES]
     return answer_for(
         JOB,
         meta,

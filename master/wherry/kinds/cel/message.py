@@ -2,7 +2,7 @@
 
 from typing import Final
 
-_MOST_BYTES: Final = 5 * 1024
+_MAX_BYTES: Final = 5 * 1024
 
 
 def has_line_break(text: str) -> bool:
@@ -13,4 +13,4 @@ def has_line_break(text: str) -> bool:
 def as_message(value: object) -> str:
     """Return the value of a `messageExpression`; "" if it cannot be a message."""
     text = value.strip() if isinstance(value, str) else ""
-    return "" if has_line_break(text) or len(text.encode()) > _MOST_BYTES else text
+    return "" if has_line_break(text) or len(text.encode()) > _MAX_BYTES else text

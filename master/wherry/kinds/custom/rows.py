@@ -16,7 +16,7 @@ from wherry.kinds.resource import SCALE, STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.strategy import Object, Strategy
 
-_MOST_REPLICAS: Final = 2**31 - 1
+_MAX_REPLICAS: Final = 2**31 - 1
 _BEFORE_RULES: Final = frozenset(
     f"FieldValue{each}"
     for each in ("Required", "NotSupported", "TooLong", "TooMany", "TypeInvalid")
@@ -116,9 +116,9 @@ class CustomStrategy(Strategy):
                     yield fields.invalid(path, value, "should be a string")
             elif type(value) is not int or value < 0:
                 yield fields.invalid(path, value, "should be a non-negative integer")
-            elif value > _MOST_REPLICAS:
+            elif value > _MAX_REPLICAS:
                 yield fields.invalid(
-                    path, value, f"should be less than or equal to {_MOST_REPLICAS}"
+                    path, value, f"should be less than or equal to {_MAX_REPLICAS}"
                 )
 
 

@@ -95,10 +95,10 @@ def check_ahead(written: Written) -> Iterator[None]:
     wrong: list[Cause] = []
     for step in _steps(written):
         wrong += step
-        if len(wrong) >= fields.MOST:
+        if len(wrong) >= fields.MAX_CAUSES:
             break
         yield
-    checked[key] = wrong[: fields.MOST]
+    checked[key] = wrong[: fields.MAX_CAUSES]
 
 
 def _steps(written: Written) -> Iterator[list[Cause]]:

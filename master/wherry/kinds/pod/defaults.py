@@ -19,7 +19,7 @@ _HOST = re.compile(rf"(?:{_WORD}(?:\.{_WORD})*+|\[[a-fA-F0-9:]++])(?::[0-9]++)?"
 _PATH = re.compile(f"{_PART}(?:/{_PART})*+")
 """An image's name is `[HOST/]PATH[:TAG][@DIGEST]`. Source: the grammar of `distribution/reference`."""
 _IMAGE_ID = re.compile("[a-f0-9]{64}")
-_MOST_PATH = 255
+_MAX_PATH = 255
 
 
 def default_pod(spec: Object) -> None:
@@ -50,7 +50,7 @@ def pull_policy(image: str) -> str:
     first, slash, rest = name.partition("/")
     has_host = slash and (first != first.lower() or first == "localhost" or {".", ":"} & {*first})
     path = rest if has_host and _HOST.fullmatch(first) else name if slash else f"library/{name}"
-    return "Always" if len(path) <= _MOST_PATH and _PATH.fullmatch(path) else "IfNotPresent"
+    return "Always" if len(path) <= _MAX_PATH and _PATH.fullmatch(path) else "IfNotPresent"
 
 
 def _container(container: Object) -> None:

@@ -21,7 +21,7 @@ _SYSCTL_TEXT = (
 )
 _HOST_FIELDS = {"hostNetwork": "hostNetwork", "hostPID": "HostPID", "hostIPC": "HostIPC"}
 """What upstream calls them where it forbids them."""
-_MOST_PROFILE = 4095
+_MAX_PROFILE = 4095
 _NET_SYSCTLS = ("net.",)
 _IPC_SYSCTLS = ("kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue.")
 _POD_CHOICES = Rules(
@@ -139,8 +139,8 @@ def _app_armor(path: str, profile: Object) -> list[Cause]:
     wrong: list[Cause] = []
     if text != text.strip():
         wrong.append(fields.invalid(at, text, "must not be padded with whitespace"))
-    if len(text.encode()) > _MOST_PROFILE:
-        wrong.append(fields.too_long(at, _MOST_PROFILE))
+    if len(text.encode()) > _MAX_PROFILE:
+        wrong.append(fields.too_long(at, _MAX_PROFILE))
     return wrong
 
 

@@ -33,7 +33,7 @@ from wherry.kinds.rules.table import LABEL, QUALIFIED, SUBDOMAIN, TEXT, Rules, T
 
 Object = dict[str, Any]
 _RESTART_POLICIES = ("Always", "OnFailure", "Never")
-_MOST_ACTIVE_DEADLINE = (1 << 31) - 1
+_MAX_ACTIVE_DEADLINE = (1 << 31) - 1
 _DNS_POLICIES = ("ClusterFirstWithHostNet", "ClusterFirst", "Default", "None")
 
 
@@ -178,7 +178,7 @@ def _overhead(path: str, overhead: Object) -> list[Cause]:
 
 
 def _deadline(path: str, seconds: int) -> list[Cause]:
-    return in_range(path, seconds, 1, _MOST_ACTIVE_DEADLINE)
+    return in_range(path, seconds, 1, _MAX_ACTIVE_DEADLINE)
 
 
 _GATES = Rules(

@@ -7,7 +7,7 @@ from wherry.kinds.rules import fields
 
 Object = dict[str, Any]
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-_MOST_SECONDS = (1 << 31) - 1
+_MAX_SECONDS = (1 << 31) - 1
 _FORBIDDEN = (
     "pod updates may not change fields other than `spec.containers[*].image`,"
     "`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only "
@@ -90,8 +90,8 @@ def _active_deadline(new: Object, old: Object) -> list[Cause]:
         return []
     if is_ is None:
         return [fields.invalid(path, is_, "must not update from a positive integer to nil value")]
-    if not 0 <= is_ <= _MOST_SECONDS:
-        return [fields.invalid(path, is_, f"must be between 0 and {_MOST_SECONDS}, inclusive")]
+    if not 0 <= is_ <= _MAX_SECONDS:
+        return [fields.invalid(path, is_, f"must be between 0 and {_MAX_SECONDS}, inclusive")]
     if was is not None and is_ > was:
         return [fields.invalid(path, is_, "must be less than or equal to previous value")]
     return []

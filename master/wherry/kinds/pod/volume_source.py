@@ -71,7 +71,7 @@ _INITIATORS = {
     "eui": re.compile(r"eui.[A-Za-z0-9]{16}$"),
     "naa": re.compile(r"naa.[A-Za-z0-9]{32}$"),
 }
-_MOST_PORTAL = 64
+_MAX_PORTAL = 64
 _LONG_PORTAL = (
     "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if "
     "iscsi.initiatorName is specified."
@@ -147,7 +147,7 @@ def _iscsi(unknown: str, *more: Row) -> Rules:
 def check_portal(path: str, name: str, source: Object) -> list[Cause]:
     """Check that the names of a volume and its iSCSI portal fit into one name. `path` is the volume's."""
     portal = source.get("targetPortal", "")
-    if "initiatorName" not in source or len(f"{name}:{portal}".encode()) <= _MOST_PORTAL:
+    if "initiatorName" not in source or len(f"{name}:{portal}".encode()) <= _MAX_PORTAL:
         return []
     return [fields.invalid(f"{path}.name", name, _LONG_PORTAL)]
 

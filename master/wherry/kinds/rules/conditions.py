@@ -7,8 +7,8 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.strategy import Object
 
 _STATUSES = ("False", "True", "Unknown")
-_MOST_REASON = 1024
-_MOST_MESSAGE = 32 * 1024
+_MAX_REASON = 1024
+_MAX_MESSAGE = 32 * 1024
 _REASON = re.compile(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 _REASON_TEXT = (
     "a condition reason must start with alphabetic character, optionally followed by a string of "
@@ -48,8 +48,8 @@ def _condition(path: str, condition: Object) -> list[Cause]:
     else:
         if not _REASON.fullmatch(reason):
             wrong.append(fields.invalid(at, reason, _REASON_TEXT))
-        if len(reason) > _MOST_REASON:
-            wrong.append(fields.too_long(at, _MOST_REASON))
-    if len(condition.get("message", "")) > _MOST_MESSAGE:
-        wrong.append(fields.too_long(f"{path}.message", _MOST_MESSAGE))
+        if len(reason) > _MAX_REASON:
+            wrong.append(fields.too_long(at, _MAX_REASON))
+    if len(condition.get("message", "")) > _MAX_MESSAGE:
+        wrong.append(fields.too_long(f"{path}.message", _MAX_MESSAGE))
     return wrong

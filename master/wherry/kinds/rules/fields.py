@@ -1,7 +1,7 @@
 """Causes of a refusal, one for each wrong field, with the messages of `util/validation/field`.
 
 A list of a million empty entries takes three bytes an entry, and a cause for each a hundred times
-as much. So `collect` ends the checks after `MOST` causes.
+as much. So `collect` ends the checks after `MAX_CAUSES` causes.
 """
 
 from collections.abc import Callable, Iterable
@@ -13,7 +13,7 @@ import orjson
 from wherry.api.errors import Cause
 
 IMMUTABLE = "field is immutable"
-MOST: Final = 500
+MAX_CAUSES: Final = 500
 """Causes that one answer holds: more than anybody reads."""
 _found: ContextVar[list[Cause] | None] = ContextVar("found", default=None)
 
@@ -23,7 +23,7 @@ class _EnoughError(Exception):
 
 
 def collect(*checks: Callable[[], list[Cause]]) -> list[Cause]:
-    """Return what all checks find, or the first `MOST` causes where there are more."""
+    """Return what all checks find, or the first `MAX_CAUSES` causes where there are more."""
     found: list[Cause] = []
     token = _found.set(found)
     try:
@@ -39,7 +39,7 @@ def _cause(reason: str, message: str, field: str) -> Cause:
     found = _found.get()
     if found is not None:
         found.append(cause)
-        if len(found) >= MOST:
+        if len(found) >= MAX_CAUSES:
             raise _EnoughError
     return cause
 

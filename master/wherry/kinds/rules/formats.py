@@ -23,14 +23,14 @@ PREEMPTION: Final = ("PreemptLowerPriority", "Never")
 NOT_NEGATIVE_TEXT: Final = "must be greater than or equal to 0"
 POSITIVE: Final = "must be greater than 0"
 PORT_RANGE: Final = "must be between 1 and 65535, inclusive"
-_MOST_INT32: Final = (1 << 31) - 1
+_MAX_INT32: Final = (1 << 31) - 1
 IP_TEXT: Final = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
 CIDR_TEXT: Final = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
 MAPPED_IP: Final = "must not be an IPv4-mapped IPv6 address"
 MAPPED_CIDR: Final = "must not have an IPv4-mapped IPv6 address"
-_ID_TEXT: Final = f"must be between 0 and {_MOST_INT32}, inclusive"
+_ID_TEXT: Final = f"must be between 0 and {_MAX_INT32}, inclusive"
 _LEAST_TOKEN_S: Final = 600
-_MOST_TOKEN_S: Final = 1 << 32
+_MAX_TOKEN_S: Final = 1 << 32
 _PATH = re.compile(r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+")
 _PERCENT = re.compile(r"[0-9]+%")
 _LONG: Final = 12
@@ -61,7 +61,7 @@ def check_token_lifetime(path: str, seconds: int) -> list[Cause]:
     """Check for how many seconds a service account's token is asked for."""
     if seconds < _LEAST_TOKEN_S:
         return [fields.invalid(path, seconds, "may not specify a duration less than 10 minutes")]
-    if seconds > _MOST_TOKEN_S:
+    if seconds > _MAX_TOKEN_S:
         return [
             fields.invalid(path, seconds, "may not specify a duration larger than 2^32 seconds")
         ]
@@ -73,7 +73,7 @@ def check_id(path: str, obj: Object, *names_: str) -> list[Cause]:
     return [
         fields.invalid(f"{path}.{name}", obj[name], _ID_TEXT)
         for name in names_
-        if not 0 <= obj.get(name, 0) <= _MOST_INT32
+        if not 0 <= obj.get(name, 0) <= _MAX_INT32
     ]
 
 

@@ -49,7 +49,7 @@ _REMEMBERED = 2048
 """Answers of a rule that are kept: most names of a request were seen a moment ago."""
 _SHORT = 512
 """Longer names are not kept: they would be kept by somebody who wants to fill the memory."""
-ANNOTATIONS_MOST = 256 * 1024
+MAX_ANNOTATIONS = 256 * 1024
 """Bytes of all annotations together."""
 _DOTS_TEXT = "must not contain dots"
 """What is said instead of a name that is good but for its dots."""
@@ -269,8 +269,8 @@ def check_annotations(path: str, annotations: Mapping[str, str]) -> list[Cause]:
     for key, value in annotations.items():
         wrong += [fields.invalid(path, key, text) for text in qualified_name(key.lower())]
         size += len(key.encode()) + len(value.encode())
-    if size > ANNOTATIONS_MOST:
-        wrong.append(fields.too_long(path, ANNOTATIONS_MOST))
+    if size > MAX_ANNOTATIONS:
+        wrong.append(fields.too_long(path, MAX_ANNOTATIONS))
     return wrong
 
 

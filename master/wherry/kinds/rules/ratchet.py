@@ -60,8 +60,8 @@ _LATER: Final = re.compile("|".join(_PATTERNS))
 
 def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[Cause]:
     """Return the causes of an update without those that the checks find in the stored object."""
-    # After `MOST` causes the checks have ended, and the rest of the object was not looked at.
-    if len(causes) >= fields.MOST or not any(map(_is_ratcheted, causes)):
+    # After `MAX_CAUSES` causes the checks have ended, and the rest of the object was not looked at.
+    if len(causes) >= fields.MAX_CAUSES or not any(map(_is_ratcheted, causes)):
         return causes
     stored = {_unordered(cause) for cause in fields.collect(*of_old) if _is_ratcheted(cause)}
     return [cause for cause in causes if _unordered(cause) not in stored]

@@ -19,7 +19,7 @@ from wherry.client.api import Api
 from wherry.scheduler.binding.reservation import PreBindError, Writes
 from wherry.scheduler.cache.assumed import Claimable
 
-_MOST_CALLS: Final = 32
+_MAX_CALLS: Final = 32
 _RETRY_S: Final = 1.0
 
 
@@ -31,7 +31,7 @@ class PreBinder:
         self.writers: dict[str, _Writer] = {}
         self._api = api
         self._claimable = claimable
-        self._calls = asyncio.Semaphore(_MOST_CALLS)
+        self._calls = asyncio.Semaphore(_MAX_CALLS)
         self._waiting: dict[tuple[Kind, str], list[asyncio.Event]] = {}
 
     def begin(self, uid: str, work: Sequence[Writes]) -> None:

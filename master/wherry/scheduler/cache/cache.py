@@ -25,7 +25,7 @@ from wherry.scheduler.views import ContainerImage, Node
 K = TypeVar("K")
 Counts = dict[K, dict[str, int]]
 """How many pods with something in common are on each node, by node name."""
-_MOST_LABELS = 1024
+_MAX_LABELS = 1024
 """Keys of node labels that are indexed at once; pods may name any number."""
 
 
@@ -85,7 +85,7 @@ class Cache:
         """Return the value of a node label for each node that has it, by node name."""
         known = self._domains.get(key)
         if known is None:
-            if len(self._domains) >= _MOST_LABELS:
+            if len(self._domains) >= _MAX_LABELS:
                 for index in (self._domains, self._labelled, self._by_label):
                     index.clear()
             known = self._domains[key] = {

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from wherry.api.errors import WherryError
 from wherry.api.objects import Node
 from wherry.api.objects.resource_claim import (
-    MOST_DEVICES,
+    MAX_DEVICES,
     DeviceClass,
     DeviceRequest,
     DeviceResult,
@@ -36,7 +36,7 @@ _NODE_STEPS: Final = 200
 """Devices that the search may try on each node."""
 _SPARE_STEPS: Final = 20_000
 """Further steps, shared by all nodes."""
-_MOST_REMEMBERED: Final = 64
+_MAX_REMEMBERED: Final = 64
 
 InUse = Mapping[DeviceId, Sequence[DeviceResult]]
 
@@ -117,7 +117,7 @@ class Allocator:
             ]
             free = [pick for pick in suitable if _tolerates(pick) and self._fits(pick, ())]
             count = len(suitable) if every else each.count
-            if 0 < count <= min(len(free), MOST_DEVICES):
+            if 0 < count <= min(len(free), MAX_DEVICES):
                 yield free, count
 
     def _is_selected(self, claim: ResourceClaim, request: ExactRequest, offer: Offer) -> bool:
@@ -137,7 +137,7 @@ class Allocator:
 
     def _evaluate(self, text: str, offer: Offer) -> bool:
         if text not in offer.selected:
-            if len(offer.selected) >= _MOST_REMEMBERED:
+            if len(offer.selected) >= _MAX_REMEMBERED:
                 offer.selected.clear()
             offer.selected[text] = self._selection.selects(text, offer.id.driver, offer.device)
         return offer.selected[text]
@@ -173,7 +173,7 @@ class Allocator:
 
     def _fits(self, pick: Pick, picks: Picks) -> bool:
         own = [other for other in picks if other.claim is pick.claim]
-        if len(own) >= MOST_DEVICES or not _meets_constraints(pick, own):
+        if len(own) >= MAX_DEVICES or not _meets_constraints(pick, own):
             return False
         if pick.request.admin_access:
             return all(other.offer is not pick.offer for other in own)

@@ -23,7 +23,7 @@ from wherry.scheduler.plugins.node_ports import NodePorts
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.plugins.taint_toleration import untolerated
 
-MOST_VALUES: Final = 3
+MAX_VALUES: Final = 3
 """The most values of a label that are listed, to help with a misspelt value."""
 ELSEWHERE: Final = "pod is for another node"
 """The obstacle for a DaemonSet's pod on all nodes but its own."""
@@ -162,8 +162,8 @@ def _values(key: str, cluster: Cluster) -> str:
     values = sorted(set(cluster.domains(key).values()))
     if not values:
         return f"no node has the label {key}"
-    more = ", ..." if len(values) > MOST_VALUES else ""
-    return f"nodes have {key}={', '.join(values[:MOST_VALUES])}{more}"
+    more = ", ..." if len(values) > MAX_VALUES else ""
+    return f"nodes have {key}={', '.join(values[:MAX_VALUES])}{more}"
 
 
 # -- relations to other pods -------------------------------------------------------------

@@ -24,9 +24,9 @@ from wherry.scheduler.framework import Profile
 from wherry.scheduler.plugins.pod_topology_spread import HOSTNAME
 from wherry.scheduler.views import Node
 
-MOST_PROPOSALS: Final = 3
-_MOST_TRIALS: Final = 200
-_MOST_SHAPES: Final = 20
+MAX_PROPOSALS: Final = 3
+_MAX_TRIALS: Final = 200
+_MAX_SHAPES: Final = 20
 _ANOTHER: Final = "another-node"
 
 
@@ -66,13 +66,13 @@ def propose(
             kinds = frozenset(o.what for o in obstacles)
             plans.append((Proposal(tuple(changes.values()), node), kinds))
     proven: dict[frozenset[str], Proposal] = {}
-    for plan, kinds in sorted(plans, key=lambda each: (each[0].cost, each[0].node))[:_MOST_TRIALS]:
+    for plan, kinds in sorted(plans, key=lambda each: (each[0].cost, each[0].node))[:_MAX_TRIALS]:
         if kinds not in proven and _is_enough(plan, pod, cache, profile):
             proven[kinds] = plan
-            if len(proven) == MOST_PROPOSALS:
+            if len(proven) == MAX_PROPOSALS:
                 break
     another = _another_node(pod, cache, profile)
-    return sorted([*proven.values(), *another], key=lambda p: p.cost)[:MOST_PROPOSALS]
+    return sorted([*proven.values(), *another], key=lambda p: p.cost)[:MAX_PROPOSALS]
 
 
 def _is_enough(plan: Proposal, pod: PodInfo, cache: Cache, profile: Profile) -> bool:
@@ -95,7 +95,7 @@ def _another_node(pod: PodInfo, cache: Cache, profile: Profile) -> list[Proposal
     """Propose one more node like one that exists, where the pod would fit on an empty one."""
     shapes: dict[str, Node] = {}
     for info in cache.nodes:
-        if info.node is not None and len(shapes) < _MOST_SHAPES:
+        if info.node is not None and len(shapes) < _MAX_SHAPES:
             fresh = _fresh(info.node)
             shapes.setdefault(
                 repr((fresh.metadata.labels, fresh.spec, info.allocatable)), info.node

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from wherry.api.objects import Node, Pod
 from wherry.api.objects.pod import PodResourceClaim, not_made_for
 from wherry.api.objects.resource_claim import (
-    MOST_CONSUMERS,
+    MAX_CONSUMERS,
     ResourceClaim,
     claim_name,
     resource_claim_keys,
@@ -29,7 +29,7 @@ from wherry.scheduler.plugins.node_affinity import selected_by
 from wherry.scheduler.plugins.normalize import scaled
 
 ELSEWHERE: Final = "resourceclaim not available on the node"
-_MOST_ALTERNATIVES: Final = 8
+_MAX_ALTERNATIVES: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +126,7 @@ def _unusable(pod: Pod, entry: PodResourceClaim, known: Claimable) -> str:
     foreign = not_made_for(meta, "ResourceClaim", claim.metadata)
     if foreign and entry.resource_claim_template_name:
         return foreign
-    if len(claim.status.reserved_for) >= MOST_CONSUMERS and not claim.is_reserved_for(meta.uid):
+    if len(claim.status.reserved_for) >= MAX_CONSUMERS and not claim.is_reserved_for(meta.uid):
         return "resourceclaim in use"
     missing = (
         f"request {request}: device class {each.device_class_name} does not exist"
@@ -142,7 +142,7 @@ def _rank(picks: Picks | str) -> int:
         return 0
     chosen = {(pick.claim.metadata.key, pick.name): pick for pick in picks}
     return sum(
-        _MOST_ALTERNATIVES - list(request.alternatives).index(pick.name)
+        _MAX_ALTERNATIVES - list(request.alternatives).index(pick.name)
         for pick in chosen.values()
         for request in pick.claim.spec.devices.requests
         if pick.name in request.alternatives

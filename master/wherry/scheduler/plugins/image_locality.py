@@ -9,7 +9,7 @@ from wherry.scheduler.cache.node_set import NodeSet, Partition, added, merged
 from wherry.scheduler.framework import MAX_NODE_SCORE, Cluster
 
 LEAST_BYTES: Final = 23 * 1024 * 1024
-MOST_BYTES: Final = 1000 * 1024 * 1024
+MAX_BYTES: Final = 1000 * 1024 * 1024
 """So much of images for each container, and more, is the best score."""
 
 
@@ -61,7 +61,7 @@ def _pulled(pod: PodInfo, cluster: Cluster) -> list[tuple[str, float]]:
 
 
 def _score(size: int, pod: PodInfo) -> int:
-    most = MOST_BYTES * (len(pod.pod.spec.init_containers) + len(pod.pod.spec.containers))
+    most = MAX_BYTES * (len(pod.pod.spec.init_containers) + len(pod.pod.spec.containers))
     return (
         MAX_NODE_SCORE * (min(max(size, LEAST_BYTES), most) - LEAST_BYTES) // (most - LEAST_BYTES)
     )

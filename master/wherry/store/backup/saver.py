@@ -34,7 +34,7 @@ from wherry.store.tools import archive
 log = logging.getLogger(__name__)
 _LOOK_S: Final = 60.0
 """How often the saver checks whether a snapshot is due; the first check waits up to twice as long."""
-_MOST_PAUSE_S: Final = 3600.0  # after failures
+_MAX_PAUSE_S: Final = 3600.0  # after failures
 
 
 class ScheduledSnapshots:
@@ -84,7 +84,7 @@ class ScheduledSnapshots:
         """Save snapshots until cancelled."""
         if not self._schedule.interval_s:
             return
-        backoff = Backoff(self._rng, first_s=_LOOK_S, most_s=_MOST_PAUSE_S)
+        backoff = Backoff(self._rng, first_s=_LOOK_S, most_s=_MAX_PAUSE_S)
         await asyncio.sleep(self._rng.uniform(_LOOK_S, 2 * _LOOK_S))
         while True:
             pause_s = _LOOK_S

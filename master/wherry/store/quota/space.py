@@ -34,7 +34,7 @@ _MIB: Final = 1 << 20
 _MEMORY_PER_BYTE: Final = 5
 """Store and API server together take 2.5 to 3 times the data; the rest is for all else."""
 _LEAST_QUOTA_BYTES: Final = 64 * _MIB
-_MOST_QUOTA_BYTES: Final = 8192 * _MIB  # etcd's suggested maximum
+_MAX_QUOTA_BYTES: Final = 8192 * _MIB  # etcd's suggested maximum
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ def default_quota(memory_bytes: int, first_size_bytes: int) -> Quota:
         first_size_bytes: The data that the member found after an upgrade, a restore or joining.
             It is measured once, so restarts do not raise the quota.
     """
-    share = min(max(memory_bytes // _MEMORY_PER_BYTE, _LEAST_QUOTA_BYTES), _MOST_QUOTA_BYTES)
+    share = min(max(memory_bytes // _MEMORY_PER_BYTE, _LEAST_QUOTA_BYTES), _MAX_QUOTA_BYTES)
     return Quota(max(share, 2 * first_size_bytes))
 
 

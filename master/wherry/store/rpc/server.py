@@ -27,7 +27,7 @@ from wherry.store.rpc.forwarding import lease_answer
 from wherry.store.rpc.net import Connection, Handler, Identity, Listener, Network
 
 log = logging.getLogger(__name__)
-MOST_UNSENT_BYTES: Final = 1 << 20  # then the peer must take some of it first
+MAX_UNSENT_BYTES: Final = 1 << 20  # then the peer must take some of it first
 _LEAST_PROGRESS_S: Final = 0.01
 MAX_OUTSTANDING: Final = 4096  # requests of one connection; then it is not read from
 _STALLED_S: Final = 30.0  # who takes no byte of a snapshot for so long is sent away
@@ -345,7 +345,7 @@ class Push:
         try:
             while (batch := self._watcher.poll()) is not None:
                 self._send(batch)
-                if self._connection.buffered_bytes > MOST_UNSENT_BYTES:
+                if self._connection.buffered_bytes > MAX_UNSENT_BYTES:
                     self._waiting = self._tasks.create_task(self._wait())
                     return
         except CompactedError as error:

@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 _ETH_P_ARP: Final = 0x0806
 _ARPHRD_ETHER: Final = 1
 _BROADCAST: Final = b"\xff" * 6
-_MOST_PACKETS: Final = 1024
+_MAX_PACKETS: Final = 1024
 
 
 class Link(NamedTuple):
@@ -57,7 +57,7 @@ class ArpSocket:
     def receive(self) -> list[Arp]:
         """Return the packets that have arrived."""
         packets = []
-        for _ in range(_MOST_PACKETS):
+        for _ in range(_MAX_PACKETS):
             try:
                 packets.append(parse(self.socket.recv(64)))
             except OSError:

@@ -43,7 +43,7 @@ PERIOD_S: Final = 2.0
 TIMEOUT_S: Final = 4.0
 SILENCE_S: Final = 15.0
 """After so long without a message the link is not connected."""
-MOST_BYTES: Final = 1 << 20
+MAX_BYTES: Final = 1 << 20
 _REDIAL_S: Final = 8.0
 _PAUSE_S: Final = 0.5
 """Between two messages that a listener reads: bounds what a peer can make it do."""
@@ -265,7 +265,7 @@ class Session:
 
     async def _read(self, connection: socket.socket) -> Message | None:
         data = bytearray()
-        while len(data) <= MOST_BYTES:
+        while len(data) <= MAX_BYTES:
             if not (part := await asyncio.get_running_loop().sock_recv(connection, 1 << 16)):
                 break
             data += part
@@ -280,8 +280,8 @@ class Session:
 
 def decode(data: bytes) -> Message | str:
     """Return a peer's message, or in printable words why it is none."""
-    if len(data) > MOST_BYTES:
-        return f"it has more than {MOST_BYTES} bytes"
+    if len(data) > MAX_BYTES:
+        return f"it has more than {MAX_BYTES} bytes"
     try:
         return msgspec.json.decode(data, type=Message)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -29,7 +29,7 @@ OWN_KEY: Final = "cluster.key"
 """In the Secret. The key of a token stands under the id of its link."""
 LOCAL: Final = "local"
 """What a cluster calls itself; no link has this name."""
-MOST_OFFERS: Final = 1000
+MAX_OFFERS: Final = 1000
 FIRST_PORT: Final = 61000
 """The add-on's ports lie above those that Linux gives to clients, and above node ports."""
 _TUNNELS: Final = IPv4Address("198.18.0.0")
@@ -70,7 +70,7 @@ class Offer(View, frozen=True, kw_only=True):
         return f"{self.namespace}/{self.service}", self.protocol, self.port
 
 
-Offers = Annotated[tuple[Offer, ...], Meta(max_length=MOST_OFFERS)]
+Offers = Annotated[tuple[Offer, ...], Meta(max_length=MAX_OFFERS)]
 
 
 class Export(View, frozen=True, kw_only=True):

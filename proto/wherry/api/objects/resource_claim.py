@@ -17,8 +17,8 @@ from wherry.api.objects.view import View
 
 DELETE_PROTECTION: Final = "resource.kubernetes.io/delete-protection"
 """The finalizer of a claim that the scheduler allocates, and the claim controller deallocates."""
-MOST_DEVICES: Final = 32
-MOST_CONSUMERS: Final = 256
+MAX_DEVICES: Final = 32
+MAX_CONSUMERS: Final = 256
 
 
 class Expression(View, frozen=True, kw_only=True):

@@ -22,12 +22,12 @@ from wherry.addons.ingress.table import (
 AUTH_BACKEND: Final = "x-wherry-auth"
 """The header by which `actions.lua` chooses a backend of the frontend `auth`."""
 _HOPS: Final = "x-wherry-hops"
-_MOST_HOPS: Final = 3
+_MAX_HOPS: Final = 3
 _BURST: Final = 5
 """A rate is averaged over so many of its periods."""
 _LONGEST_CREDENTIALS: Final = 512
 """The time that a hash takes grows with the password."""
-_MOST_COOKIES: Final = 4
+_MAX_COOKIES: Final = 4
 _ACME_TOKEN: Final = f"acl acme path -m reg -- {regex(f'^{re.escape(ACME_PATH)}/[A-Za-z0-9_-]+$')}"
 """Only a token: a backend may read `..;/admin` as another path."""
 _NEEDS_LUA: Final = re.compile(r"\$apr1\$|\{SHA\}")
@@ -147,7 +147,7 @@ def _forward_auth(owner: str, forward: ForwardAuth, exempt: str) -> Iterator[str
         names = "|".join(re.escape(each).replace(r"\-", "[-_]") for each in wanted)
         yield f"http-request del-header {word(f'^({names})$')} -m reg if {exempt}"
     yield f"http-request lua.forward_auth{' if' if others else ''}{others}"
-    for name in (f"txn.auth_cookie{n}" for n in range(1, _MOST_COOKIES + 1)):
+    for name in (f"txn.auth_cookie{n}" for n in range(1, _MAX_COOKIES + 1)):
         yield f"http-after-response add-header set-cookie %[var({name})] if {{ var({name}) -m found }}"
     status, challenge = "var(txn.auth_status) -m int", "var(txn.auth_challenge)"
     if forward.signin:
@@ -228,7 +228,7 @@ def servers(action: Action) -> Iterator[str]:
     if action.server_name or action.outside:
         # The name may be one of this HAProxy, and each round would hold two more connections.
         hops = f"req.hdr_val({_HOPS})"
-        yield f"http-request deny status 503 if {{ {hops} ge {_MOST_HOPS} }}"
+        yield f"http-request deny status 503 if {{ {hops} ge {_MAX_HOPS} }}"
         yield f"http-request set-var(txn.hops) {hops} if {{ {hops} ge 0 }}"
         yield f"http-request set-header {_HOPS} '%[var(txn.hops,0),add(1)]'"
     if action.outside:

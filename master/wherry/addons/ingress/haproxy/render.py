@@ -25,12 +25,12 @@ from wherry.addons.ingress.haproxy.backend import (
     servers,
     userlist,
 )
-from wherry.addons.ingress.haproxy.text import MOST_STEPS, digest, regex, word
+from wherry.addons.ingress.haproxy.text import MAX_STEPS, digest, regex, word
 from wherry.addons.ingress.table import (
     ALL,
     HTTPS,
     LONGEST_MS,
-    MOST_HEADER_BYTES,
+    MAX_HEADER_BYTES,
     STATUS_PORT,
     Action,
     Certificate,
@@ -47,7 +47,7 @@ CONFIG: Final = "haproxy.cfg"
 _HEADER_BYTES: Final = 64 << 10
 _STEPS_OF_A_HOST: Final = 50_000
 """The regular expressions of a host share these, as one request may be compared with all of them."""
-_MOST_PROXIES: Final = 4
+_MAX_PROXIES: Final = 4
 """Between a client and HAProxy."""
 _GLOBAL: Final = """\
 global
@@ -132,7 +132,7 @@ def render(table: Table, setup: Setup) -> dict[str, str]:
     proxies = [r for each in table if isinstance(each, TrustedProxies) for r in each.ranges]
     backends = _backend_names(rules)
     header_bytes = max([_HEADER_BYTES, *(action.header_bytes for _, action in backends)])
-    lines = [_GLOBAL, f"  tune.bufsize {min(header_bytes, MOST_HEADER_BYTES)}", _COMMON]
+    lines = [_GLOBAL, f"  tune.bufsize {min(header_bytes, MAX_HEADER_BYTES)}", _COMMON]
     lines += _status(setup)
     for port in (each for each in table if isinstance(each, Port)):
         lines += _frontend(port, setup, proxies)
@@ -225,7 +225,7 @@ def _behind(proxies: Sequence[str]) -> Iterator[str]:
     yield f"http-request set-header X-Forwarded-Port {HTTPS} if {secure} {{ var(txn.scheme) -m str http }}"
     yield f"http-request set-var(txn.scheme) str(https) if {secure}"
     when = "proxy"
-    for sample in (f"req.hdr_ip(x-forwarded-for,-{n + 1})" for n in range(_MOST_PROXIES)):
+    for sample in (f"req.hdr_ip(x-forwarded-for,-{n + 1})" for n in range(_MAX_PROXIES)):
         when += f" {{ {sample} -m found }}"
         yield f"http-request set-src {sample} if {when}"
 
@@ -256,7 +256,7 @@ def _switching(rules: Sequence[Rule], backends: Mapping[tuple[str, Action], str]
     patterns = Counter(each.match.host for each in rules for _ in range(_patterns(each.match)))
     for rule in rules:
         match = rule.match
-        steps = max(1, min(MOST_STEPS, _STEPS_OF_A_HOST // (patterns[match.host] or 1)))
+        steps = max(1, min(MAX_STEPS, _STEPS_OF_A_HOST // (patterns[match.host] or 1)))
         terms: list[tuple[str, tuple[str, ...]]] = [("", (each,)) for each in _tests(match, steps)]
         if match.except_hosts:
             terms.append(("!", tuple(_host(each, one_label=False) for each in match.except_hosts)))

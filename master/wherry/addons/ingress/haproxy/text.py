@@ -7,7 +7,7 @@ from typing import Final
 from wherry.addons.ingress.pattern import LONGEST_SUBJECT
 from wherry.addons.ingress.variables import VARIABLE
 
-MOST_STEPS: Final = 10_000
+MAX_STEPS: Final = 10_000
 """How often PCRE2 may branch in one match. An ordinary expression takes a few steps for each byte."""
 _SAMPLES: Final = {
     "scheme": "var(txn.scheme)",
@@ -43,7 +43,7 @@ def template(text: str) -> str:
     return word(VARIABLE.sub(sample, text.replace("%", "%%")))
 
 
-def regex(pattern: str, steps: int = MOST_STEPS) -> str:
+def regex(pattern: str, steps: int = MAX_STEPS) -> str:
     """Return an anchored regular expression that gives up after so many steps, or on a long text.
 
     HAProxy serves nobody else during a match, and its watchdog ends it after two seconds.

@@ -46,7 +46,7 @@ _MATCHES: Final[dict[str, Json]] = {
 _LOOK_S: Final = 30.0
 _REPEAT_S: Final = 1800.0
 """Events expire after an hour."""
-_MOST_EVENTS: Final = 50
+_MAX_EVENTS: Final = 50
 
 
 class BindingController:
@@ -116,7 +116,7 @@ class MissingSidecarController:
         pods = await env.fetch_objects(kinds.POD, key, labels="!wherry.io/sidecar")
         events = [event for pod in pods for event in _missing(pod)]
         recent = {uid: at for uid, at in before.items() if 0 <= env.now - at < _REPEAT_S}
-        new = [event for event in events if event.ref["uid"] not in recent][:_MOST_EVENTS]
+        new = [event for event in events if event.ref["uid"] not in recent][:_MAX_EVENTS]
         self._told_at[key] = recent | {event.ref["uid"]: env.now for event in new}
         return Result(new, again_s=_LOOK_S)
 

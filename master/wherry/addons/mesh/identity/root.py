@@ -34,7 +34,7 @@ LEAF_S: Final = 3 * DAY_S
 BACKDATE_S: Final = 240
 """For nodes whose clocks are behind; Kubernetes allows less than five minutes."""
 _ROOT_BACKDATE_S: Final = DAY_S
-_MOST_RETIRED: Final = 4
+_MAX_RETIRED: Final = 4
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -93,7 +93,7 @@ def create_root(now: float, old: Root | None = None) -> Root:
     new = Root(_sign(builder, name, key), pem)
     if old is None or not old.begins_at <= now < old.ends_at:
         return new
-    retired = x509.load_pem_x509_certificates(old.bundle.encode())[:_MOST_RETIRED]
+    retired = x509.load_pem_x509_certificates(old.bundle.encode())[:_MAX_RETIRED]
     cross = _sign(builder, retired[0].subject, _private(old.key))
     return replace(new, cross=cross, retired=b"".join(map(_pem, retired)))
 

@@ -36,7 +36,7 @@ _PAUSE_S: Final = 10.0
 _KEYS_S: Final = 3600.0
 _LEEWAY_S: Final = 300.0
 """How far the provider's clock may be ahead."""
-_MOST_BYTES: Final = 1 << 20
+_MAX_BYTES: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,8 +183,8 @@ async def fetch(context: ssl.SSLContext, url: str) -> bytes:
     async with aclosing(answer.body()) as pieces:
         async for piece in pieces:
             body += piece
-            if len(body) > _MOST_BYTES:
-                raise UnavailableError(f"{url}: more than {_MOST_BYTES} bytes")
+            if len(body) > _MAX_BYTES:
+                raise UnavailableError(f"{url}: more than {_MAX_BYTES} bytes")
     if answer.status != 200:
         raise UnavailableError(f"{url}: status {answer.status}")
     return body

@@ -6,7 +6,7 @@ from typing import Final, Generic, TypeVar
 from wherry.apiserver.verbs import Attributes, User
 
 T = TypeVar("T")
-_MOST_ANSWERS: Final = 4096
+_MAX_ANSWERS: Final = 4096
 _LONGEST_QUESTION: Final = 4096
 
 
@@ -33,7 +33,7 @@ class Memo(Generic[T]):
         answer = self._answers.get(question)
         if answer is None:
             answer = self._compute(user, asked)
-            if len(self._answers) >= _MOST_ANSWERS:
+            if len(self._answers) >= _MAX_ANSWERS:
                 self._answers.clear()
             if len(repr(question)) <= _LONGEST_QUESTION:  # an access review may hold megabytes
                 self._answers[question] = answer

@@ -22,7 +22,7 @@ from wherry.apiserver.verbs import Attributes
 from wherry.kinds.catalogue import BUILT_IN
 
 Object = dict[str, Any]
-_MOST_LINES: Final = 100
+_MAX_LINES: Final = 100
 
 
 class PrivilegeEscalation(Plugin):
@@ -48,7 +48,7 @@ class PrivilegeEscalation(Plugin):
             return
         role = new if ref is None else await _role(view, kind, request.namespace, name)
         held = view.authorizer.held(attempt.user, request.namespace)
-        if lines := sorted(set(islice(_lines(uncovered(rules_of(role), held)), _MOST_LINES))):
+        if lines := sorted(set(islice(_lines(uncovered(rules_of(role), held)), _MAX_LINES))):
             who = f'user "{attempt.user.name}" (groups={quoted(attempt.user.groups)})'
             why = f"{who} is attempting to grant RBAC permissions not currently held:"
             raise attempt.forbidden("\n".join((why, *lines)))
@@ -74,7 +74,7 @@ async def _role(view: View, kind: kinds.Kind, namespace: str, name: str) -> Obje
 def _lines(missing: Iterable[Rule]) -> Iterator[str]:
     """Yield a line for each resource, name and path, as upstream's `CompactString`."""
     for rule in missing:
-        verbs = f"Verbs:{quoted(rule.verbs[:_MOST_LINES])}"
+        verbs = f"Verbs:{quoted(rule.verbs[:_MAX_LINES])}"
         fields = {
             "APIGroups": rule.api_groups,
             "Resources": rule.resources,

@@ -40,7 +40,7 @@ _POD_AT: Final[dict[Kind, tuple[str, ...]]] = {
 _LABELS: Final = frozenset(
     PREFIX + mode + end for mode in Policy._fields for end in ("", "-version")
 )
-_MOST_PODS: Final = 3000
+_MAX_PODS: Final = 3000
 """How many existing pods a namespace's new level is tried on."""
 
 
@@ -135,14 +135,14 @@ class PodSecurity(Plugin):
         await view.catch_up()
         entries = list(view.within(_POD, namespace))
         by_reasons: dict[str, list[str]] = {}
-        for entry in entries[:_MOST_PODS]:
+        for entry in entries[:_MAX_PODS]:
             pod = orjson.loads(entry.object)
             if not self._has_exempt_runtime(pod) and (reasons := standard.violations(pod)):
                 by_reasons.setdefault(", ".join(reasons), []).append(pod["metadata"]["name"])
             await asyncio.sleep(0)  # other requests go on
         level = "new PodSecurity enforce level"
-        if len(entries) > _MOST_PODS:
-            counts = f"{_MOST_PODS} of {len(entries)}"
+        if len(entries) > _MAX_PODS:
+            counts = f"{_MAX_PODS} of {len(entries)}"
             attempt.request.advise(f"{level} only checked against the first {counts} existing pods")
         if by_reasons:
             attempt.request.advise(

@@ -9,7 +9,7 @@ from wherry.api.errors import Cause, StatusError, UnavailableError
 from wherry.kinds.schema import scalar
 
 GROUP: Final = "admission.k8s.io"
-_MOST_WARNED: Final = 4096
+_MAX_WARNED: Final = 4096
 _CUT_WARNING: Final = 256
 
 
@@ -54,9 +54,9 @@ class Response(msgspec.Struct, rename="camel"):
     def bounded_warnings(self) -> list[str]:
         """Return the warnings, cut so that clients accept the headers."""
         warnings = [text for text in self.warnings or () if text]
-        if sum(map(len, warnings)) <= _MOST_WARNED:
+        if sum(map(len, warnings)) <= _MAX_WARNED:
             return warnings
-        return [text[:_CUT_WARNING] for text in warnings[: _MOST_WARNED // _CUT_WARNING]]
+        return [text[:_CUT_WARNING] for text in warnings[: _MAX_WARNED // _CUT_WARNING]]
 
 
 class _Review(msgspec.Struct, rename="camel"):

@@ -38,7 +38,7 @@ _SEVERAL = (
     "support."
 )
 _RETRY_S = 10
-_MOST_DISRUPTED = 2000
+_MAX_DISRUPTED = 2000
 """Evictions that the controller has not confirmed yet."""
 
 
@@ -99,7 +99,7 @@ def spent(budget: Object, pod: Object, *, now: float) -> Object:
         raise _refused(text, retry_after_s=_RETRY_S)
     if left < 0:
         raise _forbidden(name, "pdb disruptions allowed is negative")
-    if len(disrupted) > _MOST_DISRUPTED:
+    if len(disrupted) > _MAX_DISRUPTED:
         why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
         raise _forbidden(name, why)
     if left == 0:

@@ -6,7 +6,7 @@
 
 The client's request is sent over that connection, without the headers that were meant for the API
 server. Each request gets a connection of its own. Request bodies are complete before they are
-forwarded, and together hold at most `_MOST_HELD` bytes. Answers are passed on at the client's pace.
+forwarded, and together hold at most `_MAX_HELD` bytes. Answers are passed on at the client's pace.
 """
 
 import ssl
@@ -45,7 +45,7 @@ from wherry.apiserver.verbs import ApiRequest, Attributes, Verbs
 from wherry.http.client import Answer, exchange
 from wherry.http.message import Reply, Request, Response, Stream, Tunnel, Upgrade
 
-_MOST_HELD = 64 << 20
+_MAX_HELD = 64 << 20
 _NO_BODY = (204, 304)
 _ENCODING = "content-encoding"
 
@@ -94,7 +94,7 @@ class Proxies:
     @contextmanager
     def _hold(self, size: int) -> Iterator[None]:
         """Account for the body of a request while it is kept."""
-        if size and self._held + size > _MOST_HELD:
+        if size and self._held + size > _MAX_HELD:
             raise TooManyRequestsError("too many requests, please try again later", retry_after_s=1)
         self._held += size
         try:

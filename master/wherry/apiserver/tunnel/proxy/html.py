@@ -2,7 +2,7 @@
 
 A page at `/` may say `href="/style.css"`. Only values of attributes that hold URLs change, in tags
 as they arrive; everything else passes byte for byte, comments, scripts and styles included. A tag
-longer than `_MOST_TAG` is not changed, so that no page, however it is made, costs more than a few
+longer than `_MAX_TAG` is not changed, so that no page, however it is made, costs more than a few
 looks at each byte.
 
 Source of the attributes: apimachinery `util/proxy`'s `atomsToAttrs`. Upstream parses and writes
@@ -58,7 +58,7 @@ _END_OF = {
 }
 """What ends the elements whose text holds no tags."""
 _LONGEST_END = len("</textarea>")
-_MOST_TAG = 8 * 1024
+_MAX_TAG = 8 * 1024
 _INFLATED = 256 * 1024
 _ENCODINGS = ("", "identity", "gzip")
 
@@ -126,7 +126,7 @@ class Page:
             pass_on(begun.start() if begun else len(text))
             if begun is None or (len(text) - at < len(_COMMENT) and not final):
                 break
-            tag = _TAG.match(text, at, at + _MOST_TAG)
+            tag = _TAG.match(text, at, at + _MAX_TAG)
             if text.startswith(_COMMENT, at):
                 self._until = _END_OF_COMMENT
             elif tag is not None:
@@ -135,8 +135,8 @@ class Page:
                 self._until = _END_OF.get(tag[1].lower())
             elif _OTHER.match(text, at):
                 pass_on(at + 1)
-            elif final or len(text) - at >= _MOST_TAG:
-                pass_on(min(at + _MOST_TAG, len(text)))
+            elif final or len(text) - at >= _MAX_TAG:
+                pass_on(min(at + _MAX_TAG, len(text)))
             else:
                 break
         self._held = text[at:]

@@ -23,7 +23,7 @@ from wherry.api.objects import (
 
 _SCHEMES = ("", "http", "https")
 _NUMBER = re.compile(r"[+-]?[0-9]{1,18}")
-_MOST_PORT = 65535
+_MAX_PORT = 65535
 
 
 class Asked(msgspec.Struct, frozen=True):
@@ -175,7 +175,7 @@ def port_number(text: str) -> int:
     """
     if not text.isascii() or not text.isdecimal():
         raise unreachable(f"dial tcp: lookup tcp/{text}: unknown port")
-    if len(text) > len(str(_MOST_PORT)) or not 0 < int(text) <= _MOST_PORT:
+    if len(text) > len(str(_MAX_PORT)) or not 0 < int(text) <= _MAX_PORT:
         raise unreachable(f"dial tcp: address {text}: invalid port")
     return int(text)
 
