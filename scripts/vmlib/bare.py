@@ -140,12 +140,10 @@ def start(
     image.script(layout.log("prepare"), "prepare", tree(release), work, _debs(release))
     network.create(layout)
     machine = Machine(layout, guest, bringup.accelerator(), cpus=1)
-    machine.switch_on()
     serve(layout, served)
     cluster.start_registry(layout, print)
     cluster.start_dns(layout)
-    machine.wait_until_up()
-    machine.attempt("systemctl", "is-system-running", "--wait")
+    machine.boot(print, Machine.wait_for_systemd)
     return machine
 
 

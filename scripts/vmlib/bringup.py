@@ -82,7 +82,7 @@ def prepare(layout: Layout, steps: Steps) -> None:
         with state.exclusive("machine-boot"):
             if not (image / qemu.MEMORY).exists():
                 with steps.step("boot one machine and keep its memory (once for each disk)"):
-                    _boot_once(image)
+                    _boot_once(image, steps)
     _lay_out(layout, image)
     # An emulated processor is slow at compiling, and all machines have Debian's Python.
     packages = [str(ROOT / part) for part in ("proto", "master", "node", "overlay")]
@@ -99,16 +99,14 @@ def _lay_out(layout: Layout, image: Path) -> None:
     network.create(layout)
 
 
-def _boot_once(image: Path) -> None:
+def _boot_once(image: Path, steps: Steps) -> None:
     """Boot a machine as far as its login, and add it to the image: later ones go on from there."""
     layout = Layout("boot-once")
     teardown.destroy(layout)  # of a run that was killed
     try:
         _lay_out(layout, image)
         one = machine(layout, MASTER)
-        one.switch_on()
-        one.wait_until_up()
-        one.attempt("systemctl", "is-system-running", "--wait")
+        one.boot(steps.note, Machine.wait_for_systemd)
         one.save(image)
     finally:
         teardown.destroy(layout)
@@ -121,12 +119,8 @@ def boot(layout: Layout, guests: Sequence[Guest], steps: Steps) -> None:
         LabError: one does not come up.
     """
     machines = [machine(layout, guest) for guest in guests]
-    with steps.step(f"boot {_names(guests)}"):
-        for one in machines:
-            one.switch_on()
-        _each(machines, Machine.wait_until_up)
-    with steps.step("names, addresses, and the project as it is now"):
-        _each(machines, lambda one: _equip(one))
+    with steps.step(f"boot {_names(guests)}; names, addresses, and the project as it is now"):
+        _each(machines, lambda one: one.boot(steps.note, _equip))
 
 
 def join(layout: Layout, guests: Sequence[Guest], steps: Steps, *, outside: bool) -> None:

@@ -5,8 +5,7 @@ import shlex
 import shutil
 import signal
 import subprocess
-from collections.abc import Mapping
-from functools import partial
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +32,10 @@ _CACHES: Final = ("*_cache", ".hypothesis")
 _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 
 
+class KernelPanicError(LabError):
+    """A machine's kernel has panicked; the details hold the end of its console."""
+
+
 class Machine:
     """A machine and its disk; `how` decides whether its processors are real."""
 
@@ -46,34 +49,72 @@ class Machine:
 
     # --- power --------------------------------------------------------------
 
-    def switch_on(self) -> None:
-        """Start it. A new one gets an empty layer over the image's disk, and its memory if it has any.
+    def boot(
+        self, warn: Callable[[str], None], set_up: Callable[["Machine"], object] = str
+    ) -> None:
+        """Start a new machine, wait until root can log in, and call `set_up`.
+
+        If its kernel panics meanwhile, `warn` is told, and the machine starts over once: with an
+        empty layer over the image's disk, and without the image's memory.
+
+        Raises:
+            LabError: it does not come up, or panics again.
+        """
+        network.plug(self._layout, self.guest)
+        try:
+            self._boot_new(set_up, resume=(self._layout.image / qemu.MEMORY).exists())
+        except KernelPanicError as panic:
+            self.pull_the_plug()
+            console = self._layout.console(self.guest)
+            kept = console.rename(console.with_suffix(".panic"))
+            warn(f"{panic.what}; booting it anew without the kept memory (its console: {kept})")
+            self._boot_new(set_up, resume=False)
+
+    def _boot_new(self, set_up: Callable[["Machine"], object], *, resume: bool) -> None:
+        kind, base = ("qcow2", BOOTED_DISK) if resume else ("raw", DISK)
+        layer = ["-f", "qcow2", "-F", kind, "-b", str(self._layout.image / base)]
+        run(["qemu-img", "create", "-q", *layer, str(self._layout.disk(self.guest))])
+        self.switch_on(resume=resume)
+        self.wait_until_up()
+        set_up(self)
+
+    def switch_on(self, *, resume: bool = False) -> None:
+        """Start it from its disk; with `resume`, from the image's memory.
 
         Raises:
             LabError: QEMU ended at once.
         """
-        disk, image = self._layout.disk(self.guest), self._layout.image
-        resume = not disk.exists() and (image / qemu.MEMORY).exists()
-        if not disk.exists():
-            network.plug(self._layout, self.guest)
-            kind, base = ("qcow2", BOOTED_DISK) if resume else ("raw", DISK)
-            create = [
-                "qemu-img",
-                "create",
-                "-q",
-                "-f",
-                "qcow2",
-                "-F",
-                kind,
-                "-b",
-                str(image / base),
-            ]
-            run([*create, str(disk)])
-        self._layout.log(self.guest.name).parent.mkdir(parents=True, exist_ok=True)
         self._programs.start(
             self.guest.name,
             qemu.command(self._layout, self.guest, self._how, self._cpus, resume=resume),
         )
+
+    def check_kernel(self) -> None:
+        """Look for a kernel panic on its console.
+
+        Raises:
+            KernelPanicError: there is one.
+        """
+        console = self._layout.console(self.guest)
+        with contextlib.suppress(FileNotFoundError):
+            if reason := qemu.panic(console.read_text(errors="replace")):
+                raise KernelPanicError(
+                    f"the kernel of {self.guest.name} panicked: {reason}", details=tail(console)
+                )
+
+    def _check_running(self) -> None:
+        with self._blaming_a_panic():
+            self._programs.check(self.guest.name)
+        self.check_kernel()
+
+    @contextlib.contextmanager
+    def _blaming_a_panic(self) -> Iterator[None]:
+        """Report the kernel's panic instead of the failure that it caused."""
+        try:
+            yield
+        except LabError:
+            self.check_kernel()
+            raise
 
     def save(self, image: Path) -> None:
         """Add its disk and its memory to the image that it was made from, and switch it off.
@@ -84,6 +125,9 @@ class Machine:
         self.disconnect()
         monitor = self._layout.monitor(self.guest)
         memory = image / f"{qemu.MEMORY}.new"
+        # Paused first: QEMU before 9.0 can miss pages that an emulated processor writes during a
+        # migration, and every machine that resumes from that memory has a damaged kernel.
+        ask(monitor, "stop", timeout_s=SAVE_S)
         said = ask(monitor, f'migrate "exec:cat > {memory}"', timeout_s=SAVE_S)
         state = ask(monitor, "info migrate", timeout_s=SAVE_S)
         if "status: completed" not in state:
@@ -124,9 +168,18 @@ class Machine:
             f"the start of {self.guest.name}",
             timeout_s=BOOT_S,
             interval_s=1,
-            alive=partial(self._programs.check, self.guest.name),
+            alive=self._check_running,
             details=lambda: tail(self._layout.console(self.guest)),
         )
+
+    def wait_for_systemd(self) -> None:
+        """Wait until systemd has started all units, or given them up.
+
+        Raises:
+            KernelPanicError: the kernel panicked meanwhile.
+        """
+        self.attempt("systemctl", "is-system-running", "--wait")
+        self.check_kernel()
 
     def reboot(self) -> None:
         """Have systemd reboot it, and wait until it is back.
@@ -156,7 +209,8 @@ class Machine:
             LabError: it failed, or the machine does not answer.
         """
         self._connect()
-        return run(self.ssh(*command), stdin=stdin, timeout_s=timeout_s)
+        with self._blaming_a_panic():
+            return run(self.ssh(*command), stdin=stdin, timeout_s=timeout_s)
 
     def attempt(
         self, *command: str, stdin: str | None = None, timeout_s: float = CALL_S
@@ -238,7 +292,8 @@ class Machine:
 
     def _logged(self, *command: str, stdin: int | None = None) -> None:
         log = self._layout.log(f"{self.guest.name}-provision")
-        run_logged(self.ssh(*command), log, timeout_s=PROVISION_S, stdin=stdin)
+        with self._blaming_a_panic():
+            run_logged(self.ssh(*command), log, timeout_s=PROVISION_S, stdin=stdin)
 
     # --- one connection for all commands: an emulated key exchange takes seconds ----
 
@@ -257,9 +312,11 @@ class Machine:
         self._programs.start(self._connection, [*command[:at], *keep, *command[at:]])
         with contextlib.suppress(LabError):
             until(self._connected, "the connection", timeout_s=CONNECT_S, alive=self._still_trying)
+        self.check_kernel()
 
     def _connected(self) -> bool:
         return self._control.is_socket()
 
     def _still_trying(self) -> None:
+        self.check_kernel()
         self._programs.check(self._connection)

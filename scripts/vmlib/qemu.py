@@ -6,6 +6,7 @@ trusts (it would take one that traps on every read), no work against side channe
 processor does not have, and page tables of four levels instead of five.
 """
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -15,7 +16,7 @@ from vmlib.layout import Guest, Layout
 MEMORY_MB: Final = 1536
 """As in the Vagrantfile."""
 
-MEMORY: Final = "booted.memory"
+MEMORY: Final = "paused.memory"
 """The file of an image that holds the memory of a machine that has booted."""
 
 _KERNEL: Final = "root=/dev/vda rw console=ttyS0 net.ifnames=0 biosdevname=0"
@@ -76,6 +77,10 @@ def command(
         *("-append", f"{_KERNEL} {how.kernel}".strip()),
         *("-drive", f"file={layout.disk(guest)},if=virtio,cache=unsafe,discard=unmap"),
         *("-device", "virtio-rng-pci"),
+        # A kernel that panics ends QEMU, and with it every ssh command that waits for the machine.
+        *("-device", "pvpanic-pci"),
+        # The kept memory is that of a paused machine; one that resumes from it is to run.
+        *("-global", "migration.store-global-state=off"),
         *("-netdev", nat, "-device", "virtio-net-pci,netdev=nat,mac=52:54:00:12:34:56"),
         *("-netdev", f"tap,id=lan,ifname={tap(guest)},script=no,downscript=no"),
         *("-device", f"virtio-net-pci,netdev=lan,mac={mac(guest)}"),
@@ -83,6 +88,12 @@ def command(
         *("-device", "vmgenid,guid=auto"),
         *(("-incoming", f"exec:cat {layout.image / MEMORY}") if resume else ()),
     ]
+
+
+def panic(console: str) -> str | None:
+    """Return the reason of the kernel panic in a console's text, None if there is none."""
+    found = re.search(r"Kernel panic - not syncing: ([^\r\n]+)[\r\n]", console)
+    return found[1] if found else None
 
 
 def mac(guest: Guest) -> str:
