@@ -57,6 +57,7 @@ class Instance:
 def pod(name: str, node: str, dns_policy: str) -> dict[str, Any]:
     """A pod that serves the name of its node on port 80."""
     say = "echo $NODE > /usr/share/nginx/html/index.html; exec nginx -g 'daemon off;'"
+    hook = {"exec": {"command": ["sh", "-c", "echo stopped in order > /data/hook"]}}
     return {
         "apiVersion": "v1",
         "kind": "Pod",
@@ -64,7 +65,7 @@ def pod(name: str, node: str, dns_policy: str) -> dict[str, Any]:
         "spec": {
             "nodeSelector": {"kubernetes.io/hostname": node},
             "dnsPolicy": dns_policy,
-            "terminationGracePeriodSeconds": 5,
+            "terminationGracePeriodSeconds": 30,
             "containers": [
                 {
                     "name": "web",
@@ -72,6 +73,7 @@ def pod(name: str, node: str, dns_policy: str) -> dict[str, Any]:
                     "command": ["sh", "-c", say],
                     "env": [{"name": "NODE", "value": node}],
                     "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 5},
+                    "lifecycle": {"preStop": hook},
                     "volumeMounts": [{"name": "data", "mountPath": "/data"}],
                 }
             ],
@@ -192,13 +194,16 @@ def everything_works_behind_a_firewall(on: Cluster, machine: Machine) -> None:
 
 
 def pods_survive_a_reboot(on: Cluster, machine: Machine) -> None:
-    """After `systemctl reboot` the node is Ready by itself, with the same pods, restarted."""
+    """After `systemctl reboot` the node is Ready by itself, with the same pods, restarted.
+
+    Their preStop hooks have run.
+    """
     before, name = instances(on), f"web-{machine.guest.name}"
-    inside(on, name, "sh", "-c", "echo kept > /data/file")
+    inside(on, name, "sh", "-c", "echo kept > /data/file; : > /data/hook")
     machine.reboot()
     _back(on, machine, before)
-    kept = inside(on, name, "cat", "/data/file")
-    _check(kept == "kept\n", f"the emptyDir of {name} holds {kept!r}")
+    kept = inside(on, name, "cat", "/data/file", "/data/hook")
+    _check(kept == "kept\nstopped in order\n", f"the emptyDir of {name} holds {kept!r}")
 
 
 def pods_survive_a_power_loss(on: Cluster, machine: Machine) -> None:

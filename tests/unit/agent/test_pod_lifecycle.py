@@ -336,7 +336,7 @@ class Logind:
 
     locked = shutting_down = False
 
-    async def most_delay_s(self) -> float:
+    async def raise_delay(self, wanted_s: float) -> float:
         return 60
 
     @contextlib.asynccontextmanager
@@ -379,6 +379,38 @@ def test_a_shutdown_waits_for_ordinary_then_critical_pods(total, critical, story
             )
             logind.shutting_down = False
             await until(lambda: logind.locked and ready(bench.api.objects(NODE)[0]), within_s=15)
+            task.cancel()
+
+    play(scenario, runtime=Stubborn)
+
+
+def test_a_reboot_stops_the_containers_in_order_and_keeps_the_pods() -> None:
+    async def scenario(bench: Bench) -> None:
+        logind = Logind()
+        shutdown = GracefulShutdown(ShutdownFlags(reboot_grace_period="30s"), bench.agent, logind)
+        async with asyncio.TaskGroup() as tasks:
+            task = tasks.create_task(shutdown.run())
+            await bench.create("logs", containers=[one("logs")], priority=2_000_001_000)
+            sidecar = one("proxy", restartPolicy="Always")
+            await bench.create("p", containers=[one("web")], initContainers=[sidecar])
+            await bench.create("quick", containers=[one("quick")], terminationGracePeriodSeconds=3)
+            await until(lambda: all(map(ready, bench.api.objects(POD))), within_s=60)
+
+            logind.shutting_down = True
+            await until(lambda: not logind.locked, within_s=60)
+            assert sorted(bench.runtime.story()) == [
+                (0, "quick", 3),
+                (0, "web", 20),
+                (20, "logs", 10),
+                (20, "proxy", 2),
+            ]
+            await asyncio.sleep(120)
+            for pod in bench.api.objects(POD):
+                assert (pod["status"]["phase"], ready(pod)) == ("Running", False)
+
+            logind.shutting_down = False  # the shutdown is cancelled
+            await until(lambda: all(map(ready, bench.api.objects(POD))), within_s=60)
+            assert (await bench.pod("p"))["status"]["containerStatuses"][0]["restartCount"] == 1
             task.cancel()
 
     play(scenario, runtime=Stubborn)

@@ -29,6 +29,7 @@ from wherry.agent.pod.lifecycle.plan import (
     Snapshot,
     StartContainer,
     StopSandbox,
+    Suspension,
 )
 from wherry.agent.pod.lifecycle.state import ending, ends_sooner, only_status, other_images
 from wherry.agent.pod.lifecycle.sync import sync_pod
@@ -77,6 +78,7 @@ class PodWorker:
         self._interrupt = asyncio.Event()
         self._failures = Failures(node.clock)
         self._rejection: Rejection | None = None
+        self._suspension: Suspension | None = None
         self._stopped: set[str] = set()
         self._events = PodEvents(ref, node.event)
         self._resizer = Resizer(node, self._events, self._failures)
@@ -89,6 +91,7 @@ class PodWorker:
         self._reporter = PodReporter(ref, node, self._prober, self.wake)
         self.runtime = RuntimePod(ref)
         self.released = asyncio.Event()  # the pod has stopped, and the plugins have released it
+        self.suspended = asyncio.Event()  # no container has run since `suspend`
         self._removed = False
         self.cache = RuntimeCache(node.runtime, ref)
 
@@ -135,6 +138,18 @@ class PodWorker:
             self._rejection = rejection
             self._interrupt.set()
             self.wake()
+
+    def suspend(self, grace_s: float) -> None:
+        """Stop the containers as a deletion does, and start none until `resume`."""
+        self._suspension = Suspension(self._node.clock.now(), grace_s)
+        self._interrupt.set()
+        self.wake()
+
+    def resume(self) -> None:
+        """Restart the containers, as far as the pod's restartPolicy allows."""
+        self._suspension = None
+        self.suspended.clear()
+        self.wake()
 
     def wake(self) -> None:
         """Make the worker run another pass soon."""
@@ -197,6 +212,8 @@ class PodWorker:
                 for plugin in reversed(self._node.plugins):
                     await plugin.release(self.ref)
                 self.released.set()
+            if snapshot.suspension is not None and not alive(snapshot.runtime):
+                self.suspended.set()
             if snapshot.pod is not None:
                 await self._reporter.report(snapshot, snapshot.pod, plan)
             elif plan.settled:
@@ -223,9 +240,10 @@ class PodWorker:
                 self._events.pod("Normal", why.reason, why.message)
         if pod is not None:
             pod_ip, running = self._pod_ip(pod), alive(self.runtime)
-            self._prober.reconcile(self._tasks, pod, self.runtime, pod_ip, stop=why is not None)
+            stop = why is not None or snapshot.suspension is not None
+            self._prober.reconcile(self._tasks, pod, self.runtime, pod_ip, stop=stop)
             self._containers.keep_pre_stops({record.id for record in running})
-            for record in running if why is not None else ():  # of sidecars too, before their turn
+            for record in running if stop else ():  # of sidecars too, before their turn
                 self._containers.begin_pre_stop(pod, record.name, record.id, pod_ip)
         if why or snapshot.unhealthy or snapshot.started != self._prober.started:
             snapshot = self._snapshot()
@@ -245,6 +263,7 @@ class PodWorker:
             rejection=self._rejection,
             last_seen=self._last_seen,
             ending_since=self._ending_since,
+            suspension=self._suspension,
             applied=dict(self._resizer.applied),
             size=self._node.settings.allocatable,
             others=self._resizer.others(self._pod, self.runtime),

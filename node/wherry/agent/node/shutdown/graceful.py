@@ -1,8 +1,12 @@
 """Stops the node's pods when the machine shuts down: ordinary ones first, then critical ones.
 
 With a grace period of 30 s, of which 10 s are for critical pods, a web server has up to 20 s, and the
-log collector beside it up to 10 s after that. The pods become Failed, so that their controllers
-replace them at once, and not after the five minutes that they tolerate a NotReady node.
+log collector beside it up to 10 s after that. Two flags choose what becomes of the pods:
+
+    --shutdown-grace-period   Failed, as under the kubelet: their controllers replace them at once,
+                              and not after the five minutes that they tolerate a NotReady node
+    --reboot-grace-period     only their containers stop, and start again after the boot, in the
+                              same pods with the same emptyDir volumes
 """
 
 import asyncio
@@ -19,11 +23,14 @@ from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S
 from wherry.agent.spec.views import Pod
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
+from wherry.process.flags import Flag
 
 log = logging.getLogger(__name__)
 RETRY_S: Final = 30.0
 REPORT_S: Final = 1.0
 """The time for the last statuses to reach an API server; else they are written after the reboot."""
+SPARE_S: Final = 5.0
+"""What logind is to wait beyond the grace period, for `LEAST_GRACE_S` and `REPORT_S`."""
 _MESSAGE: Final = "Pod was terminated in response to imminent node shutdown."
 
 
@@ -35,21 +42,31 @@ class ShutdownFlags:
         "0s"
     )
     shutdown_grace_period_critical_pods: Annotated[str, "The part of it for critical pods."] = "0s"
+    reboot_grace_period: Annotated[
+        str,
+        "Without --shutdown-grace-period: how long a shutdown waits for pods, which start again "
+        "after the boot. The last third is for critical pods. 'wherry install' sets 45s.",
+        Flag(envvar="WHERRY_REBOOT_GRACE_PERIOD"),
+    ] = "0s"
 
 
 class GracefulShutdown(PodPlugin):
     """Delays a shutdown of the machine, stops the pods, and rejects new ones."""
 
     def __init__(self, flags: ShutdownFlags, agent: Agent, logind: Logind) -> None:
-        try:
-            self._total_s = parse_duration(flags.shutdown_grace_period)
-            self._critical_s = parse_duration(flags.shutdown_grace_period_critical_pods)
-        except ValueError as error:
-            raise ConfigError(f"--shutdown-grace-period: {error}") from error
-        if not 0 <= self._critical_s <= self._total_s:
+        self._total_s = _period("--shutdown-grace-period", flags.shutdown_grace_period)
+        self._critical_s = _period(
+            "--shutdown-grace-period-critical-pods", flags.shutdown_grace_period_critical_pods
+        )
+        reboot_s = _period("--reboot-grace-period", flags.reboot_grace_period)
+        if self._critical_s > self._total_s:
             raise ConfigError(
                 "--shutdown-grace-period-critical-pods must be between 0 and --shutdown-grace-period"
             )
+        self._keeps_pods = not self._total_s
+        if self._keeps_pods:
+            self._total_s, self._critical_s = reboot_s, reboot_s / 3
+        self._warned = ""
         self._agent = agent
         self._logind = logind
 
@@ -67,15 +84,18 @@ class GracefulShutdown(PodPlugin):
                     await self._delay_one_shutdown()
                 await self._logind.wait_until(shutting_down=False)
                 self._agent.shutting_down = False
+                for worker in self._agent.workers():
+                    worker.resume()
             except UnavailableError as error:
                 self._warn(f"a shutdown would not wait for pods: {error}")
                 await asyncio.sleep(RETRY_S)
 
     async def _delay_one_shutdown(self) -> None:
-        most_s = await self._logind.most_delay_s()
+        most_s = await self._logind.raise_delay(self._total_s + SPARE_S)
         if most_s < self._total_s:
             self._warn(
-                f"a shutdown waits only {most_s:g} s: raise InhibitDelayMaxSec in logind.conf"
+                f"a shutdown waits only {most_s:g} s: raise InhibitDelayMaxSec in the file that "
+                "'systemd-analyze cat-config systemd/logind.conf' shows last with it"
             )
         share = min(most_s / self._total_s, 1.0)
         async with self._logind.delaying():
@@ -95,13 +115,29 @@ class GracefulShutdown(PodPlugin):
 
     async def _stop(self, grace_s: float, *, critical: bool) -> None:
         uids = [pod.metadata.uid for pod in self._agent.active_pods() if pod.critical == critical]
-        for uid in uids:
-            self._agent.reject(uid, Rejection("Terminated", _MESSAGE, grace_s, disruption=True))
+        workers = [worker for worker in self._agent.workers() if worker.ref.uid in uids]
+        for worker in workers:
+            if self._keeps_pods:
+                worker.suspend(grace_s)
+            else:
+                worker.reject(Rejection("Terminated", _MESSAGE, grace_s, disruption=True))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(max(grace_s, LEAST_GRACE_S)):
-                for uid in uids:
-                    await self._agent.stopped(uid)
+                for worker in workers:
+                    await (worker.suspended if self._keeps_pods else worker.released).wait()
 
     def _warn(self, message: str) -> None:
-        log.warning("%s", message)
-        self._agent.node_event("Warning", "ShutdownNotGraceful", message)
+        if message != self._warned:
+            self._warned = message
+            log.warning("%s", message)
+            self._agent.node_event("Warning", "ShutdownNotGraceful", message)
+
+
+def _period(flag: str, text: str) -> float:
+    try:
+        seconds = parse_duration(text)
+    except ValueError as error:
+        raise ConfigError(f"{flag}: {error}") from error
+    if seconds < 0:
+        raise ConfigError(f"{flag} must not be negative")
+    return seconds

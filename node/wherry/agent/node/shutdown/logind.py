@@ -2,14 +2,20 @@
 
 import asyncio
 import contextlib
+import math
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Final
 
 from wherry.host.program import output_of, running
+from wherry.process.files import atomic_write
 
 TIMEOUT_S: Final = 30.0
 POLL_S: Final = 30.0
 """How often logind is asked without a signal, in case one was missed."""
+DROP_IN: Final = Path("/run/systemd/logind.conf.d/wherry.conf")
+"""Gone after a reboot; an owner's file of this name in /etc replaces it."""
+_RELOAD_LOOKS: Final = 10
 _MANAGER: Final = (
     "org.freedesktop.login1",
     "/org/freedesktop/login1",
@@ -21,9 +27,23 @@ _SIGNAL: Final = f"type='signal',interface='{_MANAGER[2]}',member='PrepareForShu
 class Logind:
     """A client of systemd-logind; each method raises `UnavailableError` if logind does not answer."""
 
-    async def most_delay_s(self) -> float:
-        """Return InhibitDelayMaxSec, after which logind goes on in spite of a lock."""
-        return int(await _property("InhibitDelayMaxUSec")) / 1e6
+    async def raise_delay(self, wanted_s: float) -> float:
+        """Raise InhibitDelayMaxSec if it is lower, as the kubelet does; return its value then.
+
+        After that time logind goes on with a shutdown in spite of a lock.
+        """
+        if (most_s := await _most_delay_s()) >= wanted_s:
+            return most_s
+        try:
+            await asyncio.to_thread(_write_drop_in, wanted_s)
+        except OSError:  # not root: the caller warns of the short delay
+            return most_s
+        await output_of(("systemctl", "kill", "--signal=HUP", "systemd-logind"), TIMEOUT_S)
+        for _ in range(_RELOAD_LOOKS):
+            if (most_s := await _most_delay_s()) >= wanted_s:
+                break
+            await asyncio.sleep(0.5)
+        return most_s
 
     @contextlib.asynccontextmanager
     async def delaying(self) -> AsyncIterator[None]:
@@ -45,6 +65,17 @@ class Logind:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(POLL_S):
                         await program.read()
+
+
+def _write_drop_in(delay_s: float) -> None:
+    DROP_IN.parent.mkdir(exist_ok=True)
+    atomic_write(
+        DROP_IN, f"[Login]\nInhibitDelayMaxSec={math.ceil(delay_s)}\n".encode(), mode=0o644
+    )
+
+
+async def _most_delay_s() -> float:
+    return int(await _property("InhibitDelayMaxUSec")) / 1e6
 
 
 async def _property(name: str) -> str:

@@ -7,6 +7,7 @@ pass. It recomputes everything each time, so a lost or repeated event is harmles
     gone ------------------------> kill containers, stop and remove sandboxes
     ending (deleted, finished,
       deadline, rejected) -------> kill containers (see `termination`), stop sandboxes
+    suspended (a reboot) --------> kill containers, start none
     no ready sandbox ------------> kill the old one's containers, run the next attempt
     ready sandbox ---------------> init containers in order, then app containers,
                                    each restarted as `restart` says
@@ -66,6 +67,8 @@ def sync_pod(snapshot: Snapshot) -> Plan:
         return _remove_all(snapshot)
     if ending(snapshot) is not None:
         return _end(snapshot)
+    if snapshot.suspension is not None:
+        return Plan(next_kills(snapshot))
     sandbox = usable_sandbox(pod, snapshot.runtime)
     plan = _replace_sandbox(snapshot, pod) if sandbox is None else _run(snapshot, pod, sandbox)
     wakes = [t for t in (plan.wake_at, deadline(pod)) if t is not None]
