@@ -4,9 +4,14 @@ from lablib.steps import Steps
 from vmlib import bringup, checks, cluster
 from vmlib.checks import Cluster
 from vmlib.layout import MASTER, Layout, nodes
-from vmlib.machine import Machine
+from vmlib.machine import PROVISION_S, Machine
 
-_PLAIN = "s/SystemdCgroup = true/SystemdCgroup = false/"
+_PLAIN = """
+mkdir /etc/wherry/containerd.toml.d
+cat > /etc/wherry/containerd.toml.d/cgroups.toml << END
+plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options.SystemdCgroup = false
+END
+"""
 
 
 def check(layout: Layout, steps: Steps) -> None:
@@ -55,6 +60,6 @@ def check(layout: Layout, steps: Steps) -> None:
 def _join_with_plain_cgroups(layout: Layout, third: Machine, steps: Steps) -> None:
     bringup.boot(layout, [third.guest], steps)
     bringup.join(layout, [third.guest], steps, outside=False)
-    third.run("sed", "-i", _PLAIN, "/etc/wherry/containerd.toml")
-    third.run("systemctl", "restart", "wherry-containerd", "wherry")
+    third.run("sh", "-ec", _PLAIN)
+    third.run("wherry", "install", f"--timeout={cluster.READY_S}", timeout_s=PROVISION_S)
     cluster.wait_for_nodes(layout, [third.guest.name])

@@ -119,6 +119,7 @@ class Facts:
         holder: Who has locked the data directory.
         no_runtime: Why a container runtime that is not Wherry's does not answer.
         nftables: Its tables and chains.
+        drop_ins: The files of `paths.DROP_INS`.
     """
 
     installed: Installed = Installed()
@@ -145,6 +146,7 @@ class Facts:
     firewall: Firewall | None = None
     nftables: tuple[str, ...] = ()
     forwards: bool = False
+    drop_ins: Mapping[Path, bytes] = field(default_factory=dict)
 
     def lacks(self, wanted: Wanted) -> list[str]:
         """Return the programs that the installation needs and the machine does not have."""

@@ -106,6 +106,7 @@ def observe(wanted: Wanted, now: float) -> Facts:
         firewall=_firewall(device),
         nftables=tuple(nft_objects(ask("nft", "list", "ruleset") or "")),
         forwards=read("/proc/sys/net/ipv4/ip_forward").strip() == "1",
+        drop_ins={p: p.read_bytes() for p in paths.DROP_INS.glob("[!.]*.toml") if p.is_file()},
     )
 
 

@@ -8,6 +8,8 @@ ETC: Final = Path("/etc/wherry")
 SETTINGS: Final = ETC / "config.yaml"
 RECORD: Final = ETC / "installed.json"
 CONTAINERD_CONFIG: Final = ETC / "containerd.toml"
+DROP_INS: Final = ETC / "containerd.toml.d"
+"""The owner's additions to `CONTAINERD_CONFIG`."""
 CERTS: Final = ETC / "certs.d"
 MIRROR: Final = CERTS / "_default" / "hosts.toml"
 
@@ -24,6 +26,8 @@ RUNTIME_UNIT: Final = UNIT.with_stem(RUNTIME_SERVICE)
 MODULES: Final = Path("/etc/modules-load.d/wherry.conf")
 OLD_SYSCTL: Final = Path("/etc/sysctl.d/90-wherry.conf")
 """Written by the provisioning scripts of earlier releases."""
+LOGIND_DROP_IN: Final = Path("/run/systemd/logind.conf.d/wherry.conf")
+"""Written by the agent, so that a shutdown waits for pods."""
 
 RUN: Final = Path("/run/wherry-containerd")
 SOCKET: Final = RUN / "containerd.sock"

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.machine.install import firewall, packages, paths, provisioned, texts
+from wherry.machine.install import drop_ins, firewall, packages, paths, provisioned, texts
 from wherry.machine.install.facts import Facts, Installed, Wanted
 from wherry.machine.install.record import Node, Record, digest
 from wherry.machine.install.steps import (
@@ -57,6 +57,7 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
         steps.append(Write(paths.SETTINGS, wanted.settings, 0o600))
     for path, text, mode in _files(wanted, facts):
         steps += _write(Write(path, text, mode), installed, record)
+    steps += _unused_drop_ins(wanted, facts, record)
     steps += _mirror(wanted, installed, record)
     if wanted.node and facts.knows_modules:
         steps.append(Run(("modprobe", "--all", *texts.MODULES), needed=False))
@@ -117,7 +118,8 @@ def _files(wanted: Wanted, facts: Facts) -> Iterator[tuple[Path, str, int]]:
             systemd_cgroup=systemd and facts.cgroup_v2,
             restrict_oom=not facts.may_lower_oom,
         )
-        yield paths.CONTAINERD_CONFIG, config, 0o644
+        # A drop-in may hold the password of a registry.
+        yield paths.CONTAINERD_CONFIG, drop_ins.merge(config, facts.drop_ins), 0o600
     if systemd and wanted.own_runtime:
         yield paths.RUNTIME_UNIT, texts.runtime_unit(_containerd(facts), data), 0o644
     if systemd and wanted.node:
@@ -133,6 +135,15 @@ def _write(write: Write, installed: Installed, record: Record) -> list[Step]:
     if found is None or record.wrote(write.path, found) or write.path == paths.LAUNCHER:
         return [write]
     return [Note(f"keep {write.path}, which is not as Wherry wrote it")]
+
+
+def _unused_drop_ins(wanted: Wanted, facts: Facts, record: Record) -> Iterator[Note]:
+    config = paths.CONTAINERD_CONFIG
+    found = facts.installed.files.get(config)
+    if facts.drop_ins and not wanted.own_runtime:
+        yield Note(f"{paths.DROP_INS} has no effect: Wherry runs no containerd of its own here")
+    elif facts.drop_ins and found is not None and not record.wrote(config, found):
+        yield Note(f"{paths.DROP_INS} has no effect: move your changes there, and remove {config}")
 
 
 def _mirror(wanted: Wanted, installed: Installed, record: Record) -> list[Step]:

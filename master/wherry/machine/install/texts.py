@@ -10,6 +10,9 @@ from wherry.machine.install import paths
 
 MODULES: Final = ("overlay", "br_netfilter", "vxlan")
 _HEAD: Final = "# Written by 'wherry install', which leaves this file alone once you change it.\n"
+CONTAINERD_HEAD: Final = (
+    f"{_HEAD}# To keep its updates, put your settings into {paths.DROP_INS}/*.toml.\n"
+)
 UP: Final = (str(paths.LAUNCHER), "up", "--config", str(paths.SETTINGS))
 
 
@@ -38,6 +41,8 @@ RequiresMountsFor={_quoted(data_dir)}
 
 [Service]
 ExecStart={" ".join(UP)}
+# A shutdown of the machine waits for preStop hooks and containers; the pods return after the boot.
+Environment=WHERRY_REBOOT_GRACE_PERIOD=45s
 Restart=always
 RestartSec=2
 # Pods outlive the processes that started them.
@@ -86,7 +91,7 @@ def containerd_config(data_dir: Path, *, systemd_cgroup: bool, restrict_oom: boo
     """Return a configuration that shares no state with another containerd; 1.6 to 2 read it."""
     root, cri = data_dir / "containerd", 'plugins."io.containerd.grpc.v1.cri"'
     return f"""\
-{_HEAD}version = 2
+{CONTAINERD_HEAD}version = 2
 root = {_toml(root)}
 state = {_toml(paths.RUN / "state")}
 
@@ -101,6 +106,7 @@ state = {_toml(paths.RUN / "state")}
 [{cri}]
   sandbox_image = "registry.k8s.io/pause:3.9"
   restrict_oom_score_adj = {json.dumps(restrict_oom)}
+  enable_cdi = true
   netns_mounts_under_state_dir = true
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"

@@ -14,7 +14,7 @@ from wherry.machine.install import paths
 from wherry.machine.last_start import known_start
 from wherry.machine.recovery.file import ARCHIVE
 
-_RUNTIME_SETTINGS: Final = (paths.CERTS, paths.CONTAINERD_CONFIG)
+_RUNTIME_SETTINGS: Final = (paths.CERTS, paths.CONTAINERD_CONFIG, paths.DROP_INS)
 """Without its registry mirror, a restored cluster may be unable to start any pod."""
 
 

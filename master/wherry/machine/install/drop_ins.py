@@ -1,0 +1,93 @@
+"""Merges the owner's files in `containerd.toml.d` into Wherry's `containerd.toml`. Pure.
+
+containerd's own `imports` cannot do this. In 1.6 and 1.7 an imported file replaces the whole table
+of each plug-in that it names, so `[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.nvidia]`
+would drop Wherry's sandbox image, CNI directories and cgroup driver. Here tables are merged key by
+key, and any other value of a later file replaces that of an earlier one.
+"""
+
+import json
+import re
+import tomllib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.install import paths, texts
+
+Table = Mapping[str, Any]
+
+_FIXED: Final = {
+    ("version",): "write the file in the format of version 2, which containerd 2 reads too",
+    ("imports",): f"put the imported files into {paths.DROP_INS}",
+    ("root",): "it follows --data-dir",
+    ("state",): "Wherry looks for the mounts of containers there",
+    ("grpc", "address"): "use --runtime-endpoint for another containerd",
+}
+_VERSION_3: Final = ("io.containerd.cri.v1.runtime", "io.containerd.cri.v1.images")
+
+
+def merge(config: str, drop_ins: Mapping[Path, bytes]) -> str:
+    """Return `config` with the drop-ins, in the order of their names.
+
+    Raises:
+        ConfigError: one is not TOML, or sets what Wherry depends on.
+    """
+    if not drop_ins:
+        return config
+    merged: Table = tomllib.loads(config)
+    for path, data in sorted(drop_ins.items()):
+        try:
+            added = _merge(merged, tomllib.loads(data.decode("utf-8-sig")))
+        except ValueError as error:
+            raise ConfigError(f"{path} is not TOML: {error}") from error
+        for keys, advice in _FIXED.items():
+            if _at(added, keys) != _at(merged, keys):
+                raise ConfigError(f"{path} must not change {'.'.join(keys)}: {advice}")
+        for plugin in _VERSION_3:
+            if _at(added, ("plugins", plugin)) is not None:
+                raise ConfigError(f"{path} names {plugin}: {_FIXED['version',]}")
+        merged = added
+    return texts.CONTAINERD_HEAD + "".join(_lines(merged, ()))
+
+
+def _merge(old: Table, new: Table) -> Table:
+    merged = dict(old)
+    for key, value in new.items():
+        both = isinstance(value, dict) and isinstance(old.get(key), dict)
+        merged[key] = _merge(old[key], value) if both else value
+    return merged
+
+
+def _at(value: object, keys: tuple[str, ...]) -> object:
+    for key in keys:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value
+
+
+def _lines(table: Table, keys: tuple[str, ...]) -> Iterator[str]:
+    values = {key: value for key, value in table.items() if not isinstance(value, dict)}
+    if keys and (values or not table):
+        yield f"\n[{'.'.join(map(_key, keys))}]\n"
+    for key, value in values.items():
+        yield f"{_key(key)} = {_value(value)}\n"
+    for key, value in table.items():
+        if key not in values:
+            yield from _lines(value, (*keys, key))
+
+
+def _key(key: str) -> str:
+    return key if re.fullmatch(r"[A-Za-z0-9_-]+", key) else _value(key)
+
+
+def _value(value: object) -> str:
+    match value:
+        case dict():
+            return "{" + ", ".join(f"{_key(k)} = {_value(v)}" for k, v in value.items()) + "}"
+        case list():
+            return "[" + ", ".join(map(_value, value)) + "]"
+        case str() | bool():
+            return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
+        case _:  # Python prints numbers and times as TOML spells them
+            return str(value)

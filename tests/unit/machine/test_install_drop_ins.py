@@ -1,0 +1,93 @@
+"""The owner's additions to the configuration of Wherry's containerd."""
+
+import tomllib
+from dataclasses import replace
+
+import pytest
+
+from wherry.api.errors import ConfigError
+from wherry.machine.install import paths
+from wherry.machine.install import steps as do
+from wherry.machine.install.facts import Facts, Installed, Software, Wanted
+from wherry.machine.install.plan import plan
+from wherry.machine.install.record import Node
+
+WANTED = Wanted(
+    settings=None,
+    data_dir=paths.DATA,
+    address="192.168.1.10",
+    master=True,
+    node=Node(endpoint=paths.OWN_ENDPOINT),
+)
+FACTS = Facts(software=Software(directory=paths.LIB / "new", python="python3"), now=1.8e9)
+CRI = "io.containerd.grpc.v1.cri"
+GPU = f"""
+version = 2
+[plugins."{CRI}".containerd.runtimes.nvidia]
+  runtime_type = "io.containerd.runc.v2"
+  options.BinaryName = "/usr/bin/nvidia-container-runtime"
+"""
+
+
+def having(*texts: str) -> Facts:
+    files = {paths.DROP_INS / f"{index}.toml": text.encode() for index, text in enumerate(texts)}
+    return replace(FACTS, drop_ins=dict(reversed(files.items())))
+
+
+def config(*texts: str) -> dict:
+    writes = [step for step in plan(WANTED, having(*texts)) if isinstance(step, do.Write)]
+    [write] = [step for step in writes if step.path == paths.CONTAINERD_CONFIG]
+    assert write.mode == 0o600
+    return tomllib.loads(write.text)
+
+
+@pytest.mark.parametrize("text", [GPU, "\ufeff" + GPU.replace("\n", "\r\n")])
+def test_a_drop_in_adds_to_a_table_and_keeps_the_rest_of_it(text: str) -> None:
+    merged = config(text)
+    added = merged["plugins"][CRI]["containerd"]["runtimes"].pop("nvidia")
+    assert added["options"] == {"BinaryName": "/usr/bin/nvidia-container-runtime"}
+    assert merged == config()
+    assert merged["plugins"][CRI]["enable_cdi"] is True
+
+
+def test_the_last_file_wins() -> None:
+    texts = [f'plugins."{CRI}".sandbox_image = "{image}"' for image in ("first", "last")]
+    assert config(*texts)["plugins"][CRI]["sandbox_image"] == "last"
+
+
+def test_every_kind_of_value_arrives_unchanged() -> None:
+    text = r"""
+    [own."a.b"]
+    "" = 'C:\dir "x"'
+    texts = ["é😀\n\u007f\u0001", ""]
+    numbers = [1, -0.5, 1e30, inf, true]
+    times = [1979-05-27T07:32:00Z, 1979-05-27, 07:32:00]
+    empty = {}
+    [[own.rows]]
+    inner.key = [{ deep = 1 }]
+    """
+    assert config(text)["own"] == tomllib.loads(text)["own"]
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("[plugins", "is not TOML"),
+        ("version = 3", "must not change version"),
+        ("imports = ['/etc/more.toml']", "must not change imports"),
+        ("root = '/srv'", "--data-dir"),
+        ("grpc = 1", "must not change grpc.address"),
+        ("[plugins.'io.containerd.cri.v1.runtime']", "format of version 2"),
+    ],
+)
+def test_a_drop_in_that_would_break_the_node_is_refused_by_name(text: str, said: str) -> None:
+    with pytest.raises(ConfigError, match=f"1.toml .*{said}"):
+        config(GPU, text)
+
+
+def test_drop_ins_that_have_no_effect_are_named() -> None:
+    edited = replace(having(GPU), installed=Installed(files={paths.CONTAINERD_CONFIG: "edited"}))
+    foreign = replace(WANTED, node=Node(endpoint=paths.MACHINE_ENDPOINT))
+    assert "has no effect: move your changes" in str(plan(WANTED, edited))
+    assert "has no effect: Wherry runs no containerd" in str(plan(foreign, having(GPU)))
+    assert "has no effect" not in str(plan(WANTED, having(GPU)))
