@@ -29,7 +29,6 @@ from wherry.agent.pod.lifecycle.plan import (
     Snapshot,
     StartContainer,
     StopSandbox,
-    Suspension,
 )
 from wherry.agent.pod.lifecycle.state import ending, ends_sooner, only_status, other_images
 from wherry.agent.pod.lifecycle.sync import sync_pod
@@ -78,7 +77,7 @@ class PodWorker:
         self._interrupt = asyncio.Event()
         self._failures = Failures(node.clock)
         self._rejection: Rejection | None = None
-        self._suspension: Suspension | None = None
+        self._suspend_by: float | None = None
         self._stopped: set[str] = set()
         self._events = PodEvents(ref, node.event)
         self._resizer = Resizer(node, self._events, self._failures)
@@ -91,7 +90,7 @@ class PodWorker:
         self._reporter = PodReporter(ref, node, self._prober, self.wake)
         self.runtime = RuntimePod(ref)
         self.released = asyncio.Event()  # the pod has stopped, and the plugins have released it
-        self.suspended = asyncio.Event()  # no container has run since `suspend`
+        self.suspended = asyncio.Event()  # after `suspend`, no container runs
         self._removed = False
         self.cache = RuntimeCache(node.runtime, ref)
 
@@ -139,16 +138,11 @@ class PodWorker:
             self._interrupt.set()
             self.wake()
 
-    def suspend(self, grace_s: float) -> None:
-        """Stop the containers as a deletion does, and start none until `resume`."""
-        self._suspension = Suspension(self._node.clock.now(), grace_s)
-        self._interrupt.set()
-        self.wake()
-
-    def resume(self) -> None:
-        """Restart the containers, as far as the pod's restartPolicy allows."""
-        self._suspension = None
+    def suspend(self, grace_s: float | None) -> None:
+        """Stop the containers within `grace_s`, and start none until a call with None."""
+        self._suspend_by = None if grace_s is None else self._node.clock.now() + grace_s
         self.suspended.clear()
+        self._interrupt.set()
         self.wake()
 
     def wake(self) -> None:
@@ -212,7 +206,7 @@ class PodWorker:
                 for plugin in reversed(self._node.plugins):
                     await plugin.release(self.ref)
                 self.released.set()
-            if snapshot.suspension is not None and not alive(snapshot.runtime):
+            if snapshot.suspend_by is not None and not alive(snapshot.runtime):
                 self.suspended.set()
             if snapshot.pod is not None:
                 await self._reporter.report(snapshot, snapshot.pod, plan)
@@ -240,7 +234,7 @@ class PodWorker:
                 self._events.pod("Normal", why.reason, why.message)
         if pod is not None:
             pod_ip, running = self._pod_ip(pod), alive(self.runtime)
-            stop = why is not None or snapshot.suspension is not None
+            stop = why is not None or snapshot.suspend_by is not None
             self._prober.reconcile(self._tasks, pod, self.runtime, pod_ip, stop=stop)
             self._containers.keep_pre_stops({record.id for record in running})
             for record in running if stop else ():  # of sidecars too, before their turn
@@ -263,7 +257,7 @@ class PodWorker:
             rejection=self._rejection,
             last_seen=self._last_seen,
             ending_since=self._ending_since,
-            suspension=self._suspension,
+            suspend_by=self._suspend_by,
             applied=dict(self._resizer.applied),
             size=self._node.settings.allocatable,
             others=self._resizer.others(self._pod, self.runtime),

@@ -85,7 +85,7 @@ class GracefulShutdown(PodPlugin):
                 await self._logind.wait_until(shutting_down=False)
                 self._agent.shutting_down = False
                 for worker in self._agent.workers():
-                    worker.resume()
+                    worker.suspend(None)
             except UnavailableError as error:
                 self._warn(f"a shutdown would not wait for pods: {error}")
                 await asyncio.sleep(RETRY_S)
@@ -114,11 +114,12 @@ class GracefulShutdown(PodPlugin):
             await self._agent.heartbeat.beat()
 
     async def _stop(self, grace_s: float, *, critical: bool) -> None:
-        uids = [pod.metadata.uid for pod in self._agent.active_pods() if pod.critical == critical]
-        workers = [worker for worker in self._agent.workers() if worker.ref.uid in uids]
+        pods = {p.metadata.uid: p for p in self._agent.active_pods() if p.critical == critical}
+        workers = [worker for worker in self._agent.workers() if worker.ref.uid in pods]
         for worker in workers:
             if self._keeps_pods:
-                worker.suspend(grace_s)
+                own_s = pods[worker.ref.uid].spec.termination_grace_period_seconds
+                worker.suspend(min(grace_s, own_s))
             else:
                 worker.reject(Rejection("Terminated", _MESSAGE, grace_s, disruption=True))
         with contextlib.suppress(TimeoutError):

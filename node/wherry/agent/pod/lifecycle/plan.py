@@ -25,14 +25,6 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True)
-class Suspension:
-    """A pod's containers are stopped from the time `since` on, within at most `grace_s`."""
-
-    since: float
-    grace_s: float
-
-
-@dataclass(frozen=True, slots=True)
 class Snapshot:
     """The input of one decision.
 
@@ -41,7 +33,7 @@ class Snapshot:
     `stopped` are the ids of sandboxes that the worker has stopped: one that is not ready, but was not
     stopped either (a reboot, a killed pause container), still holds its address and host ports.
     `last_seen` is a pod that is gone; `ending_since` is when the worker saw that the pod must end.
-    `suspension` keeps the containers stopped while the machine shuts down; the pod does not end.
+    `suspend_by` is when the containers must have stopped for a reboot, which the pod outlives.
     `applied`, `size` and `others` are the input of a resize decision: see `resize.py`.
     """
 
@@ -55,7 +47,7 @@ class Snapshot:
     rejection: Rejection | None = None
     last_seen: Pod | None = None
     ending_since: float | None = None
-    suspension: Suspension | None = None
+    suspend_by: float | None = None
     applied: Applied = field(default_factory=dict)
     size: NodeSize = field(default_factory=NodeSize)
     others: NodeSize = field(default_factory=NodeSize)

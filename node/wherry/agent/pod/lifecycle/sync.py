@@ -67,7 +67,7 @@ def sync_pod(snapshot: Snapshot) -> Plan:
         return _remove_all(snapshot)
     if ending(snapshot) is not None:
         return _end(snapshot)
-    if snapshot.suspension is not None:
+    if snapshot.suspend_by is not None:
         return Plan(next_kills(snapshot))
     sandbox = usable_sandbox(pod, snapshot.runtime)
     plan = _replace_sandbox(snapshot, pod) if sandbox is None else _run(snapshot, pod, sandbox)

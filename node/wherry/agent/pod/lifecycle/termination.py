@@ -56,7 +56,6 @@ def _end_time(snapshot: Snapshot, record: ContainerRecord) -> float:
         end = min(parse_time(meta.deletion_timestamp), since + meta.deletion_grace_period_seconds)
     if rejection is not None and rejection.grace_s is not None:
         end = min(end, since + rejection.grace_s)
-    if (suspension := snapshot.suspension) is not None:
-        grace_s = min(suspension.grace_s, pod.spec.termination_grace_period_seconds)
-        end = min(end, suspension.since + grace_s)
+    if snapshot.suspend_by is not None:
+        end = min(end, snapshot.suspend_by)
     return end
