@@ -36,6 +36,7 @@ _PONG_OPTIONS: Final = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms
 CONNECT_S: Final = 2.0
 """How long a TCP connection and its TLS handshake may take; another server may be up."""
 MAX_CONNECT_S: Final = 16.0
+MOST_CONNECT_S: Final = MAX_CONNECT_S  # the name in 0.1.0
 _OPTIONS: Final = (
     ("grpc.keepalive_time_ms", int(_PING_S * 1000)),
     ("grpc.http2.max_pings_without_data", 0),

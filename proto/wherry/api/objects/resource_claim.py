@@ -18,7 +18,9 @@ from wherry.api.objects.view import View
 DELETE_PROTECTION: Final = "resource.kubernetes.io/delete-protection"
 """The finalizer of a claim that the scheduler allocates, and the claim controller deallocates."""
 MAX_DEVICES: Final = 32
+MOST_DEVICES: Final = MAX_DEVICES  # the name in 0.1.0
 MAX_CONSUMERS: Final = 256
+MOST_CONSUMERS: Final = MAX_CONSUMERS  # the name in 0.1.0
 
 
 class Expression(View, frozen=True, kw_only=True):
