@@ -224,6 +224,14 @@ def test_revisions_beyond_the_limit_go_unless_pods_are_of_them() -> None:
     assert brief(decide(ds, new("a", "n1"), *pods).actions) == [("delete", OLD.metadata.name)]
 
 
+def test_a_revision_that_pods_use_counts_towards_the_limit() -> None:
+    ds = daemon_set(revisionHistoryLimit=1, updateStrategy={"type": "OnDelete"})
+    oldest = revision(DAEMON_SET, 0, "nginx:0")
+    pods = [old("a", "n1"), new("b", "n2"), new("c", "n3")]
+    actions = reconcile(ds, pods, NODES, [oldest, OLD, NEW], now=NOW).actions
+    assert brief(actions) == [("delete", oldest.metadata.name)]
+
+
 def test_a_new_pod_counts_when_it_was_ready_for_long_enough() -> None:
     ds = daemon_set(minReadySeconds=60)
     young = new("a", "n1", ready_for_s=50)

@@ -108,6 +108,16 @@ def condition(result: Result, type_: str = "Progressing") -> tuple[str, str]:
     return found["status"], found["reason"]
 
 
+def test_a_deployment_without_replicas_names_its_replica_set_when_it_is_done() -> None:
+    first = reconcile(deployment(0), [], now=NOW)
+    assert condition(first) == ("True", "NewReplicaSetCreated")
+    stored = {"conditions": status_of(first)["conditions"]}
+    made = replica_set("v1", 0, desired=0, most=0)
+    second = reconcile(deployment(0, status=stored), [made], now=NOW)
+    messages = [each["message"] for each in status_of(second)["conditions"]]
+    assert 'ReplicaSet "web-v1" has successfully progressed.' in messages
+
+
 # -- templates and revisions ------------------------------------------------------------
 
 

@@ -171,7 +171,8 @@ def reconcile(
     actions += _perform(ds, plan, hash_of(history.current))
     used = {pod.metadata.labels.get(POD_REVISION) for pod in pods}
     in_use = [r.metadata.name for r in history.old if hash_of(r) in used]
-    actions += surplus(history, in_use, ds.spec.revision_history_limit)
+    # Unlike a StatefulSet's, the old revisions that pods still use count towards the limit.
+    actions += surplus(history, in_use, max(0, ds.spec.revision_history_limit - len(in_use)))
     return Result(actions, plan.again_s)
 
 

@@ -146,6 +146,8 @@ def _progress(d: Deployment, seen: Observed, failure: str, now: float) -> list[C
         return conditions  # a pod that dies later is not a roll-out that fails
     if failure and not seen.new_name:
         new = condition(PROGRESSING, "False", "ReplicaSetCreateError", failure, now)
+    elif reason == "NewReplicaSetCreated" and not seen.new_name:
+        return conditions  # the next pass sees the ReplicaSet, and can name it
     elif seen.complete(d):
         message = f"{subject} has successfully progressed."
         new = condition(PROGRESSING, "True", DONE, message, now)
