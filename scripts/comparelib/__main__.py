@@ -19,7 +19,7 @@ import msgspec
 from comparelib import inputs, servers
 from comparelib.case import Case
 from comparelib.judge import Difference
-from comparelib.known import PAGE, Known
+from comparelib.known import PATTERNS, Known
 from comparelib.session import Connection, Session
 from comparelib.shrink import shrink
 from wherry.testing.credentials import Pki
@@ -116,7 +116,7 @@ def main() -> int:
     if options.source and not (options.source / "master" / "wherry").is_dir():
         parser.error(f"{options.source} is no checkout of Wherry")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # stops the servers
-    findings = Findings(Known(PAGE.read_text()))
+    findings = Findings(Known(PATTERNS.read_text()))
     with started(options.source and options.source.resolve()) as session:
         print(f"Kubernetes {session.oracle.get('/version')['gitVersion']} <> Wherry", flush=True)
         for case in inputs.cases(session, options.seed, options.only or list(inputs.FAMILIES)):

@@ -6,6 +6,7 @@
     Pod create: cause spec.hostname: Required value <> nothing
     Deployment apply: owner a/Apply .spec.replicas: yes <> no
     ConfigMap list: message: ... <> ...
+    ConfigMap list: final newline: yes <> no
     Pod create: type in "cannot unmarshal": v1.Protocol <> string     all else in the two messages is the same
 
 What two runs of one server would not have in common is masked first: uids, resourceVersions, the present
@@ -45,6 +46,8 @@ GIVEN_TIME = "2026-01-02T03:0"
 class Answer(NamedTuple):
     status: int
     body: Any
+    newline: bool = True
+    """The body ends with a newline."""
 
 
 class Difference(NamedTuple):
@@ -71,6 +74,14 @@ class Difference(NamedTuple):
 
 
 def differences(request: Request, theirs: Answer, ours: Answer) -> list[Difference]:
+    found = _contents(request, theirs, ours)
+    if theirs.status == ours.status and theirs.newline != ours.newline:
+        values = "yes <> no" if theirs.newline else "no <> yes"
+        found.append(Difference(request.topic, "final newline", values))
+    return found
+
+
+def _contents(request: Request, theirs: Answer, ours: Answer) -> list[Difference]:
     one, other = _masked(theirs.body), _masked(ours.body)
     topic = request.topic
     if theirs.status != ours.status:

@@ -1,24 +1,14 @@
-"""The known differences, read from the manual's page.
-
-Under a heading, an entry is a list item with its reason, and below it one item for each pattern:
-
-    * Go writes an absent list as null.
-      * `Role {create,update}: object .rules: null <> nothing`
-
-A pattern matches a whole line of `judge`. `*` is any text, `{a,b}` is one of these; all else is itself.
-"""
+"""The known differences, read from `known.txt`, whose first lines describe its format."""
 
 import re
 from pathlib import Path
 from typing import NamedTuple
 
-PAGE = Path(__file__).parents[2] / "docs" / "differences.md"
-_PATTERN = re.compile(r" {2}\* `(.+)`")
+PATTERNS = Path(__file__).with_name("known.txt")
 _CHOICE = re.compile(r"\{([^{}]*,[^{}]*)\}")
 
 
 class Entry(NamedTuple):
-    heading: str
     reason: str
     patterns: list[str]
 
@@ -26,16 +16,11 @@ class Entry(NamedTuple):
 class Known:
     def __init__(self, text: str) -> None:
         self.entries: list[Entry] = []
-        heading = reason = ""
         for line in text.splitlines():
-            if line.startswith("#"):
-                heading = line.lstrip("# ")
-            elif line.startswith("* "):
-                reason = line[2:]
-            elif found := _PATTERN.fullmatch(line):
-                if not self.entries or self.entries[-1].reason != reason:
-                    self.entries.append(Entry(heading, reason, []))
-                self.entries[-1].patterns.append(found[1])
+            if line.startswith(" "):
+                self.entries[-1].patterns.append(line.strip())
+            elif line and not line.startswith("#"):
+                self.entries.append(Entry(line, []))
         self._compiled = [
             (re.compile(_regex(pattern)), pattern)
             for entry in self.entries

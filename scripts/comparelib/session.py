@@ -53,7 +53,7 @@ class Connection:
             body = {"message": data.decode(errors="replace")}
         if response.status < http.client.MULTIPLE_CHOICES and "dryRun" not in request.path:
             self.last = body
-        return Answer(response.status, body)
+        return Answer(response.status, body, newline=data.endswith(b"\n"))
 
     def ask(self, request: Request) -> Answer:
         self.send(request)

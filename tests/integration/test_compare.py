@@ -38,9 +38,12 @@ def test_it_finds_the_faults_of_the_last_release(tmp_path):
         "--requests=600",
         "--only=write-back",
         "--only=managers",
+        "--only=pairs",
         "--shrink=0",
         f"--source={tmp_path}",
     )
     assert done.returncode == 1
     assert ": nothing <> false" in done.stdout, "a zero value is stored"
     assert "Deployment apply: status 200 <> 422" in done.stdout, "a struct cannot be removed"
+    assert "final newline: yes <> no" in done.stdout
+    assert " scale: status 200 <> 400" in done.stdout, "a patch names the workload's kind"

@@ -4,7 +4,7 @@ import pytest
 
 from comparelib.case import Case, Request
 from comparelib.judge import Answer, differences
-from comparelib.known import PAGE, Known
+from comparelib.known import PATTERNS, Known
 from comparelib.shrink import shrink
 
 CREATE = Request("Pod create", "POST", "/api/v1/pods")
@@ -46,7 +46,7 @@ def test_differences(theirs, ours, lines):
 
 
 def test_a_pattern_matches_whole_lines():
-    known = Known("## Why\n\n* A reason.\n  * `Pod {create,p{a,u}t*}: .a[*]: {} <> 1`\n")
+    known = Known("# Why\n\nA reason\n    Pod {create,p{a,u}t*}: .a[*]: {} <> 1\n")
     assert known.pattern_of("Pod patch: .a[0]: {} <> 1")
     assert not known.pattern_of("Pod delete: .a[0]: {} <> 1")
     assert not known.pattern_of("Pod create: .a[0]: {} <> 12")
@@ -67,7 +67,14 @@ def test_a_pattern_matches_whole_lines():
     ],
 )
 def test_the_manual_excuses_no_grave_fault(line):
-    assert Known(PAGE.read_text()).pattern_of(line) is None
+    assert Known(PATTERNS.read_text()).pattern_of(line) is None
+
+
+def test_each_known_difference_has_one_reason_in_the_manual():
+    page = (PATTERNS.parents[2] / "docs" / "differences.md").read_text()
+    entries = Known(PATTERNS.read_text()).entries
+    assert len(entries) > 40
+    assert [entry.reason for entry in entries if page.count(f"\n* {entry.reason}") != 1] == []
 
 
 def test_a_case_shrinks_to_what_shows_the_difference():

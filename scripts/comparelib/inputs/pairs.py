@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from random import Random
 
-from comparelib.case import FRESH, MERGE, Case, Object, Request
-from comparelib.inputs.world import World
+from comparelib.case import FRESH, MERGE, STRATEGIC, Case, Object, Request
+from comparelib.inputs.world import Sample, World
 
 _ANNOTATIONS = (
     "container.apparmor.security.beta.kubernetes.io/c",
@@ -65,6 +65,14 @@ def _restart(rng: Random, pods: str) -> Case:
     return Case(requests, leaves=f"{pods}/{FRESH}")
 
 
+def _scale(rng: Random, workload: Sample) -> Case:
+    """Patch `scale` with a body that may name the workload's kind, as Ansible's k8s_scale does."""
+    named = {name: workload.object[name] for name in ("apiVersion", "kind") if rng.random() < 0.7}
+    patch = named | {"spec": {"replicas": rng.randrange(3)}}
+    path, media = f"{workload.path}/scale?dryRun=All", rng.choice((STRATEGIC, MERGE))
+    return Case([Request(f"{workload.topic} scale", "PATCH", path, patch, media)])
+
+
 def cases(world: World, rng: Random) -> Iterator[Case]:
     pods, account, namespace = map(world.sample, ("Pod", "ServiceAccount", "Namespace"))
     others = [
@@ -81,10 +89,15 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
             for name in ("a.example/b", "a", "a b")
         ),
     ]
+    workloads = [sample for sample in world.samples if "scale" in sample.subresources]
     while True:
-        [way] = rng.choices(("pod", "restart", "other"), (8, 1, 1))
+        [way] = rng.choices(("pod", "restart", "scale", "other"), (8, 1, 2, 1))
         if way == "pod":
             pod = rng.choice((_profiles, _host))(rng)
             yield Case([Request("Pod create", "POST", f"{pods.collection}?dryRun=All", pod)])
+        elif way == "restart":
+            yield _restart(rng, pods.collection)
+        elif way == "scale":
+            yield _scale(rng, rng.choice(workloads))
         else:
-            yield _restart(rng, pods.collection) if way == "restart" else Case([rng.choice(others)])
+            yield Case([rng.choice(others)])
