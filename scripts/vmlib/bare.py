@@ -29,12 +29,15 @@ HOME: Final = "/home/admin"
 INSTALLER: Final = f"{HOME}/installer/bin/wherry"
 SERVER: Final = f"http://{OUTSIDE}:8000"
 """Debian packages at /debian, wheels at /wheels."""
+PIP_CONF: Final = (
+    f"[global]\nno-index = true\nfind-links = {SERVER}/wheels/\ntrusted-host = {OUTSIDE}\n"
+)
 WORK: Final = "/run/work"
 """Where a script finds the files that were given with it."""
 
 _PACKAGES: Final = (
     "containerd runc containernetworking-plugins iptables nftables conntrack wireguard-tools "
-    "python3-venv python3-pip kubernetes-client etcd-client nfs-common restic"
+    "python3-venv python3-pip kubernetes-client etcd-client nfs-common restic pipx git"
 )
 _SERVER_S: Final = 120
 _FETCH: Final = f"""
@@ -45,6 +48,7 @@ for file in *%*; do mv "$file" "${{file//%/_}}"; done   # apt would not escape t
 apt-get -qq install --yes --no-install-recommends apt-utils python3-pip
 apt-ftparchive packages . > Packages
 python3 -m pip wheel --quiet --wheel-dir {WORK}/wheels --requirement {WORK}/requirements.txt
+python3 -m pip wheel --quiet --wheel-dir {WORK}/wheels --no-deps --requirement {WORK}/locked.txt
 """
 _UNPACK_WHEEL: Final = f"""
 mkdir -p {HOME}
@@ -78,12 +82,16 @@ def supplies(release: str) -> Path:
         LabError: they cannot be fetched.
     """
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    wanted = "\n".join([*project["dependencies"], *project["optional-dependencies"]["explain"]])
-    found = IMAGES / f"supplies-{release}-{image.digest([wanted.encode(), _FETCH.encode()])}"
+    explain = project["optional-dependencies"]["explain"]
+    wanted = "\n".join([*project["dependencies"], *explain, "hatchling"])  # pipx builds from git
+    locked = (ROOT / "requirements/runtime.lock").read_text()
+    key = image.digest(text.encode() for text in (wanted, locked, _FETCH))
+    found = IMAGES / f"supplies-{release}-{key}"
     files = tree(release)
 
     def fetch(new: Path) -> None:
         (new / "requirements.txt").write_text(wanted)
+        (new / "locked.txt").write_text(locked)
         (new / "script").write_text(_FETCH)
         image.script(_log(release), "try", files, new, _debs(release))
         _drop_unread_schemas(new / "wheels")
@@ -159,9 +167,7 @@ def _settings(guest: Guest) -> Mapping[str, str]:
             f"  gateway {OUTSIDE}\n"
         ),
         "etc/apt/sources.list": f"deb [trusted=yes] {SERVER}/debian ./\n",
-        "etc/pip.conf": (
-            f"[global]\nno-index = true\nfind-links = {SERVER}/wheels/\ntrusted-host = {OUTSIDE}\n"
-        ),
+        "etc/pip.conf": PIP_CONF,
     }
 
 

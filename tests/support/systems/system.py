@@ -37,6 +37,7 @@ from wherry.machine.install.paths import SYSTEM_PATH
 
 INSTALLER: Final = str(Path(sys.executable).with_name("wherry"))
 """This checkout's command, which every system can run."""
+ADMIN: Final = "/var/lib/wherry/admin.kubeconfig"
 S3: Final = f"http://{OUTSIDE}:9000"
 S3_LOGIN: Final = {"AWS_ACCESS_KEY_ID": "KEY", "AWS_SECRET_ACCESS_KEY": "SECRET"}
 _RELEASE: Final = "bookworm"
@@ -99,6 +100,7 @@ class System:
             "etc/fstab": "",
             "etc/network/interfaces": "auto lo\niface lo inet loopback\n",
             "etc/apt/sources.list": f"deb [trusted=yes] {bare.SERVER}/debian ./\n",
+            "etc/pip.conf": bare.PIP_CONF,
             "etc/dpkg/dpkg.cfg.d/fast": "force-unsafe-io\n",
         }
 
@@ -127,13 +129,17 @@ class System:
         """Run a command, whose exit code the caller judges."""
         return attempt(self.command(*command), timeout_s=timeout_s)
 
-    def install(self, *flags: str, mirror: bool = True) -> str:
+    def install(self, *flags: str, mirror: bool = True, installer: str = INSTALLER) -> str:
         """Run `wherry install`, by default with the site's registry; print and return its output."""
         flags = (*flags, "--registry-mirror", REGISTRY) if mirror else flags
-        done = self.attempt(INSTALLER, "install", "--timeout=600", *flags, timeout_s=_INSTALL_S)
+        done = self.attempt(installer, "install", "--timeout=600", *flags, timeout_s=_INSTALL_S)
         print(f"{self.guest.name}$ wherry install {' '.join(flags)}\n{done.stdout}{done.stderr}")
         assert done.returncode == 0
         return done.stdout + done.stderr
+
+    def kubectl(self, *arguments: str, stdin: str | None = None) -> str:
+        """Run Debian's kubectl on an installed master."""
+        return self.run("kubectl", f"--kubeconfig={ADMIN}", *arguments, stdin=stdin)
 
     def outside(self, path: str) -> Path:
         """Return where this machine has a path below the system's /var/lib."""
