@@ -4,9 +4,10 @@
     node      overlay, agent, proxy, dns           (with the cri runtime)
     node      agent, standing for many nodes       (with the hollow runtime)
 
-Each process waits for its servers by itself. Beside an API server, its clients are held back
-until that has answered once (`after`): they could do nothing yet, and would only take the
-cores that store and API server start on. DNS is not held back, because running pods need it.
+Each process waits for its servers by itself. Scheduler, controllers, add-ons and hollow nodes are
+held back until the API server beside them has answered once (`after`): they could do nothing yet,
+and would only take the cores that store and API server start on. The processes of a real node
+start at once from their last known state, because pods need them also while every master is dead.
 """
 
 from collections.abc import Iterator, Sequence
@@ -45,6 +46,7 @@ _LISTENERS: Final = {
 """The ports of each process besides that of its /readyz."""
 _ADDON_HEALTH: Final = 10270
 """The /readyz of the first add-on's process; the others follow."""
+_NODE: Final = ("overlay", "agent", "proxy", "dns")
 _DISPENSABLE: Final = ("overlay", "dns")
 """Whatever stops these processes, a wrong flag apart, lies in the machine or in the cluster, and may
 need the API server and the agent to be mended."""
@@ -197,9 +199,15 @@ def plan(machine: Machine) -> list[Planned]:
 def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> Planned:
     port = machine.ports[f"{name}-health"]
     arguments = (name, *map(str, flags), "--health-port", str(port))
-    client = "master" in machine.roles and name not in ("store", "apiserver", "dns")
-    uses = ("store",) if name == "apiserver" and not machine.ephemeral else ()
-    after = ("apiserver",) if client else ()
+    after: tuple[str, ...] = ()
+    uses: tuple[str, ...] = ()
+    if name == "apiserver" and not machine.ephemeral:
+        uses = ("store",)
+    elif "master" in machine.roles and name not in ("store", "apiserver"):
+        if name in _NODE and machine.runtime != "hollow":
+            uses = ("apiserver",)
+        else:
+            after = ("apiserver",)
     return Planned(name, arguments, port, after, uses, dispensable=name in _DISPENSABLE)
 
 
