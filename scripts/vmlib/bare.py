@@ -23,6 +23,7 @@ from vmlib.image import ROOT
 from vmlib.layout import IMAGES, NETWORK, OUTSIDE, Guest, Layout
 from vmlib.machine import Machine
 from vmlib.programs import Programs
+from wherry.system.release import tested_versions
 
 HOME: Final = "/home/admin"
 """Has the wheel, and the virtual environment from which `wherry install` is run."""
@@ -48,14 +49,16 @@ for file in *%*; do mv "$file" "${{file//%/_}}"; done   # apt would not escape t
 apt-get -qq install --yes --no-install-recommends apt-utils python3-pip
 apt-ftparchive packages . > Packages
 python3 -m pip wheel --quiet --wheel-dir {WORK}/wheels --requirement {WORK}/requirements.txt
-python3 -m pip wheel --quiet --wheel-dir {WORK}/wheels --no-deps --requirement {WORK}/locked.txt
+python3 -m pip wheel --quiet --wheel-dir {WORK}/wheels --requirement {WORK}/requirements.txt \\
+  --constraint {WORK}/wheels/tested.txt
 """
 _UNPACK_WHEEL: Final = f"""
 mkdir -p {HOME}
 cp {WORK}/wherry-*.whl {HOME}
 {WORK}/uv venv --quiet --python /usr/bin/python3 {HOME}/installer
 {WORK}/uv pip install --quiet --python {HOME}/installer --compile-bytecode --no-index \\
-  --find-links {WORK}/wheels "$(echo {HOME}/wherry-*.whl)$extras"
+  --find-links {WORK}/wheels --constraint {WORK}/wheels/tested.txt \\
+  "$(echo {HOME}/wherry-*.whl)$extras"
 """
 
 
@@ -78,23 +81,28 @@ def tree(release: str) -> Path:
 def supplies(release: str) -> Path:
     """The Debian packages and the wheels that an installation may ask for; fetched once.
 
+    Wheels come in the newest version, which pipx takes, and in the tested one.
+
     Raises:
         LabError: they cannot be fetched.
     """
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     explain = project["optional-dependencies"]["explain"]
-    wanted = "\n".join([*project["dependencies"], *explain, "hatchling"])  # pipx builds from git
-    locked = (ROOT / "requirements/runtime.lock").read_text()
+    of_pipx = ("hatchling", "pip", "setuptools", "wheel")
+    wanted = "\n".join([*project["dependencies"], *explain, *of_pipx])
+    locked = "".join(f"{name}=={version}\n" for name, version in tested_versions().items())
     key = image.digest(text.encode() for text in (wanted, locked, _FETCH))
     found = IMAGES / f"supplies-{release}-{key}"
     files = tree(release)
 
     def fetch(new: Path) -> None:
         (new / "requirements.txt").write_text(wanted)
-        (new / "locked.txt").write_text(locked)
+        (new / "wheels").mkdir()
+        (new / "wheels/tested.txt").write_text(locked)
         (new / "script").write_text(_FETCH)
         image.script(_log(release), "try", files, new, _debs(release))
-        _drop_unread_schemas(new / "wheels")
+        for wheel in list(new.glob("wheels/kubernetes_validate-*.whl")):
+            _drop_unread_schemas(wheel)
 
     with state.exclusive(f"machine-{release}"):
         if not found.exists():
@@ -103,10 +111,9 @@ def supplies(release: str) -> Path:
     return found
 
 
-def _drop_unread_schemas(wheels: Path) -> None:
+def _drop_unread_schemas(wheel: Path) -> None:
     """Take 17,000 files out of the extra `explain`: they cost an emulated machine ten minutes."""
     unread = re.compile(r"kubernetes_validate/kubernetes-json-schema/(?![^/]*-local/_definitions)")
-    [wheel] = wheels.glob("kubernetes_validate-*.whl")
     small = wheel.with_suffix(".new")
     with zipfile.ZipFile(wheel) as whole, zipfile.ZipFile(small, "w") as part:
         for name in (name for name in whole.namelist() if not unread.match(name)):
