@@ -3,14 +3,18 @@
 wherry install                                   a master that is a node, too
 wherry install --join 192.168.1.10 --token T     a node of that master's cluster
 wherry install --enable ingress                  again: upgrade, and change one setting
+wherry install --rollback                        back to the version before the last upgrade
 wherry install --restore recovery.yaml           the cluster of a backup location, with its volumes
 """
 
 import asyncio
+import os
 import shlex
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from typing import NoReturn
 
 import click
 
@@ -19,10 +23,10 @@ from wherry.cli import up_settings
 from wherry.client.clock import SystemClock
 from wherry.machine.backup.contents import Flags as Settings
 from wherry.machine.certificates.obtain import TIMEOUT_S
-from wherry.machine.install import checks, paths, settings, steps, texts
+from wherry.machine.install import checks, paths, settings, steps, texts, upgrade
 from wherry.machine.install.commands import as_root, find
 from wherry.machine.install.facts import Facts, Wanted
-from wherry.machine.install.observe import observe
+from wherry.machine.install.observe import observe, observe_installed, read_record
 from wherry.machine.install.perform import Performer
 from wherry.machine.install.plan import plan
 from wherry.machine.install.record import Record
@@ -86,6 +90,14 @@ from wherry.system.text import read_text
     default=180,
     help="Seconds that the processes may take to become ready.",
 )
+@click.option(
+    "--snapshot/--no-snapshot", default=True, help="Save the store and its keys before an upgrade."
+)
+@click.option(
+    "--rollback",
+    is_flag=True,
+    help="Go back to the version before the last upgrade; the cluster's objects stay as they are.",
+)
 @click.option("--dry-run", is_flag=True, help="List every change, and make none.")
 @click.argument("up_flags", nargs=-1, type=click.UNPROCESSED, metavar="")
 def command(
@@ -99,6 +111,8 @@ def command(
     firewall: bool | None,
     ignore_check: tuple[str, ...],
     timeout_s: float,
+    snapshot: bool,
+    rollback: bool,
     dry_run: bool,
     up_flags: tuple[str, ...],
 ) -> None:
@@ -107,6 +121,8 @@ def command(
     It takes the flags of 'wherry up', as --address, --role, --enable ingress and --disable, and
     keeps them in /etc/wherry/config.yaml for later runs. An empty value removes a setting.
     """
+    if rollback:
+        _roll_back()
     given = up_settings.parse(up_flags)
     if refused := [flag for flag in settings.NOT_KEPT if flag in given]:
         raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
@@ -119,7 +135,7 @@ def command(
 
     def examine(given: Settings, *, joining: bool) -> tuple[Wanted, Facts]:
         wanted = up_settings.wanted(given, joining=joining)
-        wanted = replace(wanted, mirror=registry_mirror, firewall=firewall)
+        wanted = replace(wanted, mirror=registry_mirror, firewall=firewall, snapshot=snapshot)
         return wanted, observe(wanted, clock.now())
 
     with as_root("install"):
@@ -155,6 +171,25 @@ def command(
             )
             (wanted.data_dir / recovered.UNFINISHED).unlink()
     click.echo("\n".join(_greeting(wanted)))
+
+
+def _roll_back() -> NoReturn:
+    """Become the earlier copy's `wherry install`, which writes the units that this copy needs."""
+    with as_root("install"):
+        record = read_record()
+        installed = observe_installed(Path(record.data_dir) if record else paths.DATA)
+        earlier = upgrade.rollback_target(installed)
+    click.echo(f"go back to Wherry {installed.release_of(earlier)} in {earlier}")
+    command = [
+        *upgrade.command_of(earlier),
+        *(word for word in sys.argv[1:] if word != "--rollback"),
+    ]
+    try:
+        os.execv(command[0], command)  # noqa: S606  # no shell
+    except OSError as error:
+        raise ConfigError(
+            f"cannot run {command[0]}: {error.strerror}; run 'wherry install' of that version"
+        ) from error
 
 
 def _recovery(file: Path | None, server: str | None, *, has_flags: bool) -> Recovery | None:

@@ -1,7 +1,9 @@
 """Reads the settings of an installation with the flags of `wherry up`, whichever those are."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -17,7 +19,7 @@ from wherry.machine.install.observe import default_address, observe_installed, r
 from wherry.machine.install.record import Node
 from wherry.machine.join.node import read_or_empty
 from wherry.machine.last_start import read_last_start
-from wherry.machine.plan import PORTS, Machine, listeners, ports_from
+from wherry.machine.plan import PORTS, Machine, listeners, plan, ports_from
 from wherry.machine.ranges import Ranges, dns_addresses
 from wherry.machine.up.prepare import own_host
 from wherry.process.command import read_flags
@@ -134,7 +136,22 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         addon_ports=tuple(port for addon in addons.find(enabled) for port in addon.ports),
         overlay="overlay" not in ",".join(values.get("disable", ())).split(","),
         addons=enabled,
+        dns=_dns_arguments(machine, values),
     )
+
+
+def _dns_arguments(machine: Machine, values: Mapping[str, Any]) -> tuple[str, ...]:
+    def dashed(arguments: Sequence[str]) -> tuple[str, ...]:
+        return tuple(f"--{each.lstrip('-')}" for each in arguments)
+
+    machine = replace(
+        machine,
+        service_cidr=Ranges.parse(values["cluster_cidr"], values["service_cidr"]).services,
+        agent_flags=dashed(values["kubelet_arg"]),
+        dns_flags=dashed(values["dns_arg"]),
+        disabled=values["disable"],
+    )
+    return next((each.arguments for each in plan(machine) if each.name == "dns"), ())
 
 
 def _arguments(flags: Flags) -> list[str]:

@@ -36,6 +36,11 @@ class Flags:
         Flag(metavar="ADDRESS[:PORT]"),
     ] = ("10.96.0.10",)
     interface: Annotated[str, "Interface that gets the --listen addresses."] = "lo"
+    redirect: Annotated[
+        bool,
+        "Listen on port 10253 and lead port 53 there with nftables, which leaves 53 to the host.",
+        Flag("--redirect/--no-redirect"),
+    ] = True
     cluster_domain: str = "cluster.local"
     upstream: Annotated[
         tuple[str, ...],
@@ -71,7 +76,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             listening,
             interface=flags.interface,
             iptables=IptablesCommand(host),
-            nft=NftCommand(host),
+            nft=NftCommand(host) if flags.redirect else None,
         )
         dns = Dns(
             DnsConfig(

@@ -174,7 +174,7 @@ def test_packages_are_installed_for_missing_programs_only(release, lacks, names)
     programs = {name: at for name, at in FACTS.programs.items() if name not in lacks}
     steps = plan(WANTED, replace(FACTS, system=system, manager=manager, programs=programs))
     assert [s.names for s in steps if isinstance(s, do.InstallPackages)] == [names]
-    assert "--no-remove" in packages.install_commands("apt", names)[-1]
+    assert "--no-remove" in packages.install_command("apt", names)
 
 
 def test_containerd_shares_no_directory_with_the_machines() -> None:
@@ -194,7 +194,7 @@ def test_an_upgrade_rewrites_its_own_files_and_keeps_the_owners() -> None:
     newer = replace(FACTS.software, directory=paths.LIB / "newer")
     steps = plan(replace(WANTED, settings=None), replace(FACTS, installed=old, software=newer))
     assert paths_of(steps, do.Write) == {paths.LAUNCHER}
-    assert steps[-2:] == [do.WaitReady(), do.Remove(FACTS.software.directory)]
+    assert paths_of(steps[-1].otherwise, do.Write) == {paths.LAUNCHER}
 
 
 def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
@@ -352,7 +352,7 @@ def test_empty_tables_go_unless_they_were_there_or_act() -> None:
 
 def test_settings_that_a_process_refuses_are_taken_back() -> None:
     assert plan(WANTED, FACTS)[-1] == do.WaitReady()
-    write, start = plan(replace(WANTED, old_settings="name: a"), FACTS)[-1].otherwise
+    write, start, _ = plan(replace(WANTED, old_settings="name: a"), FACTS)[-1].otherwise
     assert (write.path, write.text, start.service) == (paths.SETTINGS, "name: a", "wherry")
 
 

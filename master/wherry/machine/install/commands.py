@@ -4,14 +4,22 @@ import fcntl
 import os
 import shlex
 import shutil
+import signal
 import subprocess
-from collections.abc import Iterator
+import tempfile
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from wherry.api.errors import ConfigError
 from wherry.machine.install.paths import LIB, SYSTEM_PATH
 
 _SHOWN_LINES = 15
+_ENVIRONMENT = {
+    "PATH": SYSTEM_PATH,
+    "LC_ALL": "C.UTF-8",
+    "LANGUAGE": "",
+    "DEBIAN_FRONTEND": "noninteractive",
+}
 
 
 @contextmanager
@@ -50,7 +58,6 @@ def run(*command: str, stdin: str = "") -> str:
     Raises:
         ConfigError: it failed; the message has its last lines.
     """
-    settings = {"PATH": SYSTEM_PATH, "LC_ALL": "C.UTF-8", "LANGUAGE": ""}
     try:
         done = subprocess.run(  # noqa: S603  # no shell
             command,
@@ -58,7 +65,7 @@ def run(*command: str, stdin: str = "") -> str:
             capture_output=True,
             text=True,
             errors="replace",
-            env={**os.environ, **settings, "DEBIAN_FRONTEND": "noninteractive"},
+            env=os.environ | _ENVIRONMENT,
             cwd="/",
             check=False,
         )
@@ -67,6 +74,45 @@ def run(*command: str, stdin: str = "") -> str:
     if done.returncode:
         raise ConfigError(f"'{shlex.join(command)}' failed:\n{tail(done.stdout + done.stderr)}")
     return done.stdout
+
+
+def run_to_end(*command: str, say: Callable[[str], None]) -> None:
+    """Run a command that must not be interrupted, as dpkg while it unpacks.
+
+    It has a session of its own and writes to a file, so it also outlives a closed terminal, and
+    our own death.
+
+    Raises:
+        ConfigError: it failed; the message has its last lines.
+        KeyboardInterrupt: Ctrl-C was pressed meanwhile, and the command has ended.
+    """
+    presses: list[int] = []
+
+    def postpone(number: int, _frame: object) -> None:
+        presses.append(number)
+        say(f"waiting for {command[0]} to finish: stopping it now would leave packages broken")
+
+    with tempfile.TemporaryFile("w+", errors="replace") as output:
+        handler = signal.signal(signal.SIGINT, postpone)
+        try:
+            code = subprocess.call(  # noqa: S603  # no shell
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                env=os.environ | _ENVIRONMENT,
+                cwd="/",
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise ConfigError(f"cannot run {command[0]}: {error.strerror}") from error
+        finally:
+            signal.signal(signal.SIGINT, handler)
+        if code:
+            output.seek(0)
+            raise ConfigError(f"'{shlex.join(command)}' failed:\n{tail(output.read())}")
+    if presses:
+        raise KeyboardInterrupt
 
 
 def ask(*command: str) -> str | None:

@@ -24,6 +24,8 @@ class Wanted:
         overlay: Wherry's own pod network is used.
         mirror: None leaves it as it is, "" removes it.
         firewall: None leaves the choice as it was.
+        snapshot: An upgrade saves the store first.
+        dns: The arguments of the node's DNS; empty if it runs none.
     """
 
     settings: str | None
@@ -40,11 +42,26 @@ class Wanted:
     addon_ports: tuple[int, ...] = ()
     mirror: str | None = None
     firewall: bool | None = None
+    snapshot: bool = True
+    dns: tuple[str, ...] = ()
 
     @property
     def own_runtime(self) -> bool:
         """Tell whether Wherry runs a containerd of its own."""
         return self.node is not None and self.node.endpoint == paths.OWN_ENDPOINT
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """Which Wherry a copy is (`wherry.system.release`); by default, one that has not recorded it."""
+
+    version: str = "0.1.0"
+    revision: str = ""
+    data_format: int = 1
+
+    def __str__(self) -> str:
+        """Name it as `wherry version` does."""
+        return f"{self.version} ({self.revision})" if self.revision else self.version
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,13 +72,14 @@ class Software:
         directory: Its virtual environment, named by its content.
         python: The interpreter; "" if the machine has none that fits.
         distributions: Those that are copied from the running environment, by name.
-        required: Requirements that pip has to fetch.
+        required: Requirements that pip has to fetch: missing ones, and untested versions.
         extras: The same for the extras; Wherry also runs without them.
         complete: The directory has been made already.
     """
 
     directory: Path
     python: str
+    release: Release = Release()
     distributions: tuple[str, ...] = ()
     required: tuple[str, ...] = ()
     extras: tuple[str, ...] = ()
@@ -78,6 +96,7 @@ class Installed:
         present: Those of `paths.DIRECTORIES` and the data directory that exist.
         data: The names in the data directory.
         environments: The virtual environments in `paths.LIB`.
+        releases: Which Wherry each of them has.
         unit: The text of `wherry.service`.
         overrides: The drop-ins of that unit which set ExecStart.
         running: That service runs.
@@ -89,11 +108,16 @@ class Installed:
     present: frozenset[Path] = frozenset()
     data: frozenset[str] = frozenset()
     environments: tuple[Path, ...] = ()
+    releases: Mapping[Path, Release] = field(default_factory=dict)
     unit: str = ""
     overrides: tuple[Path, ...] = ()
     systemd: bool = True
     running: bool = False
     other_kubelet: str = ""
+
+    def release_of(self, environment: Path) -> Release:
+        """Return which Wherry a virtual environment has."""
+        return self.releases.get(environment, Release())
 
     @property
     def ran_pods(self) -> bool:

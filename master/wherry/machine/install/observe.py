@@ -21,7 +21,7 @@ from wherry.machine.install.firewall import Firewall, Rule, parse_ufw
 from wherry.machine.install.record import Record, digest, parse_record
 from wherry.machine.install.rules import nft_objects
 from wherry.machine.install.services import has_systemd, services_of
-from wherry.machine.install.software import find_software
+from wherry.machine.install.software import find_software, release_of
 
 _CAP_SYS_RESOURCE: Final = 24
 _MAIN_TABLE: Final = 254
@@ -54,12 +54,14 @@ def observe_installed(data_dir: Path) -> Installed:
     record = read_record()
     files = (*paths.FILES, *map(Path, record.files if record else ()))
     drop_ins = sorted(Path(f"{paths.UNIT}.d").glob("*.conf"))
+    environments = tuple(sorted(paths.LIB.glob("[0-9a-f]" * 12)))
     return Installed(
         record=record,
         files={path: found for path in files if (found := digest_of(path))},
         present=frozenset(path for path in (*paths.DIRECTORIES, data_dir) if path.exists()),
         data=frozenset(path.name for path in data_dir.glob("*")),
-        environments=tuple(sorted(paths.LIB.glob("[0-9a-f]" * 12))),
+        environments=environments,
+        releases={directory: release_of(directory) for directory in environments},
         unit=read(paths.UNIT),
         overrides=tuple(p for p in drop_ins if re.search(r"(?m)^\s*ExecStart\s*=", read(p))),
         systemd=has_systemd(),

@@ -35,6 +35,7 @@ _OF_ADDONS: Final = {"backup": "restic"}
 """What an add-on runs on the masters."""
 PROGRAMS: Final = tuple(_PACKAGES)
 _OPTIONAL: Final = ("wg", VENV, AUTHORITIES, "modprobe", "kubectl", "restic")
+_APT: Final = ("apt-get", "-q", "-o", "DPkg::Lock::Timeout=300")
 _HAS_KUBECTL: Final = ("debian",)
 """Ubuntu has it as a snap, Fedora under a name for each version."""
 
@@ -79,12 +80,15 @@ def packages_of(programs: Collection[str], system: str, manager: Manager) -> tup
     return tuple(_PACKAGES[name][manager == "dnf"] for name in known)
 
 
-def install_commands(manager: Manager, names: Collection[str]) -> list[list[str]]:
-    """Return commands that fail where they would have to remove a package."""
+def download_commands(manager: Manager, names: Collection[str]) -> list[list[str]]:
+    """Return the commands before `install_command`, which may be interrupted without harm."""
+    if manager == "dnf":
+        return [[*install_command(manager, names), "--downloadonly"]]
+    return [[*_APT, "update"], [*install_command(manager, names), "--download-only"]]
+
+
+def install_command(manager: Manager, names: Collection[str]) -> list[str]:
+    """Return a command that fails where it would have to remove a package."""
     if manager == "dnf":  # it removes only with --allowerasing
-        return [["dnf", "install", "--assumeyes", "--setopt=install_weak_deps=False", *names]]
-    apt = ["apt-get", "-q", "-o", "DPkg::Lock::Timeout=300"]
-    return [
-        [*apt, "update"],
-        [*apt, "install", "--yes", "--no-remove", "--no-install-recommends", *names],
-    ]
+        return ["dnf", "install", "--assumeyes", "--setopt=install_weak_deps=False", *names]
+    return [*_APT, "install", "--yes", "--no-remove", "--no-install-recommends", *names]

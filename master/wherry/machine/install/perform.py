@@ -3,7 +3,8 @@
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -11,22 +12,27 @@ from msgspec.structs import replace
 
 from wherry.agent.storage.tree import remove_tree
 from wherry.api.clock import Clock
-from wherry.api.errors import ConfigError
+from wherry.api.errors import ConfigError, WherryError
 from wherry.machine import lock, preflight
+from wherry.machine.backup.save import write_backup
 from wherry.machine.install import firewall, packages, paths, pods, software, steps, texts
-from wherry.machine.install.commands import ask, find, run
+from wherry.machine.install.commands import ask, find, run, run_to_end, tail
 from wherry.machine.install.network import remove_network
-from wherry.machine.install.observe import digest_of, packaged_plugins
+from wherry.machine.install.observe import digest_of, packaged_plugins, read
+from wherry.machine.install.readiness import Readiness
 from wherry.machine.install.record import Record, digest, format_record
 from wherry.machine.install.services import has_systemd, services_of
+from wherry.machine.install.standby_dns import standby_dns
 from wherry.process.files import atomic_write
 from wherry.process.health import not_ready
 
 _LOOK_S: Final = 0.5
 _LONGEST_PAUSE_S: Final = 20.0
 _RUNTIME_LOOKS: Final = 120
-_NEEDED: Final = ("store", "apiserver", "scheduler", "controller-manager", "agent", "proxy")
-"""As for `wherry up`, any other process that keeps failing is only a warning."""
+
+
+class StartFailedError(ConfigError):
+    """What was started does not work, and waiting longer would not help."""
 
 
 class Performer:
@@ -48,6 +54,8 @@ class Performer:
         self._timeout_s = timeout_s
         self._data = Path(record.data_dir)
         self._services = services_of(self._data)
+        self._failed_before = frozenset((lock.holder(self._data) or lock.Holder()).problems)
+        self._standby = ExitStack()
 
     def perform(self, plan: Iterable[steps.Step]) -> None:
         """Show and perform each step.
@@ -55,12 +63,16 @@ class Performer:
         Raises:
             ConfigError: a step failed; another run goes on from there.
         """
-        for step in plan:
-            self._say(steps.describe(step))
-            try:
-                self._do(step)
-            except OSError as error:
-                raise ConfigError(f"cannot {steps.describe(step)}: {error}") from error
+        with self._standby:
+            for step in plan:
+                self._say(steps.describe(step))
+                try:
+                    self._do(step)
+                except OSError as error:
+                    raise ConfigError(f"cannot {steps.describe(step)}: {error}") from error
+
+    def _warn(self, text: str) -> None:
+        self._say(f"warning: {text}")
 
     def _do(self, step: steps.Step) -> None:
         match step:
@@ -68,6 +80,12 @@ class Performer:
                 pass
             case steps.Remember(record):
                 self._remember(record)
+            case steps.RememberPrevious(directory):
+                self._remember(replace(self._record, previous=directory))
+            case steps.SaveSnapshot(file):
+                self._save_snapshot(file)
+            case steps.StandbyDns(arguments):
+                self._start_standby(arguments)
             case steps.Run(command, needed):
                 self._try(lambda: run(*command), needed=needed)
             case steps.Write(path, text, mode):
@@ -75,9 +93,9 @@ class Performer:
             case steps.InstallPackages(manager, names):
                 self._install(manager, names)
             case steps.CopySoftware(what):
-                software.copy(what)
+                software.copy(what, self._warn)
             case steps.FetchExtras(directory, requirements):
-                self._try(lambda: software.fetch(directory, requirements), needed=False)
+                self._try(lambda: software.fetch(directory, requirements, self._warn), needed=False)
             case steps.CopyPlugins():
                 self._copy_plugins()
             case steps.ChangeFirewall(rule, add):
@@ -86,8 +104,8 @@ class Performer:
                 self._services.restart(service, command)
             case steps.Stop(service):
                 self._services.stop(service)
-            case steps.WaitReady(otherwise):
-                self._wait(otherwise)
+            case steps.WaitReady():
+                self._wait_or_go_back(step)
             case steps.EndPods():
                 self._end_pods(step)
             case steps.Unmount(directories):
@@ -129,19 +147,24 @@ class Performer:
 
     def _install(self, manager: packages.Manager, names: tuple[str, ...]) -> None:
         """Install packages; Debian's containerd would also start a second instance at each boot."""
+        interrupted = bool(self._record.unfinished)
         self._remember(replace(self._record, unfinished=names))
         unwanted = "containerd" in names and has_systemd()
         if unwanted:
             run("systemctl", "mask", "--runtime", "containerd")
         try:
-            for command in packages.install_commands(manager, names):
+            if interrupted and manager == "apt":  # as by a power cut
+                repair = partial(run_to_end, "dpkg", "--configure", "-a", say=self._say)
+                self._try(repair, needed=False)
+            for command in packages.download_commands(manager, names):
                 # One source that cannot be reached need not be the one with these packages.
-                self._try(lambda c=command: run(*c), needed="install" in command)  # type: ignore[misc]
+                self._try(partial(run, *command), needed="install" in command)
+            run_to_end(*packages.install_command(manager, names), say=self._say)
         finally:
             if unwanted:
                 run("systemctl", "unmask", "--runtime", "containerd")
-        if "containerd" in names:
-            ask("systemctl", "disable", "containerd")
+            if "containerd" in names:
+                ask("systemctl", "disable", "containerd")
         known = tuple(dict.fromkeys((*self._record.packages, *names)))
         self._remember(replace(self._record, packages=known, unfinished=()))
 
@@ -161,42 +184,78 @@ class Performer:
         if add:
             self._remember(replace(self._record, firewall=(*others, rule)))
         for command in firewall.commands(rule, "add" if add else "remove"):
-            self._try(lambda c=command: run(*c), needed=add)  # type: ignore[misc]
+            self._try(partial(run, *command), needed=add)
         if not add:
             self._remember(replace(self._record, firewall=others))
 
-    def _wait(self, otherwise: Sequence[steps.Step]) -> None:
+    def _save_snapshot(self, file: Path) -> None:
+        file.parent.mkdir(mode=0o700, exist_ok=True)
+        try:
+            write_backup(file.resolve(), self._data, (), int(self._clock.now()), self._warn)
+        except WherryError as error:
+            raise ConfigError(
+                f"nothing was upgraded, because the snapshot failed: {error}\n"
+                "to go on without one: --no-snapshot"
+            ) from error
+
+    def _start_standby(self, arguments: Sequence[str]) -> None:
+        try:
+            self._standby.enter_context(standby_dns(arguments, self._data / "dns"))
+        except ConfigError as error:
+            self._warn(f"pods have no second DNS server during the restart: {error}")
+
+    def _wait_or_go_back(self, step: steps.WaitReady) -> None:
+        try:
+            self._wait(step)
+        except StartFailedError as failure:
+            if not step.otherwise:
+                raise ConfigError(f"{failure}\n{step.advice}".strip()) from failure
+            self._say(f"going back: {str(failure).splitlines()[0].removesuffix(':')}")
+            try:
+                self.perform(step.otherwise)
+            except ConfigError as error:
+                raise ConfigError(f"{failure}\ngoing back has failed, too: {error}") from error
+            raise ConfigError(f"{failure}\n{step.undone}") from failure
+        except ConfigError as error:
+            raise ConfigError(f"{error}\n{step.advice}".strip()) from error
+
+    def _wait(self, step: steps.WaitReady) -> None:
+        """Wait until the processes are ready.
+
+        Raises:
+            StartFailedError: a service has ended, or a process keeps failing.
+            ConfigError: the time is over.
+        """
         deadline = self._clock.monotonic() + self._timeout_s
         names = [paths.SERVICE]
         if self._record.node and self._record.node.endpoint == paths.OWN_ENDPOINT:
             names.append(paths.RUNTIME_SERVICE)
-        while waiting := self._waiting():
+        readiness = Readiness(self._failed_before, strict=bool(step.otherwise or step.advice))
+        while True:
             began = self._clock.monotonic()
+            running = lock.holder(self._data) or lock.Holder()
+            ports = running.health_ports
+            answers = {name: asyncio.run(not_ready(port)) for name, port in ports.items()}
+            look = readiness.judge(answers, running.problems, began)
+            if look.failed:
+                log = tail(read(self._data / "logs" / f"{look.failed}.log"))
+                raise StartFailedError(
+                    f"{running.problems[look.failed].partition('; it is')[0]}:\n{log}"
+                )
+            if not look.waiting:
+                break
             for name in filter(self._services.has_failed, names):
-                said = self._services.last_lines(name)
-                self.perform(otherwise)
-                undone = "; the earlier settings are back" if otherwise else ""
-                raise ConfigError(f"{name} has ended{undone}:\n{said}")
+                raise StartFailedError(f"{name} has ended:\n{self._services.last_lines(name)}")
             if self._clock.monotonic() > deadline:
                 raise ConfigError(
-                    f"not ready after {self._timeout_s:g} s ({waiting}); it keeps trying: see "
+                    f"not ready after {self._timeout_s:g} s ({look.waiting}); it keeps trying: see "
                     f"'wherry status' and {self._data / 'logs'}, or give a longer --timeout"
                 )
             # On one slow core, systemctl would take the time that the processes need to start.
             time.sleep(min(max(_LOOK_S, 10 * (self._clock.monotonic() - began)), _LONGEST_PAUSE_S))
-
-    def _waiting(self) -> str:
-        """Return what is not ready, "" if all is."""
-        running = lock.holder(self._data)
-        if running is None or not running.health_ports:
-            return "'wherry up' is starting"
-        for name, port in running.health_ports.items():
-            excused = name not in _NEEDED and name in running.problems
-            if not excused and (why := asyncio.run(not_ready(port))):
-                return f"{name}: {why}"
+        self._standby.close()
         for problem in running.problems.values():
-            self._say(f"warning: {problem}")
-        return ""
+            self._warn(problem)
 
     def _end_pods(self, step: steps.EndPods) -> None:
         endpoint = step.node.endpoint

@@ -2,15 +2,18 @@
 
 A file is written only if it is missing, or has a content that the record knows. The services are
 always restarted, which costs no pod: a run that was killed may have left them on older files.
+
+An upgrade makes the new copy beside the running one, saves a snapshot, and then points the launcher
+at the new copy. The copy that it replaces stays until the next upgrade has succeeded.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.machine.install import drop_ins, firewall, packages, paths, provisioned, texts
+from wherry.machine.install import drop_ins, firewall, packages, paths, provisioned, texts, upgrade
 from wherry.machine.install.facts import Facts, Installed, Wanted
 from wherry.machine.install.record import Node, Record, digest
 from wherry.machine.install.steps import (
@@ -21,9 +24,12 @@ from wherry.machine.install.steps import (
     InstallPackages,
     Note,
     Remember,
+    RememberPrevious,
     Remove,
     Restart,
     Run,
+    SaveSnapshot,
+    StandbyDns,
     Step,
     WaitReady,
     Write,
@@ -31,6 +37,7 @@ from wherry.machine.install.steps import (
 
 _SHARED_PORTS: Final = ("secure", "grpc", "peer", "store-rpc", "agent")
 """Those that other machines use."""
+_START: Final = Restart(paths.SERVICE, texts.UP)
 
 
 def first_record(installed: Installed, data_dir: Path, node: Node | None) -> Record:
@@ -53,6 +60,14 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
     software, installed = facts.software, facts.installed
     record = _record(wanted, facts)
     steps: list[Step] = [Remember(record), *_software(wanted, facts, record)]
+    current = upgrade.current_copy(installed)
+    replaced = None if current == software.directory else current
+    # A host of the provisioning scripts runs without a copy.
+    is_upgrade = replaced is not None or (current is None and installed.running)
+    if is_upgrade and wanted.snapshot and "store" in installed.data:
+        steps.append(SaveSnapshot(upgrade.snapshot_file(wanted.data_dir)))
+    if replaced:
+        steps.append(RememberPrevious(str(replaced)))
     if wanted.settings is not None:
         steps.append(Write(paths.SETTINGS, wanted.settings, 0o600))
     for path, text, mode in _files(wanted, facts):
@@ -64,14 +79,51 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
     steps += _firewall(wanted, facts, record)
     if installed.systemd:
         steps.append(Run(("systemctl", "daemon-reload")))
+    if wanted.dns and installed.running and "dns" in installed.data:
+        steps.append(StandbyDns(wanted.dns))
     if wanted.own_runtime:
         steps.append(Restart(paths.RUNTIME_SERVICE, texts.runtime_command(_containerd(facts))))
-    start = Restart(paths.SERVICE, texts.UP)
+    steps += [_START, _wait(wanted, facts, record, replaced, steps)]
+    kept = (software.directory, replaced or Path(record.previous))
+    return steps + [Remove(old) for old in installed.environments if old not in kept]
+
+
+def _wait(
+    wanted: Wanted, facts: Facts, record: Record, replaced: Path | None, before: Sequence[Step]
+) -> WaitReady:
+    """Return the step that waits, with the way back from the steps `before` it."""
+    installed, new = facts.installed, facts.software
+    back: list[Step] = []
+    undone: list[str] = []
+    afterwards: list[Step] = []
+    advice = ""
+    if replaced:
+        advice = upgrade.why_no_way_back(installed, replaced, new.release, wanted.data_dir)
+    if replaced and not advice:
+        old = installed.release_of(replaced)
+        advice = f"to go back to Wherry {old}: sudo wherry install --rollback"
+        undone.append(f"the upgrade to {new.release} is undone, and Wherry {old} is ready again")
+        back += [*_earlier_program(installed, replaced, before), RememberPrevious(record.previous)]
+        if str(new.directory) != record.previous:
+            afterwards.append(Remove(new.directory))
     # A process may refuse a flag that `wherry up` only passes on: that must not cost the cluster.
-    back = (Write(paths.SETTINGS, wanted.old_settings, 0o600), start)
-    changed = wanted.settings is not None and wanted.old_settings
-    steps += [start, WaitReady(back if changed else ())]
-    return steps + [Remove(old) for old in installed.environments if old != software.directory]
+    if wanted.settings is not None and wanted.old_settings:
+        back.append(Write(paths.SETTINGS, wanted.old_settings, 0o600))
+        undone.append("the earlier settings are back")
+    if not back:
+        return WaitReady(advice=advice)
+    return WaitReady((*back, _START, WaitReady(), *afterwards), "; ".join(undone), advice)
+
+
+def _earlier_program(installed: Installed, earlier: Path, before: Sequence[Step]) -> Iterator[Step]:
+    """Put back the launchers and the unit, whose commands the earlier copy may not know."""
+    written = {step.path for step in before if isinstance(step, Write)}
+    for path in (paths.LAUNCHER, paths.COMMAND):
+        if path in written:
+            yield Write(path, texts.launcher(earlier), 0o755)
+    if paths.UNIT in written and installed.unit:
+        yield Write(paths.UNIT, installed.unit)
+        yield Run(("systemctl", "daemon-reload"))
 
 
 def _record(wanted: Wanted, facts: Facts) -> Record:

@@ -29,6 +29,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     Attributes:
         data_dir: That of `wherry up`.
         node: None on a machine that runs no pods, and after `wherry uninstall`.
+        previous: The copy of Wherry that ran before the last upgrade; "" if there is none.
         files: The digests of what Wherry has written, by path. Other content is the owner's.
         directories: Those that did not exist before.
         packages: Those that Wherry has installed; it never removes one.
@@ -41,6 +42,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     data_dir: str
     node: Node | None = None
+    previous: str = ""
     files: dict[str, tuple[str, ...]] = {}
     directories: tuple[str, ...] = ()
     packages: tuple[str, ...] = ()

@@ -1,29 +1,42 @@
 """Copies the running Wherry into a virtual environment that root owns.
 
 The wheel or the git URL that it came from may be gone, so the files are taken from where they are
-imported. The unit then runs the very versions that the user has tried, and no network is needed.
-pip fetches only what is missing there: extras, or everything if root's Python is another version.
+imported, and no network is needed. pip fetches what is missing there: extras, or everything if
+root's Python is another version. pipx and pip ignore the lock files, so pip also replaces each
+dependency whose version is not the tested one. If it cannot, the copy keeps the user's version.
 """
 
 import hashlib
+import json
 import os
 import re
 import shutil
 import sys
 import sysconfig
-from collections.abc import Iterable, Iterator, Sequence
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from importlib import metadata
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Final
 
 import wherry
+from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
 from wherry.machine.install.commands import ask, run
-from wherry.machine.install.facts import Software
+from wherry.machine.install.facts import Release, Software
+from wherry.system import release
 
 EXTRAS: Final = ("explain", "dashboard", "alerts")
 _COMPLETE: Final = "complete"
 """Written last."""
+_RELEASE: Final = Path("wherry/system", release.FILE.name)
+_SCHEMAS: Final = "kubernetes-json-schema"
+"""A folder of the extra `explain`, with 17,000 files and 100 MB that Wherry does not read."""
+_IMPORTS: Final = (
+    "import wherry.cli.up, wherry.store.command, wherry.apiserver.command, "
+    "wherry.scheduler.command, wherry.controllers.command, wherry.agent.command, "
+    "wherry.overlay.command, wherry.proxy.command, wherry.dns.command"
+)
 _ABI: Final = (
     "import sys, sysconfig; assert sys.version_info >= (3, 11); "
     "print(sysconfig.get_config_var('SOABI'))"
@@ -36,7 +49,7 @@ def find_software() -> Software:
     own = metadata.requires("wherry") or []
     required, extras = _for_extras(own, [""]), _for_extras(own, EXTRAS)
     same = abi == sysconfig.get_config_var("SOABI")
-    content = hashlib.sha256(f"{python} {abi} {own}".encode())
+    content = hashlib.sha256(f"{python} {abi} {own} {release.format_file()}".encode())
     for source, name in _own_files():
         if source.suffix != ".pyc":
             content.update(f"{name} {source.stat().st_size}\n".encode() + source.read_bytes())
@@ -47,43 +60,106 @@ def find_software() -> Software:
         directory = Path(sys.prefix)
     complete = (directory / _COMPLETE).exists()
     copied = _closure([*required, *extras]) if same else []
-    there = _names(directory) if complete else copied
+    there = _versions(directory) if complete else {n: metadata.version(n) for n in copied}
+    missing = [each for each in required if _name(each) not in there]
     return Software(
         directory=directory,
         python=python,
+        release=Release(metadata.version("wherry"), release.revision(), release.DATA_FORMAT),
         distributions=tuple(copied),
-        required=tuple(each for each in required if _name(each) not in there and not complete),
+        required=() if complete else (*missing, *_untested(there)),
         extras=tuple(each for each in extras if _name(each) not in there),
         complete=complete,
     )
 
 
-def copy(software: Software) -> None:
-    """Make the virtual environment; the remains of an interrupted copy are replaced."""
+def release_of(directory: Path) -> Release:
+    """Read which Wherry a copy is; 0.1.0 has no `release.json`."""
+    for file in directory.glob(f"lib/python*/site-packages/{_RELEASE}"):
+        if (directory / _COMPLETE).exists():
+            found = json.loads(file.read_bytes())
+            return Release(_versions(directory)["wherry"], found["revision"], found["dataFormat"])
+    return Release()
+
+
+def copy(software: Software, warn: Callable[[str], None]) -> None:
+    """Make the virtual environment; the remains of an interrupted copy are replaced.
+
+    Raises:
+        ConfigError: a dependency cannot be fetched, or a process cannot be imported from the copy.
+    """
     shutil.rmtree(software.directory, ignore_errors=True)
     run(software.python, "-I", "-m", "venv", "--without-pip", str(software.directory))
     site = _site(software.directory)
     files = [*_own_files(), *(each for name in software.distributions for each in _files(name))]
     for source, name in files:
         _copy(source, site / name)
+    (site / _RELEASE).write_text(release.format_file())
     about = site / f"wherry-{metadata.version('wherry')}.dist-info"
     about.mkdir()
     for file in ("METADATA", "entry_points.txt"):
         (about / file).write_text(metadata.distribution("wherry").read_text(file) or "", "utf-8")
-    if software.required:
-        fetch(software.directory, software.required)
-    run(f"{software.directory}/bin/python", "-I", "-c", "import wherry.cli.up")
+    try:
+        if software.required:
+            fetch(software.directory, software.required, warn)
+        _try_imports(software)
+    except ConfigError:
+        shutil.rmtree(software.directory)
+        raise
     os.sync()  # the unit must not find half a copy after a power cut
     (software.directory / _COMPLETE).touch()
 
 
-def fetch(directory: Path, requirements: Sequence[str]) -> None:
-    """Install with pip, which reads the machine's settings for its index."""
+def _try_imports(software: Software) -> None:
+    try:
+        run(f"{software.directory}/bin/python", "-I", "-c", _IMPORTS)
+    except ConfigError as error:
+        traceback = str(error).partition("\n")[2]
+        raise ConfigError(
+            f"Wherry {software.release} cannot be imported, so it was not started and no process "
+            f"was stopped:\n{traceback}"
+        ) from error
+
+
+def fetch(directory: Path, requirements: Sequence[str], warn: Callable[[str], None]) -> None:
+    """Install the tested versions with pip, or else any; pip reads the machine's settings."""
     python = (f"{directory}/bin/python", "-I", "-m")
-    if "pip" not in _names(directory):
+    there = _versions(directory)
+    if "pip" not in there:
         run(*python, "ensurepip")
     options = ("--quiet", "--no-cache-dir", "--disable-pip-version-check", "--retries=2")
-    run(*python, "pip", "install", *options, *requirements)
+    pip = (*python, "pip", "install", *options, *requirements)
+    # Extras must not replace a package under running processes.
+    versions = release.tested_versions() | (there if (directory / _COMPLETE).exists() else {})
+    with tempfile.NamedTemporaryFile("w", suffix=".txt") as constraints:
+        constraints.writelines(f"{name}=={version}\n" for name, version in versions.items())
+        constraints.flush()
+        try:
+            run(*pip, f"--constraint={constraints.name}")
+        except ConfigError as error:
+            run(*pip)
+            if names := _untested(_versions(directory)):
+                reason = str(error).splitlines()[-1].strip()
+                warn(f"going on with untested versions of {', '.join(names)}; pip says: {reason}")
+    _remove_unread(directory)
+
+
+def _remove_unread(directory: Path) -> None:
+    for file in list(_site(directory).glob(f"*/{_SCHEMAS}/*/*.json")):
+        if _is_unread(file):
+            file.unlink()
+
+
+def _is_unread(file: PurePath) -> bool:
+    return _SCHEMAS in file.parts and file.name != "_definitions.json"
+
+
+def _untested(versions: dict[str, str]) -> list[str]:
+    """Return the names of those distributions for which the lock files have another version."""
+    tested = release.tested_versions()
+    return sorted(
+        name for name, version in versions.items() if tested.get(name, version) != version
+    )
 
 
 def _interpreter() -> tuple[str, str]:
@@ -109,8 +185,10 @@ def _site(directory: Path) -> Path:
     return next(directory.glob("lib/python*/site-packages"))
 
 
-def _names(directory: Path) -> list[str]:
-    return [_name(path.name.partition("-")[0]) for path in _site(directory).glob("*.dist-info")]
+def _versions(directory: Path) -> dict[str, str]:
+    """Return the version of each distribution in a virtual environment, by name."""
+    found = (path.stem.partition("-") for path in _site(directory).glob("*.dist-info"))
+    return {_name(name): version for name, _, version in found}
 
 
 def _name(requirement: str) -> str:
@@ -156,8 +234,8 @@ def _own_files() -> Iterator[tuple[Path, Path]]:
 
 def _files(distribution: str) -> Iterator[tuple[Path, Path]]:
     for file in metadata.files(distribution) or ():
-        if "kubernetes-json-schema" in file.parts and file.name != "_definitions.json":
-            continue  # 17,000 files of the extra `explain` that Wherry does not read
+        if _is_unread(file):
+            continue
         source = Path(str(file.locate()))
         if ".." not in file.parts and source.is_file():  # scripts name the user's Python
             yield source, Path(file)

@@ -26,6 +26,27 @@ class Remember:
 
 
 @dataclass(frozen=True, slots=True)
+class RememberPrevious:
+    """Record the copy that `wherry install --rollback` goes back to; "" for none."""
+
+    directory: str
+
+
+@dataclass(frozen=True, slots=True)
+class SaveSnapshot:
+    """Save the store and the keys, as `wherry backup` does."""
+
+    file: Path
+
+
+@dataclass(frozen=True, slots=True)
+class StandbyDns:
+    """Run a second DNS server with these arguments, until the processes are ready."""
+
+    arguments: tuple[str, ...] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
 class Run:
     """Run a command; unless it is `needed`, its failure is a warning."""
 
@@ -95,9 +116,17 @@ class Stop:
 
 @dataclass(frozen=True, slots=True)
 class WaitReady:
-    """Wait for the processes of `wherry up`; if it ends instead, perform `otherwise` and fail."""
+    """Wait for the processes of `wherry up`.
+
+    Attributes:
+        otherwise: The way back, if it ends or one of them keeps failing; not after a time-out.
+        undone: Says in the error message what the way back has done.
+        advice: Says how to go back by hand, while the new version is the installed one.
+    """
 
     otherwise: "tuple[Step, ...]" = ()
+    undone: str = ""
+    advice: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +169,9 @@ class RemoveEmpty:
 Step = (
     Note
     | Remember
+    | RememberPrevious
+    | SaveSnapshot
+    | StandbyDns
     | Run
     | Write
     | InstallPackages
@@ -165,6 +197,12 @@ def describe(step: Step) -> str:
             return text
         case Remember():
             return f"record the changes in {paths.RECORD}"
+        case RememberPrevious(directory):
+            return f"keep {directory or 'no copy'} for 'wherry install --rollback'"
+        case SaveSnapshot(file):
+            return f"save a snapshot to {file}"
+        case StandbyDns():
+            return "run a second DNS server during the restart"
         case Run(command):
             return f"run {shlex.join(command)}"
         case Write(path):
@@ -172,9 +210,9 @@ def describe(step: Step) -> str:
         case InstallPackages(_, names):
             return f"install the packages {' '.join(names)}"
         case CopySoftware(software):
-            fetch = f", and fetch {len(software.required)} more" if software.required else ""
-            count = len(software.distributions)
-            return f"copy Wherry and {count} Python packages to {software.directory}{fetch}"
+            fetch = f", and fetch {len(software.required)} with pip" if software.required else ""
+            what = f"Wherry {software.release} and {len(software.distributions)} Python packages"
+            return f"copy {what} to {software.directory}{fetch}"
         case FetchExtras(_, requirements):
             return f"fetch the extras with pip: {' '.join(requirements)}"
         case CopyPlugins():

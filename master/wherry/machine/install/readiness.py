@@ -1,0 +1,66 @@
+"""Decides from the processes' `/readyz` and problems whether a start has succeeded or failed. Pure.
+
+A start has failed when the supervisor has reported for `FAILING_S` that a process keeps ending, and
+that process was never ready meanwhile. A process that is only slow, or waits for other masters, has
+not failed. Neither has one that failed before the restart: going back would not mend it.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+FAILING_S: Final = 15.0
+"""Gives the supervisor further tries, for a cause such as a port that is still in use."""
+_NEEDED: Final = ("store", "apiserver", "scheduler", "controller-manager", "agent", "proxy")
+"""As for `wherry up`, any other process that keeps failing is only a warning."""
+_OF_PODS: Final = ("overlay", "dns")
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The result of one look; the start has succeeded if both fields are empty.
+
+    Attributes:
+        waiting: What is not ready.
+        failed: The process that keeps failing.
+    """
+
+    waiting: str = ""
+    failed: str = ""
+
+
+class Readiness:
+    """Judges one start.
+
+    Args:
+        failed_before: The processes that kept failing before the restart.
+        strict: The version or the settings have changed, so overlay and DNS must not fail either.
+    """
+
+    def __init__(self, failed_before: Collection[str], *, strict: bool) -> None:
+        self._failed_before = failed_before
+        self._needed = set(_NEEDED)
+        if strict:
+            self._needed |= {name for name in _OF_PODS if name not in failed_before}
+        self._failing_since: dict[str, float] = {}
+
+    def judge(
+        self, answers: Mapping[str, str | None], problems: Collection[str], now_s: float
+    ) -> Verdict:
+        """Take why each process is not ready (None: it is), and the names of the problems."""
+        if not answers:
+            return Verdict("'wherry up' is starting")
+        waiting = {
+            name: why
+            for name, why in answers.items()
+            if why and (name in self._needed or name not in problems)
+        }
+        self._failing_since = {
+            name: self._failing_since.get(name, now_s)
+            for name in waiting
+            if name in problems and name not in self._failed_before
+        }
+        for name, since_s in self._failing_since.items():
+            if now_s - since_s >= FAILING_S:
+                return Verdict(failed=name)
+        return Verdict(next((f"{name}: {why}" for name, why in waiting.items()), ""))

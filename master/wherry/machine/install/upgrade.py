@@ -1,0 +1,66 @@
+"""Which copy of Wherry an upgrade replaces, and whether it can go back to that one. Pure.
+
+Going back changes only the program. The store stays as it is, so no acknowledged write is lost.
+That works unless the newer release has a higher `DATA_FORMAT`; then only the owner can decide to
+restore the snapshot.
+"""
+
+import shlex
+from pathlib import Path
+
+from wherry.api.errors import ConfigError
+from wherry.machine.install import paths, texts
+from wherry.machine.install.facts import Installed, Release
+from wherry.machine.install.record import digest
+
+
+def current_copy(installed: Installed) -> Path | None:
+    """Return the virtual environment that the unit starts; None before the first installation."""
+    for directory in installed.environments:
+        if installed.files.get(paths.LAUNCHER) == digest(texts.launcher(directory).encode()):
+            return directory
+    return None
+
+
+def snapshot_file(data_dir: Path) -> Path:
+    """Return the archive that an upgrade saves; the next upgrade replaces it."""
+    return data_dir / "snapshots" / "before-upgrade.tar"
+
+
+def command_of(directory: Path) -> tuple[str, ...]:
+    """Return the command `wherry` of a copy."""
+    return (f"{directory}/bin/python", "-I", "-m", "wherry.cli")
+
+
+def why_no_way_back(installed: Installed, earlier: Path, newer: Release, data_dir: Path) -> str:
+    """Return why the copy `earlier` cannot take over from `newer`, and the remedy; "" if it can."""
+    older = installed.release_of(earlier)
+    if "store" not in installed.data or older.data_format >= newer.data_format:
+        return ""
+    wherry = shlex.join(command_of(earlier))
+    restore = shlex.join(["restore", str(snapshot_file(data_dir)), "--data-dir", str(data_dir)])
+    return (
+        f"Wherry {older} cannot read the store of {newer}. To go back, and lose all writes since "
+        "the upgrade, stop the other masters and run as root (see docs/upgrades.md):\n"
+        f"  systemctl stop {paths.SERVICE}\n  {wherry} {restore}\n  {wherry} install --no-snapshot"
+    )
+
+
+def rollback_target(installed: Installed) -> Path:
+    """Return the copy that `wherry install --rollback` goes back to.
+
+    Raises:
+        ConfigError: there is none, or it cannot read the store.
+    """
+    record, current = installed.record, current_copy(installed)
+    if record is None or Path(record.previous) not in installed.environments:
+        raise ConfigError(
+            f"{paths.LIB} has no earlier copy to go back to: run 'wherry install' of the version "
+            "that you want"
+        )
+    earlier, data_dir = Path(record.previous), Path(record.data_dir)
+    if current and (
+        why := why_no_way_back(installed, earlier, installed.release_of(current), data_dir)
+    ):
+        raise ConfigError(why)
+    return earlier
