@@ -167,3 +167,10 @@ def test_a_drain_judges_pods_as_kubectl_does(changes, stays, needs) -> None:
     pod = {"metadata": {"ownerReferences": [{"kind": "Job", "controller": True}]}, "spec": {}}
     judged = plans.drained(changed(pod, changes))
     assert (bool(judged.stays), judged.needs) == (stays, needs)
+
+
+@pytest.mark.parametrize(("orphan", "policy"), [(True, "Orphan"), (False, "Background")])
+def test_keep_its_pods_orphans_them(orphan: bool, policy: str) -> None:
+    plan = plans.delete(DEPLOYMENT, READ, orphan=orphan)
+    assert plan.body == {"preconditions": {"uid": "1"}, "propagationPolicy": policy}
+    assert ("--cascade=orphan" in plan.arguments) is orphan

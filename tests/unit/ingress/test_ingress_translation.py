@@ -164,3 +164,17 @@ def test_an_ingress_that_is_too_large_is_left_out_or_closed(
     result = translated({"denylist-source-range": denied}, paths=paths)
     assert [each.action.status for each in result.rules] == statuses
     assert result.warnings[0][0] == "TooLarge"
+
+
+def test_a_client_cannot_tell_the_auth_server_another_request() -> None:
+    forward = translated({"auth-url": "http://web/"}).rules[0].action.forward
+    assert forward is not None
+    assert dict(forward.headers) == {
+        "x-auth-request-redirect": "${request_uri}",
+        "x-forwarded-method": "${request_method}",
+        "x-forwarded-uri": "${request_uri}",
+        "x-original-method": "${request_method}",
+        "x-original-uri": "${request_uri}",
+        "x-original-url": "${scheme}://${http_host}${request_uri}",
+        "x-scheme": "${scheme}",
+    }

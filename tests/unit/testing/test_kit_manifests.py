@@ -85,6 +85,9 @@ def condition(type_, status):
         (kinds.POD, {"phase": "Pending"}, False),
         (kinds.DEPLOYMENT, {"replicas": 2, "readyReplicas": 2}, True),
         (kinds.DEPLOYMENT, {"replicas": 3, "readyReplicas": 2}, False),  # a rollout is stuck
+        (kinds.DEPLOYMENT, {"replicas": 2}, False),  # its pods exist, and none is ready
+        (kinds.DEPLOYMENT, {"replicas": 2, "readyReplicas": 1}, False),
+        (kinds.DEPLOYMENT, {}, False),
         (kinds.JOB, condition("Failed", "True"), False),
         (kinds.JOB, condition("Complete", "True"), True),
         (kinds.PERSISTENT_VOLUME_CLAIM, {"phase": "Pending"}, False),
