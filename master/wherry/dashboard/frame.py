@@ -129,7 +129,8 @@ class Frame:
     async def _report_trouble(self, notice: ui.element) -> None:
         shown = ""
         while True:
-            if shown != (shown := self._cluster.trouble):
+            if self._cluster.trouble != shown:
+                shown = self._cluster.trouble
                 with notice.clear():
                     if shown:
                         with box("w-notice w-away"):

@@ -312,7 +312,8 @@ def _affected(problem: Problem, namespace: str) -> str:
     ]
     if len(named) > _BRIEF:
         named[_BRIEF:] = [f"{len(named) - _BRIEF} more"]
-    named += [f"{pods}{' other' * (about.kind == k.POD)} pods"] * (pods > 1)
+    if pods > 1:
+        named.append(f"{pods} other pods" if about.kind == k.POD else f"{pods} pods")
     return f" Affects {', '.join(named)}." if named else ""
 
 

@@ -68,8 +68,11 @@ def sign(
     ca_key = serialization.load_pem_private_key(ca.key, password=None)
     if not isinstance(ca_key, ec.EllipticCurvePrivateKey):
         raise TypeError("the CA key is not an EC key")
-    uses = [ExtendedKeyUsageOID.SERVER_AUTH] * subject.server
-    uses += [ExtendedKeyUsageOID.CLIENT_AUTH] * subject.client
+    uses = []
+    if subject.server:
+        uses.append(ExtendedKeyUsageOID.SERVER_AUTH)
+    if subject.client:
+        uses.append(ExtendedKeyUsageOID.CLIENT_AUTH)
     builder = (
         _builder(ca_certificate.subject, distinguished_name(subject), public_key, now_s, days)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)

@@ -67,8 +67,10 @@ def why_no_node_name(name: str) -> str:
 def usages(subject: Subject) -> list[str]:
     """Return `spec.usages` of a request for `subject`."""
     wanted = ["digital signature"]
-    wanted += ["client auth"] * subject.client
-    wanted += ["server auth"] * subject.server
+    if subject.client:
+        wanted.append("client auth")
+    if subject.server:
+        wanted.append("server auth")
     return wanted
 
 

@@ -5,9 +5,10 @@ import functools
 import hashlib
 import json
 from dataclasses import dataclass
+from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InternalError, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
@@ -15,6 +16,19 @@ from cryptography.hazmat.primitives.serialization import (
     PrivateFormat,
     load_pem_private_key,
 )
+
+_UNREADABLE: Final = (
+    ValueError,
+    TypeError,  # a key with a password
+    KeyError,  # an unknown string type in a directoryName
+    InternalError,
+    UnsupportedAlgorithm,
+    x509.DuplicateExtension,
+    x509.ExtensionNotFound,
+    x509.InvalidVersion,
+    x509.UnsupportedGeneralNameType,
+)
+"""What `cryptography` raises for a damaged certificate or key; its errors have no common base."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +82,7 @@ def parse_leaf(chain: bytes, key: bytes) -> Leaf | None:
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         if load_pem_private_key(key, None).public_key() != leaf.public_key():
             return None
-    except Exception:  # noqa: BLE001  # a user's bytes; the library's errors have no common base
+    except _UNREADABLE:
         return None
     return Leaf(
         frozenset(names.get_values_for_type(x509.DNSName)),

@@ -195,7 +195,9 @@ def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -
     elif spec.auth_secret.name and not basic:
         raise _invalid("authSecret needs the keys username and password, or tls.crt and tls.key")
     logins = _logins(docker) if spec.docker_registry_secret.name else {}
-    add = ["repo", "add", *tls, *["--pass-credentials"] * spec.auth_pass_credentials]
+    add = ["repo", "add", *tls]
+    if spec.auth_pass_credentials:
+        add.append("--pass-credentials")
     if basic and repo:
         add += [f"--username={auth['username'].decode(errors='replace')}", "--password-stdin"]
     elif basic and chart.startswith("oci://"):
@@ -204,7 +206,8 @@ def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -
     elif basic:
         raise _invalid("the password of authSecret needs spec.repo, or a chart at oci://")
     files[REGISTRY_CONFIG] = orjson.dumps({"auths": logins})
-    pull = ["pull", *tls, *["--plain-http"] * spec.plain_http, f"--version={spec.version}", "--"]
+    plain_http = ["--plain-http"] if spec.plain_http else []
+    pull = ["pull", *tls, *plain_http, f"--version={spec.version}", "--"]
     if repo:
         add += ["--", "repo", repo]
         return Download(files, add, auth.get("password", b""), [*pull, f"repo/{chart}"])

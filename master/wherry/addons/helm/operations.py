@@ -52,7 +52,7 @@ class Operations:
         """Install, and adopt the objects of earlier attempts. An upgrade would run other hooks."""
         for record in self.records[:-1]:  # `helm install` has no --history-max
             await self.account.forget(record)
-        create = ["--create-namespace"] * self.account.chart.spec.create_namespace
+        create = ["--create-namespace"] if self.account.chart.spec.create_namespace else []
         await self._deploy("install", given, archive, "--replace", *create)
 
     async def upgrade(self, given: Inputs, archive: str) -> None:
@@ -73,7 +73,7 @@ class Operations:
         last = self.records[-1]
         if last.kept():
             await self.account.change(last, last.without_kept())
-        await self._run("uninstall", *["--wait"] * inputs.waits(self.account.chart))
+        await self._run("uninstall", *(["--wait"] if inputs.waits(self.account.chart) else []))
 
     async def _definitions(self, *arguments: str) -> dict[str, dict[str, Any]]:
         # Megabytes of YAML must not delay the renewal of the Lease.
@@ -101,13 +101,12 @@ class Operations:
     async def _deploy(self, verb: str, given: Inputs, archive: str, *flags: str) -> None:
         chart = self.account.chart
         labels = f"{release.DIGEST}={given.digest},{release.OWNER}={chart.metadata.namespace}"
-        await self._run(
-            verb,
-            archive,
-            *(*flags, *given.values, *given.apply, f"--labels={labels}"),
-            *["--take-ownership"] * chart.spec.take_ownership,
-            *["--wait"] * inputs.waits(chart),
-        )
+        arguments = [*flags, *given.values, *given.apply, f"--labels={labels}"]
+        if chart.spec.take_ownership:
+            arguments.append("--take-ownership")
+        if inputs.waits(chart):
+            arguments.append("--wait")
+        await self._run(verb, archive, *arguments)
 
     async def _run(self, verb: str, *arguments: str) -> None:
         chart = self.account.chart

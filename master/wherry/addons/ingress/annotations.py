@@ -86,7 +86,8 @@ def parse_options(meta: ObjectMeta, host: str, cluster: Cluster) -> Options:
         return Options(Action(status=503), foreign, regex, canary=canary, warnings=(why,))
     ignored = [PREFIX + name for name, value in sorted(take.left.items()) if value]
     ignored += foreign.ignored
-    problems = [f"no effect: {', '.join(ignored)}"] * bool(ignored) + take.invalid
+    problems = [f"no effect: {', '.join(ignored)}"] if ignored else []
+    problems += take.invalid
     return Options(
         action=replace(action, https_only=action.https_only or foreign.https_only),
         foreign=foreign,

@@ -174,7 +174,7 @@ class Explainer:
                 percent = fault[kind]["percentage"]["numerator"] / 10_000
                 text = f"{rule} {does.format(f'{percent:g}% of the requests', **fault[kind])}"
                 ends = kind == "abort" and percent == 100
-                helps = "remove the rule's fault" * ends
+                helps = "remove the rule's fault" if ends else ""
                 found.append(
                     _step(BROKEN if ends else FINE, "FaultInjected", text, helps, (about,))
                 )

@@ -59,7 +59,7 @@ def _listeners(objects: Objects, service: Service, port: ServicePort) -> Resourc
     name = str(Target(service.metadata.key, port.port))
     sticky = service.spec.session_affinity == "ClientIP"
     if (routes := table.routes(objects, service, port)) is None:
-        by_client: list[Json] = [{"source_ip": {}}] * sticky
+        by_client: list[Json] = [{"source_ip": {}}] if sticky else []
         handler = envoy.tcp(_OUTBOUND, name, max_connect_attempts=3, hash_policy=by_client)
     else:
         routes = [one for each in routes for one in parts.with_repeats(each)]

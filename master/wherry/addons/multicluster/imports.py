@@ -277,7 +277,8 @@ def _slices(service: Service, wanted: Sequence[_Slice], caches: Caches) -> Itera
 
 
 def _import_status(actual: ServiceImport, found: Merged, far: list[str], now: float) -> Json:
-    serving = dict.fromkeys([LOCAL] * any(map(found.is_near, found.ports)) + far)
+    near = [LOCAL] if any(map(found.is_near, found.ports)) else []
+    serving = dict.fromkeys(near + far)
     said: NewCondition = ("Ready", True, "Ready", f"connections go to: {', '.join(serving)}")
     if not serving:
         said = ("Ready", False, "NoEndpoints", "no connected cluster has a ready pod")

@@ -238,7 +238,16 @@ class Tables:
         self._execute("DELETE FROM changes WHERE time > ?", (until,))
         self._execute("DELETE FROM namespaces WHERE time > ?", (until,))
         gaps = tuple(gap for gap in state.gaps if gap[1] <= until)
-        return self._saved(State(state.since, until, until, 0, b"", gaps, reason, foreign=True))
+        return self._saved(
+            State(
+                since=state.since,
+                until=until,
+                last=until,
+                gaps=gaps,
+                interrupted=reason,
+                foreign=True,
+            )
+        )
 
     def _saved(self, state: State) -> State:
         self._execute("REPLACE INTO state VALUES (1, ?)", (msgspec.json.encode(state),))

@@ -16,6 +16,7 @@ import asyncio
 import logging
 from collections.abc import Iterable, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, cast
 
@@ -82,6 +83,15 @@ class _ClockError(Exception):
     """The clock is behind the recorded times, as on a machine without a battery until NTP answers."""
 
 
+@dataclass(slots=True)
+class _OpenBlock:
+    """The versions of one resource that are not packed yet; `id` is the time of the first."""
+
+    id: int
+    size_bytes: int = 0
+    versions: list[Version] = field(default_factory=list)
+
+
 class _Packer:
     """Collects changes into a `Batch`; `last` is the time of the latest."""
 
@@ -90,7 +100,7 @@ class _Packer:
         self.last = last
         self.size_bytes = 0
         self._batch = Batch()
-        self._open: dict[str, list[Any]] = {}  # by resource: the block's id, size and versions
+        self._open: dict[str, _OpenBlock] = {}  # by resource
 
     def add(self, kv: KeyValue, change: int, time: int, author: bytes = b"") -> None:
         """Add a change, unless its key is not recorded."""
@@ -106,14 +116,13 @@ class _Packer:
                 self._batch.namespaces.append((key.removeprefix(NAMESPACES), meta.uid, time))
         block = self._open.get(resource)
         if block is None:
-            block = self._open[resource] = [time, 0, []]
-        versions: list[Version] = block[2]
-        self._batch.rows.append((time, key, change, kv.mod_revision, block[0], len(versions)))
-        versions.append((value, author))
+            block = self._open[resource] = _OpenBlock(time)
+        self._batch.rows.append((time, key, change, kv.mod_revision, block.id, len(block.versions)))
+        block.versions.append((value, author))
         size = len(value) + len(key) + len(author)
         self.size_bytes += size
-        block[1] += size
-        if block[1] >= BLOCK_BYTES:
+        block.size_bytes += size
+        if block.size_bytes >= BLOCK_BYTES:
             self._close(resource)
 
     def add_events(self, events: Iterable[Event], until: int, revision: int) -> None:
@@ -139,8 +148,8 @@ class _Packer:
         return batch
 
     def _close(self, resource: str) -> None:
-        number, _, versions = self._open.pop(resource)
-        self._batch.blocks.append(pack(self._encryption, number, resource, versions))
+        block = self._open.pop(resource)
+        self._batch.blocks.append(pack(self._encryption, block.id, resource, block.versions))
 
 
 class Recorder:

@@ -186,8 +186,12 @@ class Allocator:
             chosen = [a for _, a in offers if a[0] in addresses_of(service)]
         if not chosen:
             needs = ["is Ready", "is not excluded by label", "has no such hostPort"]
-            needs += ["has a ready endpoint"] * local + [f"has address {a!r}" for a in wanted[:1]]
-            needs += [f"has the labels {ENABLE_LABEL} and lbpool"] * (enabled is not self._nodes)
+            if local:
+                needs.append("has a ready endpoint")
+            if wanted:
+                needs.append(f"has address {wanted[0]!r}")
+            if enabled is not self._nodes:
+                needs.append(f"has the labels {ENABLE_LABEL} and lbpool")
             return Decision("NoNode", obstacle=f"there is no node that {' and '.join(needs)}")
         for port in granted:
             self._holders[port] = service.metadata.key

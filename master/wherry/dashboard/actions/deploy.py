@@ -134,7 +134,8 @@ def _by_yaml(session: Session, namespace: str) -> None:
             named = set()
         # With -n, kubectl refuses an object that names another namespace.
         where = ("-n", namespace) if named <= {None, namespace} else ()
-        arguments = ("apply", "--server-side", *("--force-conflicts",) * force, *where, "-f", "-")
+        forcing = ("--force-conflicts",) if force else ()
+        arguments = ("apply", "--server-side", *forcing, *where, "-f", "-")
         shown.text = command_line(session.cluster.flags, arguments, editor.value)
 
     def take_over() -> None:

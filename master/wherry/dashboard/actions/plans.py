@@ -210,8 +210,12 @@ def drained(pod: Json) -> Drained:
         return Drained(pod)
     if "DaemonSet" in owners:
         return Drained(pod, "belongs to a DaemonSet")
-    has_data = any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ())
-    return Drained(pod, needs=(FORCE,) * (not owners) + (EMPTY_DIR,) * has_data)
+    needs = []
+    if not owners:
+        needs.append(FORCE)
+    if any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ()):
+        needs.append(EMPTY_DIR)
+    return Drained(pod, needs=tuple(needs))
 
 
 def _with_uid(obj: Json, patch: Mapping[str, Any]) -> Json:

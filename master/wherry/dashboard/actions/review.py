@@ -104,7 +104,8 @@ class Review:
             icon("chevron_right", "w-muted")
             text(outcome.title, "w-grow")
             would = dry_run and outcome.result in ("created", "configured")
-            badge("will be " * would + outcome.result, _TONES.get(outcome.result, "plain"))
+            result = f"will be {outcome.result}" if would else outcome.result
+            badge(result, _TONES.get(outcome.result, "plain"))
         if outcome.notes:
             with box("w-outcome-notes"):
                 for note in outcome.notes:
@@ -113,4 +114,5 @@ class Review:
                     self._on_conflict(outcome)
         if outcome.diff:
             rest = len(outcome.diff) - most_lines
-            diff([*outcome.diff[:most_lines], *[f"@@ and {rest} more lines @@"] * (rest > 0)])
+            more = [f"@@ and {rest} more lines @@"] if rest > 0 else []
+            diff([*outcome.diff[:most_lines], *more])

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Literal
 from urllib.parse import urlencode
 
 import orjson
@@ -31,14 +31,16 @@ _TRIES: Final = 5
 _ANSWER_S: Final = 60.0
 
 
+Result = Literal["created", "configured", "unchanged", "refused", "conflict", "unchecked"]
+
+
 @dataclass(slots=True)
 class Outcome:
     """What a write did to one object, or in a dry run would do.
 
     Attributes:
         title: Such as `Deployment web`.
-        result: `created`, `configured`, `unchanged`, `refused`, `conflict`, or `unchecked` for a
-            dry run that needs an object which only the real run creates.
+        result: `unchecked` is for a dry run that needs an object which only the real run creates.
         diff: From the object before to the object after.
         notes: The reason of a refusal, the fields of a conflict, or the server's warnings.
         kind: With `obj`, where the object is.
@@ -46,7 +48,7 @@ class Outcome:
     """
 
     title: str
-    result: str
+    result: Result
     diff: Sequence[str] = ()
     notes: Sequence[str] = ()
     kind: Kind | None = None
@@ -95,7 +97,7 @@ async def _get(api: RestApi, kind: Kind, obj: Json) -> Json:
 
 def _outcome(kind: Kind, before: Json | None, after: Json, notes: Sequence[str]) -> Outcome:
     diff = difference(before and editable(before), editable(after))
-    result = "created" if before is None else "configured" if diff else "unchanged"
+    result: Result = "created" if before is None else "configured" if diff else "unchanged"
     return Outcome(_title(after), result, diff, notes, kind, after)
 
 
@@ -159,7 +161,7 @@ async def deploy(
                     Outcome(_title(given), "unchecked", difference(None, given), [note])
                 )
             else:
-                result = "conflict" if isinstance(error, ConflictError) else "refused"
+                result: Result = "conflict" if isinstance(error, ConflictError) else "refused"
                 outcomes.append(Outcome(_title(given), result, notes=[error.message]))
     return outcomes
 

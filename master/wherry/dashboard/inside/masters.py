@@ -72,7 +72,7 @@ def _member(member: Member, raft: Raft, server: str) -> None:
             text(member.name, "w-grow", "h2")
             badge(word, tone)
         here = urlsplit(server).hostname == member.address.rpartition(":")[0].strip("[]")
-        text(member.address + " · API in use" * here, "w-muted")
+        text(f"{member.address} · API in use" if here else member.address, "w-muted")
         if member.problem:
             text(member.problem, "w-broken w-member-problem")
             return

@@ -119,7 +119,7 @@ def _show(calls: Sequence["Edge"], picture: ui.element) -> None:
     with picture:
         _picture(busiest[:MAX_DRAWN])
     shown = set(busiest[:MAX_ROWS])
-    with card("Calls", f"the busiest {MAX_ROWS}" * (len(calls) > MAX_ROWS), flush=True):
+    with card("Calls", f"the busiest {MAX_ROWS}" if len(calls) > MAX_ROWS else "", flush=True):
         table(
             (
                 "Caller",
@@ -196,7 +196,7 @@ def _arrow(
             f"M{x1},{y1} C{x1 + 40},{y1} {x1 + 40},{track} {x1 + (70 if x2 > x1 else 0)},{track}"
         )
         curve += f" H{x2 - (70 if x2 > x1 else 0)} C{x2 - 40},{track} {x2 - 40},{y2} {x2 - 7},{y2}"
-    idle = " w-call-idle" * (not requests and not connections)
+    idle = "" if requests or connections else " w-call-idle"
     with box(f"w-call w-{_tone(errors)}{idle}", "g"):
         box(tag="path", d=curve)
         box(tag="polygon", points=f"{x2},{y2} {x2 - 8},{y2 - 4} {x2 - 8},{y2 + 4}")

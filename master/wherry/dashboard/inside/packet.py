@@ -157,7 +157,7 @@ def _details(session: Session, step: Step) -> None:
     if step.rules:
         with box(tag="details"):
             text(
-                f"{len(step.rules)} iptables rule{'s' * (len(step.rules) > 1)}",
+                f"{len(step.rules)} iptables rule{'s' if len(step.rules) > 1 else ''}",
                 "w-muted",
                 "summary",
             )

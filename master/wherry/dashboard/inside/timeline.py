@@ -123,7 +123,7 @@ async def _objects(
 
 def _title(command: Sequence[Change]) -> str:
     first = next((each for each in command if each.api_version == "apps/v1"), command[0])
-    more = f" and {len(command) - 1} more" * (len(command) > 1)
+    more = f" and {len(command) - 1} more" if len(command) > 1 else ""
     return f"{first.kind} {first.name}{more}"
 
 
@@ -143,7 +143,7 @@ def _commands(
 
 def _steps(session: Session, steps: Sequence[Change], objects: dict[int, Json | None]) -> None:
     start = steps[0].time
-    note = f"{len(steps)} write{'s' * (len(steps) > 1)} in {_span(steps[-1].time - start)}"
+    note = f"{len(steps)} write{'s' if len(steps) > 1 else ''} in {_span(steps[-1].time - start)}"
     with card(_title([step for step in steps if actor(step)[0] == "user"]), note, flush=True):
         with box("w-step w-step-head", aria_hidden="true"):
             text("")

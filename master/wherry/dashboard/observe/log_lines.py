@@ -33,7 +33,8 @@ class Line:
 
 def plain(text: str) -> str:
     """Return a line without colours and control characters, of a bounded length."""
-    return _CONTROL.sub("", text[:LINE_CHARACTERS]) + "…" * (len(text) > LINE_CHARACTERS)
+    shown = _CONTROL.sub("", text[:LINE_CHARACTERS])
+    return f"{shown}…" if len(text) > LINE_CHARACTERS else shown
 
 
 def parse_line(stamped: str, pod: str, container: str) -> Line:

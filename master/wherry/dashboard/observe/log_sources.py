@@ -127,4 +127,6 @@ async def read_archive(
 
 
 def _too_many(count: int) -> str:
-    return f"Only {MAX_CONTAINERS} of {count} containers are shown." * (count > MAX_CONTAINERS)
+    if count > MAX_CONTAINERS:
+        return f"Only {MAX_CONTAINERS} of {count} containers are shown."
+    return ""

@@ -197,11 +197,11 @@ class _Logs:
                 self._screen.clear()
             self._screen.append(new, search, len(tail.lines))
             shown = min(self._screen.count, len(tail.lines))
-            newest = "the newest " * tail.dropped
-            of = f" of {newest}{len(tail.lines):,}" if shown < len(tail.lines) else ""
-            self._count.text = (
-                f"{'' if of else newest}{shown:,}{of} line{'s' * (shown != 1 or bool(of))}"
-            )
+            newest = "the newest " if tail.dropped else ""
+            if shown < len(tail.lines):
+                self._count.text = f"{shown:,} of {newest}{len(tail.lines):,} lines"
+            else:
+                self._count.text = f"{newest}{shown:,} {'line' if shown == 1 else 'lines'}"
             now = (bool(shown), reading.done(), grep)
             if now != said:
                 said = now

@@ -102,7 +102,9 @@ class Sampler:
         """Return the usage of a node, of the containers of one pod, or of several pods."""
         if target.name:
             one = orjson.loads(await self._api.get(target.kind, target.name, target.namespace))
-            parts = one.get("containers") or ([one | {"name": target.name}] * ("usage" in one))
+            parts = one.get("containers") or []
+            if not parts and "usage" in one:
+                parts = [one | {"name": target.name}]
             return {part["name"]: _sum([part]) for part in parts}
         found = await self._api.list(target.kind, target.namespace, labels=target.labels)
         pods = map(orjson.loads, found.items)

@@ -106,7 +106,7 @@ def _show_change(session: Session, before: Change | None, change: Change, *, ope
                 diff(lines or ["@@ No field of the manifest changed"])
 
     # The state right after a deletion has no object to show.
-    at = change.time - 1e-6 * (change.type == "DELETED")
+    at = change.time - 1e-6 if change.type == "DELETED" else change.time
     with box("w-change", "details", open=opened) as entry, box(tag="summary"):
         icon("chevron_right")
         Moment(change.time).classes("w-muted")

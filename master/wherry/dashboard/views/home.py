@@ -87,7 +87,7 @@ def look(namespace: str, reader: CachedReader) -> Overview:
 
 
 def _condition(placed: Placed) -> tuple[Tone, str]:
-    pods = f"{len(placed.pods)} pod{'s' * (len(placed.pods) != 1)}"
+    pods = f"{len(placed.pods)} pod{'' if len(placed.pods) == 1 else 's'}"
     if placed.node is None:
         return "plain", pods
     if not any((c.type, c.status) == ("Ready", "True") for c in placed.node.status.conditions):
@@ -188,7 +188,9 @@ def _show_counts(session: Session, counts: Mapping[Kind, Counter[Tone]]) -> None
 
 def _show_problems(session: Session, found: Survey, *, complete: bool) -> None:
     count = len(found.problems)
-    with card("What is wrong", f"{count} cause{'s' * (count > 1)}" if count else "", flush=True):
+    with card(
+        "What is wrong", f"{count} cause{'s' if count > 1 else ''}" if count else "", flush=True
+    ):
         for problem in found.problems[:MAX_PROBLEMS]:
             with box("w-problem w-why"):
                 show_answer(session, problem.answer, where=not session.namespace)

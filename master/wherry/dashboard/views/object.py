@@ -55,7 +55,9 @@ async def show_object(session: Session, kind: Kind, name: str, namespace: str) -
             subject.update(obj or subject.obj)
             mark.text = "Being deleted" if obj else "Deleted"
             mark.visible = not obj or bool(obj["metadata"].get("deletionTimestamp"))
-            if shown != (shown := [each for each in actions if obj and each.applies(subject)]):
+            applicable = [each for each in actions if obj and each.applies(subject)]
+            if applicable != shown:
+                shown = applicable
                 _show_actions(session, subject, shown, tools)
 
 
@@ -99,7 +101,8 @@ async def _show_absent(session: Session, subject: Subject) -> None:
 
 
 async def _show_tabs(session: Session, subject: Subject) -> None:
-    every = (*_FIRST, *[_HISTORY] * bool(session.cluster.span), *catalogue.TABS)
+    history = [_HISTORY] if session.cluster.span else []
+    every = (*_FIRST, *history, *catalogue.TABS)
     tabs = [tab for tab in every if (tab.past or session.at is None) and tab.applies(subject)]
     tabs = await permitted(tabs, lambda tab: tab.allowed and tab.allowed(session, subject))
     chosen = next((tab for tab in tabs if tab.name == session.place.query.get("tab")), tabs[0])

@@ -50,7 +50,8 @@ async def show_table(
                 for row in rows_of(document, columns, now):
                     rows[f"{row.namespace} {row.name}"] = None if what == "DELETED" else row
             head = [(c.name, c.wide, c.name in _STATE_COLUMNS) for c in columns]
-            head[1:1] = [("Namespace", False, False)] * mixed
+            if mixed:
+                head.insert(1, ("Namespace", False, False))
             put = [
                 (key, *_encoded(session, query.kind, row, columns, mixed=mixed))
                 for key, row in rows.items()
@@ -72,4 +73,5 @@ def _encoded(
         about = next((k for k in session.cluster.kinds.values() if k.kind.lower() == word), None)
         path = object_path(about, name, row.namespace) if about and name else path
     labels = " ".join(f"{name}={value}" for name, value in (row.meta.get("labels") or {}).items())
-    return path, row.tone, labels, [*row.cells[:1], *[row.namespace] * mixed, *row.cells[1:]]
+    namespace = [row.namespace] if mixed else []
+    return path, row.tone, labels, [*row.cells[:1], *namespace, *row.cells[1:]]

@@ -106,7 +106,9 @@ def _show_details(answer: Answer) -> None:
             with box("w-card-head"):
                 text(details.title.capitalize(), tag="h3")
                 cut = f", the first {_MAX_ROWS} of {len(details.rows)}"
-                text(each.subject + cut * (len(details.rows) > _MAX_ROWS), "w-muted")
+                text(
+                    each.subject + cut if len(details.rows) > _MAX_ROWS else each.subject, "w-muted"
+                )
             head = [name.capitalize() for name in details.head]
             table(head, ([str(cell) for cell in row] for row in details.rows[:_MAX_ROWS]))
     if not shown:

@@ -329,7 +329,7 @@ class _Way:
             if service is not None and each.address in _cluster_ips(service):
                 step, endpoints = self._through(service, each)
                 lane = with_port(each.address, each.port) if len(destinations) > 1 else ""
-                yield replace(step, share=each.share, endpoint=lane * (step.state == BROKEN))
+                yield replace(step, share=each.share, endpoint=lane if step.state == BROKEN else "")
                 ends += endpoints
             else:
                 ends.append(each)
@@ -353,7 +353,7 @@ class _Way:
         ranges = [str(each.cidr) for each in network.ranges] if network else []
         pods = next((each for each in ranges if family_of(each) == family), "")
         rules = render(found, Facts(pods, service_cidr=to.address))
-        tracer = Tracer(rules, frozenset([source] * self._pod.spec.host_network))
+        tracer = Tracer(rules, frozenset([source] if self._pod.spec.host_network else []))
         ways = list(tracer.ways(Packet(source, to.address, to.port, self._protocol.lower())))
         step = partial(Step, "service", objects=(ref,), rules=ways[0].rules, node=node)
         asked = with_port(to.address, to.port)
@@ -413,7 +413,9 @@ class _Way:
                 (to, steps)
             )
         for (first, steps), *others in alike.values():
-            lane = with_port(first.address, first.port) + f" and {len(others)} more" * bool(others)
+            lane = with_port(first.address, first.port)
+            if others:
+                lane += f" and {len(others)} more"
             share = first.share + sum(other.share for other, _ in others)
             yield from (replace(step, endpoint=lane, share=share) for step in steps)
 

@@ -117,7 +117,7 @@ def check(
                 node=node,
             )
     told = "; ".join(f"{each.ref} {_allows(each, direction)}" for each in found[:_MAX_NAMED])
-    more = f"; {len(found) - _MAX_NAMED} more policies" * (len(found) > _MAX_NAMED)
+    more = f"; {len(found) - _MAX_NAMED} more policies" if len(found) > _MAX_NAMED else ""
     text = f"{own} is isolated, and no rule allows {what}: {told}{more}"
     helps = _remedy(found, direction, peer, reader)
     if dns:
@@ -168,7 +168,7 @@ def _remedy(found: Sequence[Isolating], direction: str, peer: End, reader: Cache
     if address and any(contains(a.peers, address) for a in others):
         return "add this port to the rule; a policy sees the pod's port, not the Service's"
     if peer.pod is None or peer.pod.spec.host_network:
-        after = "; a policy sees the endpoint, not the cluster IP" * (direction == EGRESS)
+        after = "; a policy sees the endpoint, not the cluster IP" if direction == EGRESS else ""
         return f"add a rule with an ipBlock for {peer.address}, which no selector matches{after}"
     meta = peer.pod.metadata
     return (

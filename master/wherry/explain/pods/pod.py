@@ -144,12 +144,15 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
         then = "its controller then makes another one"
         if stays:
             then = "a StatefulSet makes another one only when the node answers or is deleted"
+        remedy = "start the node again"
+        if stays:
+            remedy += f", or kubectl delete node {node} if it is off for good"
         return Answer(
             about,
             BROKEN,
             "NodeNotReady",
             f"is on node {node}, which {silent}",
-            f"start the node again{f', or kubectl delete node {node} if it is off for good' * stays}",
+            remedy,
             "the node lifecycle controller deletes the pod when its toleration of the node's taint "
             f"ends, after 5 minutes by default; {then}",
             culprit=Ref(NODE, node),

@@ -99,7 +99,9 @@ def _with_endpoints(service: Service, ready: int, reader: CachedReader) -> Answe
         f"{port.port}" for each in slices_of(service, reader) for port in each.ports if port.port
     }
     to = f", port {', '.join(sorted(ports))}" if ports else ""
-    cause = f"leads to {ready} ready endpoint{'s' * (ready > 1)}{to}{_mixed(service, reader)}"
+    cause = (
+        f"leads to {ready} ready endpoint{'s' if ready > 1 else ''}{to}{_mixed(service, reader)}"
+    )
     why = heard.why if isinstance(heard, Unknown) else ""
     unchecked = (f"whether its pods listen there ({why})",) if why else ()
     return Answer(about, FINE, "Ready", cause, unchecked=unchecked)

@@ -43,7 +43,7 @@ def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
     if spec.concurrency_policy == "Forbid" and active:
         cause = f"makes no Job while the last one runs (concurrencyPolicy Forbid); {past}"
         late = warnings.keys() & {"JobAlreadyActive", "MissSchedule"}
-        helps = "end that Job; activeDeadlineSeconds in the jobTemplate bounds each" * bool(late)
+        helps = "end that Job; activeDeadlineSeconds in the jobTemplate bounds each" if late else ""
         return answer_for(
             CRON_JOB,
             meta,

@@ -975,7 +975,11 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._agree(decode(payload))
         log.info(
             "members",
-            extra={"members": [f"{m.key}:{m.id:x}{'?' * m.learner}" for m in self.agreed.members]},
+            extra={
+                "members": [
+                    f"{m.key}:{m.id:x}{'?' if m.learner else ''}" for m in self.agreed.members
+                ]
+            },
         )
         if self._changing is not None and self._changing[0] == index:
             _, asked_in, reply = self._changing

@@ -76,7 +76,23 @@ class Injector:
             ConfigError: the test has asked for something impossible.
         """
         arguments = dict(message)
-        result = getattr(self, f"do_{arguments.pop('do')}")(**arguments)
+        operations: dict[str, Callable[..., Any]] = {
+            "resolve": self.do_resolve,
+            "inject": self.do_inject,
+            "given": self.do_given,
+            "cancel": self.do_cancel,
+            "revision": self.do_revision,
+            "hold": self.do_hold,
+            "release": self.do_release,
+            "end_watches": self.do_end_watches,
+            "rest": self.do_rest,
+            "writes": self.do_writes,
+            "record": self.do_record,
+            "settle": self.do_settle,
+            "travel": self.do_travel,
+            "remove": self.do_remove,
+        }
+        result = operations[arguments.pop("do")](**arguments)
         return {"result": await result if asyncio.iscoroutine(result) else result}
 
     # -- `verbs.Surroundings` ---------------------------------------------------------------

@@ -1,6 +1,7 @@
 """An upgraded connection as a set of streams, whichever protocol carries them."""
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -52,7 +53,7 @@ class Stream:
         await self.finish()
 
 
-class Session:
+class Session(ABC):
     """The server's side of a connection; a subclass speaks the protocol.
 
     Attributes:
@@ -87,14 +88,17 @@ class Session:
             for task in both:
                 task.cancel()
 
+    @abstractmethod
     async def _greet(self) -> None:
-        raise NotImplementedError
+        """Send what the protocol needs before the first stream."""
 
+    @abstractmethod
     async def _receive(self) -> None:
-        raise NotImplementedError
+        """Deliver the client's frames to their streams, until the connection ends."""
 
+    @abstractmethod
     async def _goodbye(self) -> None:
-        raise NotImplementedError
+        """Tell the client that the session is over."""
 
 
 async def copy_in(stream: Stream, writer: asyncio.StreamWriter) -> None:

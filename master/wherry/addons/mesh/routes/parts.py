@@ -114,7 +114,7 @@ def retry_policy(attempts: int, on: str, statuses: Iterable[int] = ()) -> Json:
     other_host = "retry.host.previous_hosts.v3.PreviousHostsPredicate"
     return {
         "num_retries": attempts,
-        "retry_on": on + ",retriable-status-codes" * bool(codes),
+        "retry_on": f"{on},retriable-status-codes" if codes else on,
         "retriable_status_codes": codes,
         "retriable_headers": [{"name": RETRY_HEADER, "present_match": True}],
         "retry_host_predicate": [extension("previous_hosts", other_host)],

@@ -44,7 +44,7 @@ class Offenders:
 
     def __str__(self) -> str:
         containers = [named("container", self.containers)] if self.containers else []
-        return " and ".join(["pod"] * self.pod + containers)
+        return " and ".join(["pod", *containers] if self.pod else containers)
 
 
 class Pod:
