@@ -20,6 +20,7 @@ from lablib import (
     containerd,
     kernel,
     kubectl,
+    kubelet,
     mounts,
     network,
     ownership,
@@ -69,19 +70,22 @@ def up(
     *,
     options: NodeOptions | None = None,
     cidrs: Ranges = DEFAULT_RANGES,
+    kubelets: tuple[str, ...] = (),
 ) -> Layout:
     """Build the lab, start everything, wait until every node is Ready.
 
     Raises:
         LabError: a step failed, or the lab is up already.
     """
-    hosts(masters, nodes, runtime)  # refuse a bad size before anything is touched
+    hosts(masters, nodes, runtime, kubelets)  # refuse a bad size before anything is touched
+    if kubelets:
+        kubelet.program("kubelet")
     ownership.check_new_name(lab)
     with state.exclusive(f"lab-{lab}"):
         _clear(lab, steps)
         with steps.step("kernel: namespaces, veth, bridge, vxlan, overlayfs, iptables"):
             kernel.check()
-        layout = _hosts(lab, masters, nodes, runtime, cidrs, steps)
+        layout = _hosts(lab, masters, nodes, runtime, cidrs, kubelets, steps)
         try:
             _prepare_nodes(layout, options or NodeOptions())
             _start(layout, steps)
@@ -118,11 +122,17 @@ def _is_whole(record: state.Record) -> bool:
 
 
 def _hosts(
-    lab: str, masters: int, nodes: int, runtime: Runtime, cidrs: Ranges, steps: Steps
+    lab: str,
+    masters: int,
+    nodes: int,
+    runtime: Runtime,
+    cidrs: Ranges,
+    kubelets: tuple[str, ...],
+    steps: Steps,
 ) -> Layout:
     with steps.step(f"hosts: {masters} masters, {nodes} nodes"), state.exclusive("ranges"):
         chosen = ranges.choose(lab, network.routed_networks())
-        layout = Layout(lab, chosen, masters, nodes, runtime, cidrs)
+        layout = Layout(lab, chosen, masters, nodes, runtime, cidrs, kubelets=kubelets)
         state.write(layout, state.Phase.STARTING)
         try:
             network.create(layout)
@@ -144,6 +154,8 @@ def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
     if layout.runtime is Runtime.CRI:
         for host in layout.of(Role.NODE):
             mounts.create(layout, host, options.disk_bytes)
+            if host.kubelet:
+                kubelet.prepare(layout, host, components.resolv_conf(layout))
 
 
 def _start(layout: Layout, steps: Steps) -> None:
@@ -161,7 +173,7 @@ def _start(layout: Layout, steps: Steps) -> None:
             launch(layout, processes, layout.of(Role.MASTER), process)
             if process == "apiserver":
                 wait_for_apiservers(layout, processes)
-    for process in ("overlay", "agent", "proxy", "dns"):
+    for process in ("overlay", "agent", "kubelet", "proxy", "kube-proxy", "dns"):
         at = [h for h in layout.of(Role.NODE) if process in h.processes(layout.runtime)]
         if at:
             with steps.step(f"{process} on {_names(at)}"):
@@ -187,6 +199,8 @@ def launch(layout: Layout, processes: Processes, at: Sequence[Host], process: st
         command = components.command(layout, host, process)
         if process in ("containerd", "agent"):
             command = mounts.inside(layout, host, command)
+        elif process in kubelet.PORTS:
+            command = kubelet.confined(layout, host, command)
         else:
             command = mounts.named(host, command)
         is_addon = process in map(addon_identity, layout.addons)
@@ -329,7 +343,7 @@ def wait_for_nodes(layout: Layout, processes: Processes) -> None:
         interval_s=0.3,
         advice=f"see the logs in {layout.data / 'log'}",
         alive=alive,
-        details=partial(_tails, processes, nodes[0], ("overlay", "agent")),
+        details=partial(_tails, processes, nodes[0], ("overlay", "agent", "kubelet")),
     )
 
 

@@ -26,6 +26,13 @@ def tops(lab: str, root: Path = ROOT) -> list[Path]:
     return [top for top in found if top.is_dir()]
 
 
+def create(path: str, root: Path = ROOT) -> None:
+    """Make a cgroup, such as /wherry/lab/node-2, in each tree."""
+    trees = [root] if (root / "cgroup.procs").exists() else list(root.glob("*/"))
+    for tree in trees:
+        (tree / path.lstrip("/")).mkdir(parents=True, exist_ok=True)
+
+
 def members(top: Path) -> list[int]:
     """The pids of all processes in a cgroup and below."""
     return [int(pid) for path in _below(top) for pid in _read(path / "cgroup.procs").split()]

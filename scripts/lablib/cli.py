@@ -84,6 +84,12 @@ cli.add_command(ingress_image)
     default="iptables",
     show_default=True,
 )
+@click.option(
+    "--kubelet",
+    multiple=True,
+    metavar="NODE",
+    help="Run Kubernetes' kubelet and kube-proxy on this node, such as node-2.",
+)
 @click.option("--agent-arg", multiple=True, metavar="--FLAG=VALUE", help="A flag for every agent.")
 @click.option(
     "--controller-manager-arg",
@@ -115,6 +121,7 @@ def up(
     agent_arg: tuple[str, ...],
     controller_manager_arg: tuple[str, ...],
     proxy_mode: str,
+    kubelet: tuple[str, ...],
     resolv_conf: TextIO | None,
 ) -> None:
     """Start a lab; clears away a half-dead one of that name first."""
@@ -132,7 +139,9 @@ def up(
     except ConfigError as error:
         raise LabError(str(error)) from error
     names = addons.choose([*enable, "ingress" if ingress else ""], nodes, Runtime(runtime))
-    layout = bringup.up(lab, masters, nodes, Runtime(runtime), steps, options=options, cidrs=cidrs)
+    layout = bringup.up(
+        lab, masters, nodes, Runtime(runtime), steps, options=options, cidrs=cidrs, kubelets=kubelet
+    )
     layout = addons.enable(layout, names, steps)
     steps.note(f"ready after {steps.elapsed_s:.1f} s")
     if demo and nodes and layout.runtime is Runtime.CRI:

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from lablib import containerd, mounts
+from lablib import containerd, kubelet, mounts
 from lablib.layout import REGISTRY_PORT, Layout
 from lablib.names import Host, Role, Runtime
 from wherry.machine import addons
@@ -25,13 +25,16 @@ def command(layout: Layout, host: Host, process: str) -> list[str]:
         return ["docker-registry", "serve", str(registry_config(layout))]
     if process == "containerd":
         return containerd.command(layout, host)
+    if process in kubelet.PORTS:
+        return kubelet.command(layout, host, process)
     wanted = planned(layout, host)[process]
     return [PYTHON, "-m", wanted.module, *wanted.arguments, *_extra(layout, host, process)]
 
 
 def planned(layout: Layout, host: Host) -> dict[str, Planned]:
     """Wherry's own processes on that host."""
-    return {p.name: p for p in plan(machine(layout, host))}
+    replaced = ("agent", "proxy") if host.kubelet else ()
+    return {p.name: p for p in plan(machine(layout, host)) if p.name not in replaced}
 
 
 def machine(layout: Layout, host: Host) -> Machine:
@@ -61,6 +64,8 @@ def tcp_ports(layout: Layout, host: Host, process: str) -> tuple[int, ...]:
     """The TCP ports that a process will listen on."""
     if process == "registry":
         return (REGISTRY_PORT,)
+    if process in kubelet.PORTS:
+        return kubelet.PORTS[process]
     names = {"store": ("peer", "store-rpc", "etcd"), "apiserver": ("secure", "grpc")}
     own = [PORTS[name] for name in names.get(process, ())]
     if process == "agent" and layout.runtime is Runtime.CRI:

@@ -39,11 +39,13 @@ class Layout:
     cidrs: Ranges = DEFAULT_RANGES
     addons: tuple[str, ...] = ()
     """The enabled add-ons that have a process on the masters."""
+    kubelets: tuple[str, ...] = ()
+    """The nodes that run Kubernetes' kubelet and kube-proxy."""
 
     @property
     def hosts(self) -> tuple[Host, ...]:
         """Every host, in the order in which they start."""
-        return hosts(self.masters, self.nodes, self.runtime)
+        return hosts(self.masters, self.nodes, self.runtime, self.kubelets)
 
     def of(self, role: Role) -> tuple[Host, ...]:
         """The hosts of one role."""

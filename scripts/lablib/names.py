@@ -1,6 +1,7 @@
 """Names on the lab's command line: labs, hosts and their processes."""
 
 import re
+from collections.abc import Collection
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
@@ -12,6 +13,7 @@ MAX_NODES: Final = 99
 
 MASTER_PROCESSES: Final = ("store", "apiserver", "scheduler", "controller-manager")
 NODE_PROCESSES: Final = ("containerd", "overlay", "agent", "proxy", "dns")
+KUBELET_PROCESSES: Final = ("containerd", "overlay", "kubelet", "kube-proxy", "dns")
 HOLLOW_PROCESSES: Final = ("agent",)
 REGISTRY_PROCESSES: Final = ("registry",)
 
@@ -39,6 +41,8 @@ class Host:
 
     role: Role
     index: int
+    kubelet: bool = False
+    """The node runs Kubernetes' kubelet and kube-proxy in place of agent and proxy."""
 
     @property
     def name(self) -> str:
@@ -51,6 +55,8 @@ class Host:
             return MASTER_PROCESSES
         if self.role is Role.REGISTRY:
             return REGISTRY_PROCESSES
+        if self.kubelet:
+            return KUBELET_PROCESSES
         return NODE_PROCESSES if runtime is Runtime.CRI else HOLLOW_PROCESSES
 
 
@@ -70,19 +76,27 @@ def validate_lab(name: str) -> str:
     return name
 
 
-def hosts(masters: int, nodes: int, runtime: Runtime) -> tuple[Host, ...]:
-    """All hosts of a lab of this size.
+def hosts(
+    masters: int, nodes: int, runtime: Runtime, kubelets: Collection[str] = ()
+) -> tuple[Host, ...]:
+    """All hosts of a lab of this size; `kubelets` names the nodes that run the kubelet.
 
     Raises:
-        LabError: the size is out of bounds.
+        LabError: the size is out of bounds, or a kubelet has no such node.
     """
     if masters not in (1, 3, MAX_MASTERS):
         raise LabError(f"{masters} masters", "Raft wants a majority: choose 1, 3 or 5")
     if not 0 <= nodes <= MAX_NODES:
         raise LabError(f"{nodes} nodes", f"choose 0 to {MAX_NODES}")
+    names = [Host(Role.NODE, i).name for i in range(1, nodes + 1)]
+    for name in kubelets:
+        if runtime is not Runtime.CRI:
+            raise LabError("a kubelet cannot run hollow pods", "leave out --runtime hollow")
+        if name not in names:
+            raise LabError(f"--kubelet {name}: no such node", f"the nodes: {' '.join(names)}")
     registry = (Host(Role.REGISTRY, 1),) if runtime is Runtime.CRI else ()
     return (
         *registry,
         *(Host(Role.MASTER, i) for i in range(1, masters + 1)),
-        *(Host(Role.NODE, i) for i in range(1, nodes + 1)),
+        *(Host(Role.NODE, i, name in kubelets) for i, name in enumerate(names, 1)),
     )

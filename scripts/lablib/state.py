@@ -44,13 +44,21 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     boot: str
     cidrs: Ranges = DEFAULT_RANGES
     addons: tuple[str, ...] = ()
+    kubelets: tuple[str, ...] = ()
 
     @property
     def layout(self) -> Layout:
         """The lab's layout."""
         network = IPv4Network(self.network)
         return Layout(
-            self.lab, network, self.masters, self.nodes, self.runtime, self.cidrs, self.addons
+            self.lab,
+            network,
+            self.masters,
+            self.nodes,
+            self.runtime,
+            self.cidrs,
+            self.addons,
+            self.kubelets,
         )
 
 
@@ -76,6 +84,7 @@ def write(layout: Layout, phase: Phase) -> None:
         boot=boot_id(),
         cidrs=layout.cidrs,
         addons=layout.addons,
+        kubelets=layout.kubelets,
     )
     file = path(layout.lab)
     file.parent.mkdir(parents=True, exist_ok=True)

@@ -1,14 +1,16 @@
 """What a lab's processes are told: containerd's configuration, command lines, status."""
 
 import tomllib
+from dataclasses import replace
 from ipaddress import IPv4Network
 
 import click
 import pytest
 
 from lablib import components, containerd, status
+from lablib.errors import LabError
 from lablib.layout import Layout
-from lablib.names import Host, Role, Runtime
+from lablib.names import Host, Role, Runtime, hosts
 from wherry.cli.main import wherry
 
 LAYOUT = Layout("lab", IPv4Network("172.30.7.0/24"), 3, 2, Runtime.CRI)
@@ -90,3 +92,19 @@ def test_status_is_a_table_of_host_process_pid_state() -> None:
 def test_a_node_does_not_read_the_name_servers_of_the_machine(process: str) -> None:
     command = components.command(LAYOUT, NODE, process)
     assert command[command.index("--resolv-conf") + 1] == "/var/lib/wherry/lab/resolv.conf"
+
+
+def test_a_kubelet_takes_the_place_of_agent_and_proxy() -> None:
+    layout = replace(LAYOUT, kubelets=("node-2",))
+    ours, theirs = layout.of(Role.NODE)
+    assert set(layout.processes(theirs)) - set(layout.processes(ours)) == {"kubelet", "kube-proxy"}
+    assert set(components.planned(layout, theirs)) == {"overlay", "dns"}
+
+
+@pytest.mark.parametrize(
+    ("runtime", "name", "words"),
+    [(Runtime.CRI, "node-3", "no such node"), (Runtime.HOLLOW, "node-1", "hollow")],
+)
+def test_a_kubelet_needs_a_node_with_containers(runtime: Runtime, name: str, words: str) -> None:
+    with pytest.raises(LabError, match=words):
+        hosts(1, 2, runtime, [name])
