@@ -2,8 +2,8 @@
 
 Recording never blocks and never fails the work that it reports on: events wait in a
 bounded queue, repeats of one message become a count, and what the server refuses is logged
-and dropped. About one object at most 25 events are written at once and then one in five
-minutes: a thousand pods created by one ReplicaSet need no thousand events. Source: client-go
+and dropped. About one object at most 25 events of each type are written at once and then one in
+five minutes: a thousand pods created by one ReplicaSet need no thousand events. Source: client-go
 `tools/record` and its EventCorrelator.
 """
 
@@ -55,7 +55,8 @@ class _Recorded:
     @property
     def series(self) -> int:
         """Return the key that repeats of this event share."""
-        return hash((_object_key(self.ref), self.type, self.reason, self.message))
+        container = self.ref.get("fieldPath", "")
+        return hash((_object_key(self.ref), container, self.type, self.reason, self.message))
 
 
 def _object_key(ref: dict[str, Any]) -> int:
@@ -114,7 +115,7 @@ class EventRecorder:
 
     def event(self, ref: dict[str, Any], type_: str, reason: str, message: str) -> None:
         """Record one event; `type_` is Normal or Warning. Never blocks."""
-        if not self._allowed(ref):
+        if not self._allowed(ref, type_):
             log.debug("event dropped, too many about %s: %s", ref.get("name"), message)
             return
         if len(self._queue) >= _QUEUE:
@@ -126,9 +127,9 @@ class EventRecorder:
         self._queue.append(_Recorded(ref, type_, reason, text, self._clock.now()))
         self._wake.set()
 
-    def _allowed(self, ref: dict[str, Any]) -> bool:
+    def _allowed(self, ref: dict[str, Any], type_: str) -> bool:
         """Take one event from the object's rate limit; `_allowances` holds the rest and its time."""
-        key = _object_key(ref)
+        key = hash((_object_key(ref), type_))  # many warnings must not hide what the node did
         now_s = self._clock.monotonic()
         left, since_s = self._allowances.pop(key, (float(_OBJECT_BURST), now_s))
         left = min(_OBJECT_BURST, left + (now_s - since_s) / _OBJECT_REFILL_S)
