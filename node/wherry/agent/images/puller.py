@@ -72,9 +72,10 @@ class ImagePuller:
         if not _REFERENCE.fullmatch(name):
             message = (
                 f'Failed to apply default image tag "{name}": couldn\'t parse image name '
-                f'"{name}": invalid reference format'
+                f'"{name}": invalid reference format{_upper_case(name)}'
             )
             report("Warning", "InspectFailed", message)
+            report("Warning", "Failed", "Error: InvalidImageName")
             raise ImageError("InvalidImageName", message)
         policy = pull_policy(container)
         found = await self._runtime.image(name)
@@ -84,6 +85,7 @@ class ImagePuller:
         if policy == "Never":
             message = f'Container image "{name}" is not present with pull policy of Never'
             report("Warning", "ErrImageNeverPull", message)
+            report("Warning", "Failed", "Error: ErrImageNeverPull")
             raise ImageError("ErrImageNeverPull", message)
         return await self._pull(uid, name, auths, report)
 
@@ -139,6 +141,18 @@ class ImagePuller:
         """Drop the back-offs of a pod."""
         for key in [k for k in self._backoffs if k[0] == uid]:
             del self._backoffs[key]
+
+
+def _upper_case(name: str) -> str:
+    """Return the end of the kubelet's message if capitals are the fault of an invalid name."""
+    if not _REFERENCE.fullmatch(name.lower()):
+        return ""
+    host, slash, path = name.partition("/")
+    if not slash:
+        path = f"library/{name}"
+    elif host != "localhost" and "." not in host and ":" not in host:
+        path = name
+    return f": repository name ({path.partition(':')[0]}) must be lowercase"
 
 
 def _go_duration(seconds: float) -> str:

@@ -143,20 +143,20 @@ class ContainerActions:
     async def _create_and_start(
         self, pod: Pod, sandbox: Sandbox, container: Container, config: ContainerConfig
     ) -> str:
-        node, name = self._node, container.name
+        node = self._node
         outer = await node.sandbox_config(pod, sandbox.attempt)
         outer = isolated(outer, sandbox.runtime_handler, sandbox.root_id)
         try:
             container_id = await node.runtime.create_container(sandbox.id, config, outer)
         except RuntimeRefusedError as error:
             raise StartError("CreateContainerError", str(error), 0.0) from error
-        self._events.container(pod, container, "Normal", "Created", f"Created container {name}")
+        self._events.container(pod, container, "Normal", "Created", "Container created")
         try:
             await node.runtime.start_container(container_id)
         except RuntimeRefusedError as error:
             # The runtime keeps this attempt as EXITED 128, so the back-off of crashes applies.
             raise StartError("RunContainerError", str(error), node.clock.now()) from error
-        self._events.container(pod, container, "Normal", "Started", f"Started container {name}")
+        self._events.container(pod, container, "Normal", "Started", "Container started")
         return container_id
 
     async def _run_hook(

@@ -18,9 +18,9 @@ from wherry.agent.probe.results import (
     ProbeCounts,
     ProbeKind,
     all_probes,
-    condemned,
     counter_of,
     extra_pause_s,
+    killing_message,
 )
 from wherry.agent.probe.runner import ProbeRunner
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, newest
@@ -171,14 +171,18 @@ class Prober:
                     self._report(container, "Warning", *event)
                 if not excused and result.success is not None:
                     counter, verdict = counter.step(result.success)
-                    if verdict is not None and self._apply(container, record.id, kind, verdict):
+                    if verdict is not None and self._apply(
+                        pod, container, record.id, kind, ok=verdict
+                    ):
                         self._changed()
             hurries = hurries and not result.success
             soon = now + extra_pause_s(probe, now - first)
             extra = hurries and soon < due
             await asyncio.sleep(max((soon if extra else due) - now, 0.0))
 
-    def _apply(self, container: Container, container_id: str, kind: ProbeKind, ok: bool) -> bool:  # noqa: FBT001
+    def _apply(
+        self, pod: Pod, container: Container, container_id: str, kind: ProbeKind, *, ok: bool
+    ) -> bool:
         """Record a verdict; return whether the container's state changed."""
         if container_id not in self._seen:
             return False
@@ -187,7 +191,7 @@ class Prober:
             self._ready[container_id] = ok
             return changed
         if not ok:
-            self.unhealthy[container_id] = condemned(container.name, kind)
+            self.unhealthy[container_id] = killing_message(pod, container, kind)
             return True
         if kind is ProbeKind.STARTUP:
             self._started.add(container_id)

@@ -105,9 +105,14 @@ def port_number(port: int | str, container: Container) -> int | None:
     return named
 
 
-def condemned(name: str, kind: ProbeKind) -> str:
+def killing_message(pod: Pod, container: Container, kind: ProbeKind) -> str:
     """Return the message of the Killing event after a failed probe."""
-    return f"Container {name} failed {kind.lower()} probe, will be restarted"
+    failed = f"{container.name} failed {kind.lower()} probe"
+    if container in pod.spec.init_containers:
+        return f"Init container {failed}"
+    if (container.restart_policy or pod.spec.restart_policy) == "Never":
+        return f"Container {failed}"
+    return f"Container {failed}, will be restarted"
 
 
 def all_probes(pod: Pod) -> list[tuple[Container, ProbeKind, Probe]]:

@@ -71,12 +71,13 @@ def mount_annotations(mounts: Sequence[Mount]) -> dict[str, str]:
 
 
 def mount_statuses(container: Container, record: ContainerRecord | None) -> dict[str, object]:
-    """Return `volumeMounts` for the status of a container that asks for recursive mounts."""
-    if record is None or not any(map(_recursive, container.volume_mounts)):
+    """Return `volumeMounts` for the status of a container that has mounts."""
+    if not container.volume_mounts:
         return {}
+    enabled = record is not None and _RECURSIVE in record.annotations
     statuses = []
     for mount in container.volume_mounts:
-        mode = "Enabled" if _recursive(mount) and _RECURSIVE in record.annotations else "Disabled"
+        mode = "Enabled" if enabled and _recursive(mount) else "Disabled"
         more = {"readOnly": True, "recursiveReadOnly": mode} if mount.read_only else {}
         statuses.append({"name": mount.name, "mountPath": mount.mount_path, **more})
     return {"volumeMounts": statuses}

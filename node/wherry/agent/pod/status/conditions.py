@@ -86,12 +86,17 @@ def _foreign(condition: Any) -> Json:
 Verdict = tuple[bool, str, str]
 
 
+def was_initialized(pod: Pod) -> bool:
+    """Tell whether the pod's status has the condition Initialized, which is never taken back."""
+    return any(c.type == "Initialized" and c.status == "True" for c in pod.status.conditions)
+
+
 def _initialized(pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json]) -> Verdict:
     if phase == "Succeeded":
         return True, "PodCompleted", ""
     if initialized(pod, snapshot.runtime, snapshot.started):
         return True, "", ""
-    if any(c.type == "Initialized" and c.status == "True" for c in pod.status.conditions):
+    if was_initialized(pod):
         return True, "", ""  # also while init containers run again
     names = [s["name"] for s in inits if not s["ready"]]
     return False, "ContainersNotInitialized", f"containers with incomplete status: {_go(names)}"

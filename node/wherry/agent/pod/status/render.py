@@ -19,7 +19,7 @@ from wherry.agent.pod.lifecycle.state import (
     initialized,
     usable_sandbox,
 )
-from wherry.agent.pod.status.conditions import render_conditions
+from wherry.agent.pod.status.conditions import render_conditions, was_initialized
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, newest
 from wherry.agent.spec.resources import qos_class
 from wherry.agent.spec.views import Container, ContainerStatus, Pod
@@ -187,6 +187,7 @@ def _had_its_turn(of: _Subject) -> bool:
         of.container in of.pod.spec.init_containers[:1]
         or (of.before is not None and "waiting" not in of.before.state)
         or initialized(of.pod, of.snapshot.runtime, of.snapshot.started)
+        or was_initialized(of.pod)  # its sidecars have stopped since
     )
 
 
@@ -206,7 +207,7 @@ def _ended_state(of: _Subject, record: ContainerRecord) -> Json:
 
 def _waiting(of: _Subject) -> Json:
     failure = of.snapshot.failures.get(of.container.name)
-    if failure is not None:
+    if failure is not None and not of.pod.metadata.deleting:
         named = {"reason": failure.reason, "message": failure.message}
         return {key: text for key, text in named.items() if text}
     return {"reason": "PodInitializing" if of.pod.spec.init_containers else "ContainerCreating"}

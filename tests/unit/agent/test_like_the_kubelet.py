@@ -1,0 +1,140 @@
+"""Statuses and Events in which `scripts/compare pods` once found the agent unlike the kubelet."""
+
+import asyncio
+
+import pytest
+
+from support.agent.hollow_bench import Bench, container, play
+from support.objects.agent import phase
+from support.virtual_loop import until
+from wherry.agent.probe.results import ProbeResult
+from wherry.api.kinds import EVENT, POD
+
+PROBE = {"exec": {"command": ["probe"]}, "periodSeconds": 1}
+NEVER_PULLED = {"name": "c", "image": "missing:1", "imagePullPolicy": "Never"}
+
+
+def messages(bench: Bench, reason: str) -> list[str]:
+    return [e["message"] for e in bench.api.objects(EVENT) if e["reason"] == reason]
+
+
+def fail_probes(bench: Bench) -> None:
+    async def run(*_):
+        return ProbeResult(success=False)
+
+    bench.agent._parts.probes.run = run
+
+
+def test_each_container_has_its_own_events() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p", containers=[{"name": name, "image": "i:1"} for name in "abc"])
+        await asyncio.sleep(10)
+        assert messages(bench, "Created") == ["Container created"] * 3
+        assert messages(bench, "Started") == ["Container started"] * 3
+        pulled = [e["involvedObject"] for e in bench.api.objects(EVENT) if e["reason"] == "Pulled"]
+        assert len({each["fieldPath"] for each in pulled}) == 3
+
+    play(scenario)
+
+
+def test_many_warnings_do_not_hide_that_a_container_was_stopped() -> None:
+    async def scenario(bench: Bench) -> None:
+        fail_probes(bench)
+        await bench.create("p", containers=[{"name": "c", "image": "i", "readinessProbe": PROBE}])
+        await asyncio.sleep(60)
+        await bench.api.delete(POD, "p", "default")
+        await asyncio.sleep(40)
+        assert messages(bench, "Killing") == ["Stopping container c"]
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(
+    ("field", "policy", "message"),
+    [
+        ("containers", "Always", "Container p failed liveness probe, will be restarted"),
+        ("containers", "Never", "Container p failed liveness probe"),
+        ("initContainers", "Always", "Init container p failed liveness probe"),
+    ],
+)
+def test_killing_promises_a_restart_only_if_one_follows(field, policy, message) -> None:
+    async def scenario(bench: Bench) -> None:
+        fail_probes(bench)
+        probed = {"name": "p", "image": "i", "livenessProbe": PROBE, "restartPolicy": policy}
+        await bench.create("p", **{field: [probed]})
+        await until(lambda: messages(bench, "Killing"))
+        assert messages(bench, "Killing") == [message]
+
+    play(scenario)
+
+
+def test_the_status_lists_the_mounts() -> None:
+    async def scenario(bench: Bench) -> None:
+        mounts = [
+            {"name": "v", "mountPath": "/a"},
+            {"name": "v", "mountPath": "/b", "readOnly": True},
+        ]
+        await bench.create(
+            "p",
+            containers=[{"name": "c", "image": "i", "volumeMounts": mounts}],
+            volumes=[{"name": "v", "emptyDir": {}}],
+        )
+        running = await bench.until(lambda pod: phase(pod) == "Running")
+        assert container(running)["volumeMounts"] == [
+            mounts[0],
+            mounts[1] | {"recursiveReadOnly": "Disabled"},
+        ]
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(
+    ("image", "end"),
+    [
+        ("Nginx:1", "format: repository name (library/Nginx) must be lowercase"),
+        ("example.test:5000/a/B:1", "format: repository name (a/B) must be lowercase"),
+        ("team/Web", "format: repository name (team/Web) must be lowercase"),
+        ("a b", "invalid reference format"),
+    ],
+)
+def test_an_invalid_image_name_is_explained(image: str, end: str) -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p", containers=[{"name": "c", "image": image}])
+        await asyncio.sleep(5)
+        assert messages(bench, "InspectFailed")[0].endswith(end)
+        assert messages(bench, "Failed") == ["Error: InvalidImageName"]
+
+    play(scenario)
+
+
+def test_an_image_that_may_not_be_pulled_fails_the_container() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p", containers=[NEVER_PULLED])
+        await asyncio.sleep(5)
+        assert messages(bench, "Failed") == ["Error: ErrImageNeverPull"]
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(
+    ("first", "field", "reason"),
+    [
+        ({"restartPolicy": "Always"}, "containerStatuses", "ContainerStatusUnknown"),
+        ({}, "initContainerStatuses", "PodInitializing"),
+    ],
+    ids=["an app container behind a sidecar", "a second init container"],
+)
+def test_a_deleted_pod_no_longer_waits_for_its_image(first, field, reason) -> None:
+    async def scenario(bench: Bench) -> None:
+        inits = [{"name": "first", "image": "i"} | first]
+        if not first:
+            inits.append(NEVER_PULLED | {"name": "second"})
+        await bench.create("p", initContainers=inits, containers=[NEVER_PULLED])
+        await bench.api.patch(POD, "p", b'{"metadata":{"finalizers":["a.test/b"]}}', "default")
+        await until(lambda: messages(bench, "ErrImageNeverPull"))
+        await bench.api.delete(POD, "p", "default")
+        ended = await bench.until(lambda pod: phase(pod) == "Failed")
+        (state,) = ended["status"][field][-1]["state"].values()
+        assert state["reason"] == reason
+
+    play(scenario)
