@@ -1,0 +1,70 @@
+"""scripts/compare pods: its pods, what it takes for a difference, and what the manual excuses."""
+
+from random import Random
+
+import pytest
+
+from comparelib.known import Known
+from comparelib.pods.__main__ import PATTERNS
+from comparelib.pods.generate import pod_spec
+from comparelib.pods.outcome import differences, outcome
+
+
+def seen(node: int, *, code: int = 1, restarts: int = 0, events: tuple[str, ...] = ()):
+    ended = {
+        "exitCode": code,
+        "finishedAt": f"2026-01-01T00:00:0{node}Z",
+        "containerID": f"containerd://{str(node) * 64}",
+    }
+    status = {"name": "app0", "restartCount": restarts, "state": {"terminated": ended}}
+    pod = {
+        "metadata": {},
+        "status": {
+            "podIP": f"10.244.{node}.2",
+            "containerStatuses": [
+                status | {"lastState": {"terminated": ended} if restarts else {}}
+            ],
+        },
+    }
+    about = {"fieldPath": "spec.containers{app0}"}
+    return outcome(
+        pod,
+        [
+            {"type": "Warning", "reason": "Unhealthy", "message": text, "involvedObject": about}
+            for text in events
+        ],
+    )
+
+
+def test_a_seed_names_a_pod() -> None:
+    assert pod_spec(Random(1)) == pod_spec(Random(1)) != pod_spec(Random(2))
+
+
+def test_what_depends_on_the_node_or_the_moment_is_no_difference() -> None:
+    early = "Readiness probe failed: dial tcp 10.244.1.2:8080: connect: connection refused"
+    assert differences(seen(1, events=(early,)), seen(2)) == []
+    assert differences(seen(1, restarts=2), seen(2, restarts=3)) == []
+
+
+@pytest.mark.parametrize(
+    ("theirs", "ours"),
+    [
+        ({}, {"code": 0}),
+        ({}, {"restarts": 1}),
+        ({"restarts": 1}, {"restarts": 2}),
+        ({"restarts": 2}, {"restarts": 2, "code": 2}),
+        ({}, {"events": ("Readiness probe failed: dial tcp 10.244.1.2:81: connection refused",)}),
+    ],
+)
+@pytest.mark.parametrize("stage", ["at rest", "deleted"])
+def test_another_end_is_a_difference_that_nothing_excuses(theirs, ours, stage) -> None:
+    lines = differences(seen(1, **theirs), seen(2, **ours))
+    known = Known(PATTERNS.read_text())
+    assert [line for line in lines if not known.pattern_of(f"pod {stage}: {line}")]
+
+
+def test_each_known_difference_has_one_reason_in_the_manual() -> None:
+    page = (PATTERNS.parents[3] / "docs" / "differences.md").read_text()
+    entries = Known(PATTERNS.read_text()).entries
+    assert entries
+    assert [entry.reason for entry in entries if page.count(f"\n* {entry.reason}") != 1] == []
