@@ -8,6 +8,7 @@ from support.agent.hollow_bench import Bench, container, play
 from support.objects.agent import phase
 from support.virtual_loop import until
 from wherry.agent.probe.results import ProbeResult
+from wherry.agent.runtime.interface import RuntimeRefusedError
 from wherry.api.kinds import EVENT, POD
 
 PROBE = {"exec": {"command": ["probe"]}, "periodSeconds": 1}
@@ -84,6 +85,19 @@ def test_the_status_lists_the_mounts() -> None:
             mounts[0],
             mounts[1] | {"recursiveReadOnly": "Disabled"},
         ]
+
+    play(scenario)
+
+
+def test_a_container_that_cannot_start_shows_the_words_of_the_runtime() -> None:
+    async def scenario(bench: Bench) -> None:
+        async def refuse(*_) -> None:
+            raise RuntimeRefusedError("Unknown", "no such program")
+
+        bench.runtime.create_container = refuse
+        await bench.create("p")
+        await until(lambda: messages(bench, "Failed"))
+        assert messages(bench, "Failed") == ["Error: no such program"]
 
     play(scenario)
 

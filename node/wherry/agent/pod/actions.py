@@ -149,13 +149,13 @@ class ContainerActions:
         try:
             container_id = await node.runtime.create_container(sandbox.id, config, outer)
         except RuntimeRefusedError as error:
-            raise StartError("CreateContainerError", str(error), 0.0) from error
+            raise StartError("CreateContainerError", error.message, 0.0) from error
         self._events.container(pod, container, "Normal", "Created", "Container created")
         try:
             await node.runtime.start_container(container_id)
         except RuntimeRefusedError as error:
             # The runtime keeps this attempt as EXITED 128, so the back-off of crashes applies.
-            raise StartError("RunContainerError", str(error), node.clock.now()) from error
+            raise StartError("RunContainerError", error.message, node.clock.now()) from error
         self._events.container(pod, container, "Normal", "Started", "Container started")
         return container_id
 

@@ -31,6 +31,7 @@ class RuntimeRefusedError(WherryError):
     def __init__(self, code: str, message: str) -> None:
         super().__init__(f"rpc error: code = {code} desc = {message}")
         self.code = code
+        self.message = message
 
 
 class ContainerState(StrEnum):
