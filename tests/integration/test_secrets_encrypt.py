@@ -54,11 +54,12 @@ def test_it_says_done_only_when_no_file_holds_the_value(tmp_path: Path) -> None:
             wherry, ["store", "snapshot", "save", str(backup), f"--socket={socket}"]
         )
         assert saved.exit_code == 0, saved.output
+        (archive := tmp_path / "before-upgrade.tar").write_bytes(backup.read_bytes())
         code, said = command("status")
-        assert (code, len(holding())) == (1, 2)
+        assert (code, len(holding())) == (1, 3)
         assert all(f"{place}: 1 in clear" in said for place in ("current objects", *holding()))
         code, said = command("reencrypt")
-        assert (code, holding()) == (1, [backup]), said
+        assert (code, set(holding())) == (1, {backup, archive}), said
         code, said = command("reencrypt", "--delete-snapshots")
         assert (code, holding()) == (0, []), said
         assert 'every Secret with the aesgcm key "k"' in said

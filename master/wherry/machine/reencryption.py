@@ -17,6 +17,7 @@ from wherry.apiserver.history.block import DamagedError, is_stale
 from wherry.apiserver.history.database import FILE_NAME as HISTORY_FILE
 from wherry.apiserver.history.database import DiskError, providers_in
 from wherry.client.grpc_api import GrpcApi
+from wherry.machine.backup.contents import BEFORE_UPGRADE
 from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
 from wherry.machine.plan import at
 from wherry.store.kv import CompactedError, Range
@@ -99,15 +100,19 @@ def check_files(
 ) -> Iterator[tuple[str, Counter[bytes]]]:
     """Yield each file's path and the number of its stale values, by their prefix.
 
-    The files are the store's, the copies that a recovery has set aside, saved snapshots, and the
-    history. With `delete`, saved snapshots with stale values are deleted instead.
+    The files are the store's, the copies that a recovery has set aside, saved snapshots with that
+    of the last upgrade, and the history. With `delete`, saved snapshots with stale values are
+    deleted instead.
     """
     stores = {path.resolve() for path in directory.glob("store*")}
     saved = {snapshots.resolve(), (directory / "snapshots").resolve()} - stores
+    archives = list(directory.glob(BEFORE_UPGRADE))
     try:
-        for path in sorted(f for d in stores | saved if d.is_dir() for f in d.iterdir()):
+        files = sorted(f for d in stores | saved if d.is_dir() for f in d.iterdir())
+        for path in (*files, *archives):
             counts = _search(path, encryption)
-            if counts and delete and path.parent in saved and ".snap" in path.suffixes:
+            is_snapshot = path in archives or (path.parent in saved and ".snap" in path.suffixes)
+            if counts and delete and is_snapshot:
                 path.unlink()
                 say(f"Deleted {path}.")
             else:

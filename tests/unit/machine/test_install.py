@@ -361,7 +361,7 @@ def test_the_copy_runs_by_itself_and_has_the_extras(tmp_path) -> None:
     found = software.find_software()
     if found.required or found.extras:
         pytest.skip("root's Python is another version: pip would need the network")
-    software.copy(replace(found, directory=tmp_path / "copy"))
+    software.copy(replace(found, directory=tmp_path / "copy"), print)
     script = f"from {prose.__name__} import _read, __file__; print(__file__, len(_read('v1.36.0')))"
     file, definitions = run(f"{tmp_path}/copy/bin/python", "-I", "-c", script).split()
     assert Path(file).is_relative_to(tmp_path)

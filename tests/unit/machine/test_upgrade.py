@@ -20,7 +20,7 @@ from wherry.store.raft.snapshot import MAGIC
 from wherry.system.release import DATA_FORMAT
 
 OLDER, OLD, NEW = (paths.LIB / (letter * 12) for letter in "abc")
-SNAPSHOT = steps.SaveSnapshot(paths.DATA / "snapshots/before-upgrade.tar")
+SNAPSHOT = steps.SaveSnapshot(paths.DATA / "before-upgrade.tar")
 WANTED = Wanted(settings=None, data_dir=paths.DATA, address="192.0.2.1", master=True, node=None)
 
 

@@ -9,6 +9,7 @@ import shlex
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
+from wherry.machine.backup.contents import BEFORE_UPGRADE
 from wherry.machine.install import paths, texts
 from wherry.machine.install.facts import Installed, Release
 from wherry.machine.install.record import digest
@@ -24,7 +25,7 @@ def current_copy(installed: Installed) -> Path | None:
 
 def snapshot_file(data_dir: Path) -> Path:
     """Return the archive that an upgrade saves; the next upgrade replaces it."""
-    return data_dir / "snapshots" / "before-upgrade.tar"
+    return data_dir / BEFORE_UPGRADE
 
 
 def command_of(directory: Path) -> tuple[str, ...]:
