@@ -111,7 +111,7 @@ _POLICY: tuple[Row, ...] = (
 
 
 class AdmissionPolicyStrategy(Strategy):
-    """A rule over objects that are written."""
+    """The defaults that validating and mutating admission policies share."""
 
     generation = True
     unconditional_update = False
@@ -143,7 +143,7 @@ def _mutation(path: str, mutation: Object) -> Iterator[Cause]:
 
 
 class MutatingAdmissionPolicyStrategy(AdmissionPolicyStrategy):
-    """A rule that changes objects."""
+    """Validates a MutatingAdmissionPolicy."""
 
     rules = Rules(
         *_POLICY,
@@ -189,7 +189,7 @@ def _note(path: str, text: str) -> list[Cause]:
 
 
 def _notes(_: str, obj: Object) -> list[Cause]:
-    """Check annotations: their keys have the policy's name before them."""
+    """Check `spec.auditAnnotations`. A key must be a qualified name after `POLICYNAME/`."""
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, note in enumerate(obj["spec"].get("auditAnnotations", ())):
@@ -211,7 +211,7 @@ def _field_ref(path: str, text: str) -> list[Cause]:
 
 
 class ValidatingAdmissionPolicyStrategy(AdmissionPolicyStrategy):
-    """A rule that refuses."""
+    """Validates a ValidatingAdmissionPolicy."""
 
     first_status: ClassVar[Object] = {}
     rules = Rules(
@@ -256,7 +256,7 @@ _BINDING: tuple[Row, ...] = (
 
 
 class AdmissionPolicyBindingStrategy(Strategy):
-    """Where a rule holds."""
+    """The defaults that the bindings of validating and mutating admission policies share."""
 
     generation = True
     unconditional_update = False
@@ -265,7 +265,7 @@ class AdmissionPolicyBindingStrategy(Strategy):
 
 
 class MutatingAdmissionPolicyBindingStrategy(AdmissionPolicyBindingStrategy):
-    """Where a rule that changes objects holds."""
+    """Validates a MutatingAdmissionPolicyBinding."""
 
     rules = Rules(*_BINDING, ("spec.matchResources.resourceRules", _not_on_deletion))
 
@@ -280,7 +280,7 @@ def _actions(path: str, actions: list[str]) -> list[Cause]:
 
 
 class ValidatingAdmissionPolicyBindingStrategy(AdmissionPolicyBindingStrategy):
-    """Where a rule that refuses holds, and what a refusal is."""
+    """Validates a ValidatingAdmissionPolicyBinding and its `validationActions`."""
 
     rules = Rules(
         *_BINDING,

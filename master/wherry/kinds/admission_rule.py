@@ -81,11 +81,11 @@ MATCH_RULES: Final = Rules(
     ("resourceRules[]", _NAMED_RULE),
     ("excludeResourceRules[]", _NAMED_RULE),
 )
-"""Of what is matched (defaults are in)."""
+"""Checks a policy's `matchConstraints` or a binding's `matchResources`, after defaulting."""
 
 
 def check_expression(path: str, text: str, compiler: Compiler, purpose: Purpose) -> list[Cause]:
-    """Refuse an expression that does not compile. A blank one is refused by its row."""
+    """Refuse a CEL expression that does not compile; a blank one is left to another check."""
     try:
         if text.strip():
             compiler.compile(text, purpose)

@@ -37,7 +37,7 @@ _SOURCES = {
     "Resource": "resource",
 }
 _LOOKED_AT = ("object", "external", "pods", "resource", "containerResource")
-"""The order in which upstream looks for sources, of which it reads the first."""
+"""The metric sources, in the order in which Kubernetes picks one if several are set."""
 _MAX_STABILIZATION_S = 3600
 _MAX_PERIOD_S = 1800
 _SCALE_DOWN = {"type": "Percent", "value": 100, "periodSeconds": 15}
@@ -82,7 +82,7 @@ def _version(path: str, text: str) -> list[Cause]:
 
 
 def _check_target(spec: Object) -> list[Cause]:
-    """Check that the target's version names a group; of the core group one kind can be scaled."""
+    """Check that `scaleTargetRef.apiVersion` has a group, except for a ReplicationController."""
     ref = spec.get("scaleTargetRef", {})
     text = ref.get("apiVersion", "")
     if text.count("/") > 1 or text.partition("/")[0 if "/" in text else 1]:
@@ -117,7 +117,7 @@ def _target_type(path: str, kind: str) -> list[Cause]:
 
 
 def _target(*fits: Check) -> Row:
-    """Return the row of a metric's target, whose fields have to fit the metric."""
+    """Return the rules for a metric's `target`, with the extra checks of its source type."""
     rules = Rules(
         ("type", Required("must specify a metric target type")),
         ("type", TEXT, _target_type),
@@ -130,7 +130,7 @@ def _target(*fits: Check) -> Row:
 
 
 def _one_value(both: str, none: str) -> Check:
-    """Return the check that there is a raw value, or a utilization."""
+    """Return a check that exactly one of `averageValue` and `averageUtilization` is set."""
 
     def check(path: str, target: Object) -> list[Cause]:
         given = [f for f in ("averageUtilization", "averageValue") if f in target]
@@ -238,11 +238,10 @@ class HorizontalPodAutoscalerStrategy(Strategy):
     )
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Scale a kind whose group is known."""
         return _check_target(obj["spec"])
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Accept an unchanged target, because old ones may have no valid group."""
+        """Check `scaleTargetRef` only if it changes: a stored one may lack the API group."""
         kinds = [
             [spec.get("scaleTargetRef", {}).get(field, "") for field in ("apiVersion", "kind")]
             for spec in (new["spec"], old.get("spec", {}))
@@ -261,7 +260,7 @@ def _least(obj: Obj, _: float) -> str:
 
 
 def _metrics(obj: Obj, _: float) -> str:
-    """Return `cpu: 3%/80%, ...`: what is, and what is wanted; two of them."""
+    """Return the TARGETS cell, `cpu: 3%/80%`: current and target value of the first two metrics."""
     wanted: Sequence[Obj] = obj.get("spec", {}).get("metrics") or ()
     current: Sequence[Obj] = obj.get("status", {}).get("currentMetrics") or ()
     texts = [

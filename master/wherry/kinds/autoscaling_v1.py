@@ -132,7 +132,10 @@ def _assembled(scaler: Object, metadata: Object, spec: Object, status: Object) -
 
 
 def _split_annotations(metadata: Object) -> tuple[Object, dict[str, Any]]:
-    """Return metadata without our annotations, and what these say; one that is not JSON stays."""
+    """Return metadata without the annotations that hold v2's fields, and their parsed values.
+
+    An annotation that is not valid JSON stays in the metadata.
+    """
     annotations = dict(metadata.get("annotations") or {})
     notes: dict[str, Any] = {}
     for name in _ANNOTATIONS:
@@ -149,7 +152,7 @@ def _split_annotations(metadata: Object) -> tuple[Object, dict[str, Any]]:
 
 
 def _cpu(metrics: Any, part: str) -> tuple[int | None, list[Object]]:
-    """Return the target utilization of the CPU, from the first metric with one, and the others."""
+    """Split metrics into the first CPU `averageUtilization` and the list of all others."""
     others: list[Object] = []
     found: int | None = None
     for metric in metrics or ():
@@ -173,7 +176,7 @@ def _flat(metric: Object, forms: Mapping[str, _Flat]) -> Object:
 
 
 def _with_value(metric: Object) -> Object:
-    """Return the status of a metric with the amount that v1 requires of its source."""
+    """Default the current value that autoscaling/v1 requires in a metric's status to "0"."""
     for source in metric.keys() & _STATUS.keys():
         field = "currentValue" if source in ("object", "external") else "currentAverageValue"
         metric[source].setdefault(field, "0")
@@ -189,7 +192,7 @@ def _at(value: Any, path: tuple[str, ...]) -> Any:
 def _nested(
     metric: Any, forms: Mapping[str, _Flat], finish: Callable[[Object], Object] = lambda m: m
 ) -> Object:
-    """Return a metric of v1 in v2's form; what is none is left for validation to name."""
+    """Convert a metric from autoscaling/v1 to v2; validation reports a malformed one later."""
     if not isinstance(metric, dict):
         return {}
     out: Object = {"type": metric.get("type", "")}
@@ -207,7 +210,7 @@ def _nested(
 
 
 def _with_target_type(source: Object) -> Object:
-    """Return a metric's source with the type of its target, which v1 says by the field's name."""
+    """Set `target.type` of a metric source, which autoscaling/v1 implies by the field's name."""
     target = source.get("target")
     if isinstance(target, dict):
         kind = next((kind for field, kind in _TARGET_TYPES if field in target), "")

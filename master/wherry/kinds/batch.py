@@ -70,14 +70,17 @@ def _own_pods(path: str, spec: Object) -> list[Cause]:
 
 
 class JobStrategy(Templated):
-    """A Job. Its selector is its own uid, unless `manualSelector` is set."""
+    """Defaults and validates a Job.
+
+    Its selector matches its uid, unless `manualSelector` is set.
+    """
 
     generation = True
     step_first = False
     first_status: ClassVar[Object] = {}
 
     def prepare_create(self, obj: Object) -> None:
-        """Begin with nothing done, and with a selector that no other job has."""
+        """Reset the status, and generate a unique selector unless `manualSelector` is set."""
         super().prepare_create(obj)
         spec = obj.setdefault("spec", {})
         if not spec.get("manualSelector"):
@@ -95,7 +98,7 @@ class JobStrategy(Templated):
     rules = Rules(("spec", validate_job, _own_pods))
 
     def default(self, obj: Object) -> None:
-        """Fill in counts and template; labels of the job are its template's."""
+        """Apply the Job's defaults; a Job without labels gets those of its pod template."""
         super().default(obj)
         spec = obj["spec"]
         template = spec.setdefault("template", {})
@@ -105,13 +108,13 @@ class JobStrategy(Templated):
             obj["metadata"]["labels"] = dict(labels)
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of a name that makes no host names, and of more work than can be tracked."""
+        """Warn of a name that is no valid host name, of the template, and of too many completions."""
         spec = obj.get("spec", {})
         of_template = warn_of_template("spec.template", spec.get("template", {}))
         return [*names.warn_of_host_name(obj), *of_template, *_too_much(spec)]
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check what was made up for the job, and whether its pods' names will be host names."""
+        """Check the generated selector, and that an indexed Job's pods get valid host names."""
         spec, meta = obj["spec"], obj["metadata"]
         wrong = _generated(meta, spec)
         last = f"{meta.get('name', '')}-{spec.get('completions', 0) - 1}"
@@ -122,7 +125,7 @@ class JobStrategy(Templated):
         return wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep what the pods that are there were made from, but for a job that rests."""
+        """Refuse changes of immutable fields; a suspended Job may change parts of its template."""
         was, is_ = old.get("spec", {}), new["spec"]
         wrong = _completions(is_, was) + _unchanged(is_, was, "selector")
         if not _generated(
@@ -148,7 +151,7 @@ class JobStrategy(Templated):
 
 
 def _unchanged(new: Object, old: Object, *names_: str) -> list[Cause]:
-    """Refuse changes of fields of the spec; 0 and {} are not the same as none."""
+    """Refuse changes of these spec fields; 0 and {} count as different from an absent field."""
     return [
         fields.invalid(f"spec.{name}", new.get(name), fields.IMMUTABLE)
         for name in names_
@@ -162,7 +165,7 @@ def _too_much(spec: Object) -> list[str]:
 
 
 def _completions(new: Object, old: Object) -> list[Cause]:
-    """Let an indexed job do more or less work where it does all of it at once."""
+    """Let `completions` change only in an indexed Job, and only to equal `parallelism`."""
     if new.get("completionMode") != "Indexed":
         return _unchanged(new, old, "completions")
     count = new.get("completions")
@@ -183,7 +186,7 @@ def _select_own(meta: Object, spec: Object) -> None:
 
 
 def _generated(meta: Object, spec: Object) -> list[Cause]:
-    """Check that selector and labels are those of `_select_own`, unless the selector is manual."""
+    """Check that a Job's selector and labels are the generated ones, unless `manualSelector`."""
     if spec.get("manualSelector") or "selector" not in spec:
         return []
     labels = spec["template"].get("metadata", {}).get("labels", {})
@@ -241,14 +244,14 @@ def _no_selector(path: str, spec: Object) -> list[Cause]:
 
 
 class CronJobStrategy(Templated):
-    """Jobs by the clock."""
+    """Defaults and validates a CronJob."""
 
     pod_spec = "spec.jobTemplate.spec.template.spec"
     generation = True
 
     @staticmethod
     def check_name(name: str, /) -> Sequence[str]:
-        """Leave room for the time that is appended to the names of its jobs."""
+        """Check a CronJob's name, which must leave room for the time suffix of its Jobs' names."""
         wrong = names.dns1123_subdomain(name)
         if len(name) > _MAX_NAME:
             return (*wrong, f"must be no more than {_MAX_NAME} characters")
@@ -282,26 +285,26 @@ class CronJobStrategy(Templated):
     )
 
     def default(self, obj: Object) -> None:
-        """Fill in policy, history and the template's pod."""
+        """Apply the CronJob's defaults and those of its pod template."""
         super().default(obj)
         template = obj["spec"]["jobTemplate"]
         template.setdefault("metadata", {}).pop("creationTimestamp", None)
         default_template(template["spec"]["template"])
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn as of a Job."""
+        """Warn of the CronJob's name, and of its `jobTemplate` as of a Job."""
         job = obj.get("spec", {}).get("jobTemplate", {}).get("spec", {})
         at = "spec.jobTemplate.spec.template"
         of_template = warn_of_template(at, job.get("template", {}))
         return [*names.warn_of_host_name(obj), *of_template, *_too_much(job)]
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Take the zone from its own field."""
+        """Check `timeZone`, and refuse a time zone inside `schedule`."""
         spec = obj["spec"]
         return _zone_in_schedule(spec, {}) + _zone(spec)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Let a zone stay where it was said, and unread where it did not change."""
+        """Check `timeZone` if it changes; a zone inside `schedule` may stay if it was there."""
         spec, was = new["spec"], old.get("spec", {})
         wrong = _zone_in_schedule(spec, was)
         return wrong + _zone(spec) if spec.get("timeZone") != was.get("timeZone") else wrong
@@ -348,7 +351,8 @@ _JOB_WORDS = (
     ("FailureTarget", "FailureTarget"),
     ("SuccessCriteriaMet", "SuccessCriteriaMet"),
 )
-"""Conditions of a Job in the order of their weight; "" is its deletion."""
+"""Conditions of a Job and their words in the STATUS column; the first match wins. "" stands for
+a Job that is being deleted."""
 
 
 def _job_word(obj: Obj, _: float) -> str:

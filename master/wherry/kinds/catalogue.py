@@ -20,7 +20,7 @@ from wherry.kinds.schema.zeros import get_zeros
 
 
 def _described() -> dict[Kind, Resource]:
-    """Return the rows of all modules: in the order that documents have, new kinds at its end."""
+    """Collect `ROWS` of all modules, sorted by `kinds.ORDER`; kinds that it lacks come last."""
     modules = sorted(module.name for module in iter_modules(wherry.kinds.__path__))
     rows: list[Resource] = []
     for name in modules:

@@ -59,29 +59,29 @@ _USAGES = frozenset(
 _LEGACY_SIGNER = "kubernetes.io/legacy-unknown"
 _MAX_DOMAIN = 253
 _MAX_SIGNER = _MAX_DOMAIN + 1 + 63 + 1 + 253
-"""A domain, a namespace and a name."""
+"""The longest `signerName`: a domain, a namespace and a name."""
 _TOLD_BY_SERVER = ("username", "uid", "groups", "extra")
 
 
 class CertificateSigningRequestStrategy(Strategy):
-    """See the module."""
+    """Validates a CertificateSigningRequest, whose spec is immutable."""
 
     check_name = staticmethod(names.path_segment)
     first_status: ClassVar[Object] = {}
 
     def prepare_create(self, obj: Object) -> None:
-        """Drop the status and the requester, which admission sets."""
+        """Drop the status, and the spec's fields about the requester, which admission sets."""
         super().prepare_create(obj)
         for field in _TOLD_BY_SERVER:
             obj.get("spec", {}).pop(field, None)
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep spec and status: only metadata changes."""
+        """Keep the stored spec and status: an update changes only metadata."""
         super().prepare_update(new, old)
         keep(new, old, "spec")
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Keep Approved and Denied as they are, where they are: they are the approval's."""
+        """Keep the conditions Approved and Denied: only the `approval` subresource changes them."""
         conditions = list(_conditions(new))
         for type_ in _DECISIONS:
             were = [c for c in _conditions(old) if c.get("type") == type_]
@@ -109,7 +109,10 @@ class CertificateSigningRequestStrategy(Strategy):
         return wrong
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Check conditions, and that a certificate is one and is set once; decide nothing."""
+        """Check the conditions, and that `status.certificate` is valid and set only once.
+
+        A status update may not add Approved or Denied.
+        """
         wrong = _each_condition(new)
         was = old.get("status", {}).get("certificate")
         certificate = new.get("status", {}).get("certificate")
@@ -234,7 +237,7 @@ def check_signer(path: str, name: str) -> list[Cause]:
 
 
 def _labels(path: str, text: str, rule: names.NameRule) -> list[Cause]:
-    """Say what is wrong with the first part between dots with which anything is."""
+    """Check each dot-separated label of a name, and report the first that is invalid."""
     for label in text.split("."):
         if reasons := rule(label):
             return [

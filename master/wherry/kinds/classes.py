@@ -24,7 +24,7 @@ _RESERVED = "priority class names with 'system-' prefix are reserved for system 
 
 
 def _number(_: str, obj: Object) -> list[Cause]:
-    """Keep the names and numbers of the system for the system."""
+    """Refuse a PriorityClass that uses a `system-` name or a value reserved for the system."""
     name, value = obj["metadata"].get("name", ""), obj["value"]
     if name.startswith("system-"):
         why = _not_systems(name, value, default=obj.get("globalDefault", False))
@@ -44,7 +44,7 @@ def _not_systems(name: str, value: int, *, default: bool) -> str:
 
 
 class PriorityClassStrategy(Strategy):
-    """A number with a name. Pods have it already, so it stays."""
+    """Defaults and validates a PriorityClass, whose `value` is immutable."""
 
     generation = True
     defaults = Defaults(absent={"preemptionPolicy": "PreemptLowerPriority", "value": 0})
@@ -52,11 +52,10 @@ class PriorityClassStrategy(Strategy):
     _once = Rules(("", _number), ("preemptionPolicy", check_preemption))
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check number and policy."""
         return self._once("", obj)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep number and policy."""
+        """Refuse changes of `value` and `preemptionPolicy`."""
         same = new["value"] == old.get("value", 0)
         changed = [] if same else [fields.forbidden("value", "may not be changed in an update.")]
         return changed + super().validate_update(new, old)
@@ -67,7 +66,7 @@ def _overhead(path: str, overhead: Object) -> list[Cause]:
 
 
 def _distinct(path: str, tolerations: list[Object]) -> list[Cause]:
-    """Refuse tolerations that differ in their seconds at most."""
+    """Refuse duplicate tolerations; `tolerationSeconds` is ignored in the comparison."""
     first: dict[tuple[str, ...], int] = {}
     return [
         fields.duplicate(f"{path}[{index}]", each)

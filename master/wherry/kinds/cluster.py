@@ -20,11 +20,11 @@ class LeaseStrategy(Strategy):
     )
 
     def prepare_create(self, obj: Object) -> None:
-        """Drop the fields of coordinated leader election, which is off by default upstream."""
+        """Drop `strategy` and `preferredHolder`: their feature gate is off by default in Kubernetes."""
         self.prepare_update(obj, {})
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Drop them, unless the stored Lease has them."""
+        """Drop `strategy` and `preferredHolder`, unless the stored Lease has them."""
         drop_unused(new.get("spec", {}), old.get("spec", {}), "strategy", "preferredHolder")
 
 

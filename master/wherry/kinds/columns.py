@@ -78,7 +78,7 @@ def titled(titles: str, cells: Callable[[Obj, float], list[Any]]) -> Columns:
 
 
 def field(path: str, otherwise: Any = "") -> Cell:
-    """Return the cell of a field such as `spec.nodeName`, and what it is where that is empty."""
+    """Return a cell that shows a field such as `spec.nodeName`, or `otherwise` if it is empty."""
     names = path.split(".")
 
     def cell(obj: Obj, _: float) -> Any:
@@ -121,7 +121,7 @@ def created(obj: Obj, now: float) -> str:
 GENERIC: Final = columns(
     "Name", ("Created At:date", lambda obj, _: obj["metadata"].get("creationTimestamp") or UNKNOWN)
 )
-"""Of a kind that has no columns of its own."""
+"""The columns of `kubectl get` for a kind that defines none."""
 
 
 # -- texts that many kinds show -------------------------------------------------------------
@@ -153,7 +153,7 @@ TEMPLATE: Final = (
     ("Containers+", of_containers("spec.template", "name")),
     ("Images+", of_containers("spec.template", "image")),
 )
-"""Columns of what has a pod template."""
+"""The columns CONTAINERS and IMAGES of kinds that have a pod template."""
 SELECTOR: Final = ("Selector+", lambda obj, _: selector_text(obj.get("spec", {}).get("selector")))
 
 

@@ -28,7 +28,7 @@ _REQUIRED_KEYS = {_TLS: ["tls.crt", "tls.key"], **{kind: [key] for kind, key in 
 
 
 class ConfigMapStrategy(Strategy):
-    """Text and binary values under keys that can be file names."""
+    """Validates a ConfigMap: its keys must be valid file names, and its size is bounded."""
 
     def validate(self, obj: Object) -> list[Cause]:
         """Check keys and size."""
@@ -46,7 +46,7 @@ class ConfigMapStrategy(Strategy):
         return [*wrong, fields.too_long("[]", MAX_BYTES)] if size > MAX_BYTES else wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Let an immutable one stay as it is."""
+        """Refuse changes of `data` and `binaryData` if the ConfigMap is `immutable`."""
         return _immutable(new, old, "data", "binaryData")
 
 
@@ -108,20 +108,20 @@ def _docker_config(key: str, data: Object) -> list[Cause]:
 
 
 class SecretStrategy(Strategy):
-    """Values in base64; `stringData` is the convenient way in and is never stored."""
+    """Defaults and validates a Secret. `stringData` is merged into `data`, and never stored."""
 
     defaults = Defaults(empty={"type": "Opaque"}, then=_encoded)
     rules = Rules(("data", _values_of), ("", _of_type))
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep the type."""
+        """Refuse a change of `type`, and of `data` if the Secret is `immutable`."""
         wrong = _immutable(new, old, "data")
         if new.get("type") == old.get("type"):
             return wrong
         return [fields.invalid("type", new.get("type"), fields.IMMUTABLE), *wrong]
 
     def warnings(self, obj: Object) -> list[str]:
-        """Warn of a certificate whose key is another's."""
+        """Warn of a TLS Secret whose `tls.key` does not match `tls.crt`."""
         if obj.get("type") != _TLS:
             return []
         return key_pair_warnings(_plain(obj, "tls.crt"), _plain(obj, "tls.key"))
@@ -141,12 +141,11 @@ class ServiceAccountStrategy(Strategy):
     """An identity for pods. Of a reference to one of its Secrets, only the name is stored."""
 
     def prepare_create(self, obj: Object) -> None:
-        """Reduce the references to names."""
+        """Keep only the name of each entry of the ServiceAccount's `secrets`."""
         if "secrets" in obj:
             obj["secrets"] = [{"name": s["name"]} if "name" in s else {} for s in obj["secrets"]]
 
     def prepare_update(self, new: Object, old: Object) -> None:  # noqa: ARG002
-        """Reduce the references to names."""
         self.prepare_create(new)
 
 

@@ -41,7 +41,7 @@ _DESCRIPTORS = {
     "@hourly": "0 * * * *",
 }
 _ZONES = ("TZ=", "CRON_TZ=")
-"""Beginnings of schedules that name their zone, as they did before there was a field for it."""
+"""Prefixes by which a cron schedule names its time zone; they predate `spec.timeZone`."""
 _NUMBER = re.compile(r"\+?[0-9]+")
 _LONGEST_NUMBER = 18
 _YEARS: Final = 5
@@ -49,7 +49,7 @@ _YEARS: Final = 5
 
 
 class ScheduleError(ValueError):
-    """A text is no schedule; says why."""
+    """A cron schedule cannot be parsed; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,7 +33,7 @@ from wherry.kinds.strategy import Object, Strategy
 from wherry.kinds.webhook import check_client_config, check_review_versions
 
 _MAX_STEPS: Final = 64
-"""Of a path of the scale subresource, which creates the objects on its way."""
+"""The greatest depth of a path of the scale subresource; a write creates every missing parent."""
 _MAX_SELECTABLE: Final = 8
 _REVIEWED: Final = "conversionReviewVersions"
 _ONLY_DEPRECATED: Final = "can only be set for deprecated versions"
@@ -49,7 +49,7 @@ def _among(*allowed: str) -> Check:
 
 
 def _joined(rule: names.NameRule) -> Check:
-    """Hold a name to a rule; all its reasons are one cause."""
+    """Turn a name rule into a check that joins all its messages into one cause."""
     return lambda path, text: (
         [fields.invalid(path, text, ",".join(reasons))] if (reasons := rule(text)) else []
     )
@@ -129,7 +129,7 @@ def _conversion(path: str, conversion: Object) -> list[Cause]:
 
 
 def _unpruned(path: str, spec: Object) -> list[Cause]:
-    """Refuse `preserveUnknownFields`, and name what else would not work with it."""
+    """Refuse `preserveUnknownFields: true`, and the settings that conflict with it."""
     at = f"{path}.preserveUnknownFields"
     if not (preserves := spec.get("preserveUnknownFields")):
         return []
@@ -215,7 +215,10 @@ def _schema_of(version: Object) -> Object:
 
 
 def _parts(spec: Object, name: str) -> list[tuple[str, Object]]:
-    """Return the versions that have a part, each with the path under which it is reported."""
+    """Return the versions that set the field `name`, each with the path for its errors.
+
+    The path is `spec` if all versions have the same value.
+    """
     versions = spec.get("versions", ())
     shared = all(each.get(name) == versions[0].get(name) for each in versions[1:])
     return [
@@ -230,7 +233,7 @@ def _checked_part(version: Object) -> tuple[Object, bool]:
 
 
 def _schemas(spec: Object, checked: Sequence[Object]) -> Iterator[Written]:
-    """Yield the schemas that the `checked` versions do not have."""
+    """Yield the schemas to validate: those that differ from all of the `checked` versions."""
     for path, version in _parts(spec, "schema"):
         schema, has_status = part = _checked_part(version)
         is_new = not any(same(part, _checked_part(each)) for each in checked)
@@ -312,7 +315,7 @@ _SPEC: Final = Defaults(
 
 
 class CustomResourceDefinitionStrategy(Strategy):
-    """A definition remembers every version that its objects may be stored in."""
+    """Defaults and validates a CustomResourceDefinition, and maintains `status.storedVersions`."""
 
     generation = True
     unconditional_update = False
@@ -348,7 +351,7 @@ class CustomResourceDefinitionStrategy(Strategy):
             obj["status"] = obj["status"] | {"storedVersions": [*stored, name]}
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
-        """Take any list of stored versions but an empty one."""
+        """Default an empty `status.storedVersions` to the storage version."""
         super().default(new)
         if not new["status"].get("storedVersions"):
             self.default(new)
@@ -366,7 +369,7 @@ class CustomResourceDefinitionStrategy(Strategy):
         return _name(obj) + _version_causes(obj["spec"], ())
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Check the schemas that changed, and keep what stored objects depend on."""
+        """Check the schemas that changed; `scope` and `names.kind` are immutable once established."""
         wrong = super().validate_update(new, old)
         if status.is_established(old):
             wrong += [

@@ -62,7 +62,7 @@ CLAIM: Final = Defaults(
         )
     }
 )
-"""Of the spec of a claim."""
+"""The defaults of a ResourceClaim's spec."""
 
 
 def _expression(path: str, text: str) -> list[Cause]:
@@ -100,7 +100,7 @@ def check_raw(path: str, value: Any) -> list[Cause]:
 
 
 def check_binding(path: str, device: Object) -> list[Cause]:
-    """Check the conditions that binding waits for, and those that end the wait: both or neither."""
+    """Check `bindingConditions` and `bindingFailureConditions`: both or neither, and no overlap."""
     good, bad = (device.get(field, []) for field in _BINDING)
     wrong = _BINDING_CONDITIONS(path, device)
     detail = f"{_BINDING[1]} must not overlap with {_BINDING[0]}"
@@ -242,7 +242,7 @@ def check_reference(path: str, name: str, known: Mapping[str, Collection[Any]]) 
 def check_references(
     path: str, found: list[str], known: Mapping[str, Collection[Any]]
 ) -> list[Cause]:
-    """Check the requests that a constraint or a configuration is about."""
+    """Check the `requests` that a claim's constraint or config names: known, and not repeated."""
     wrong = [] if len(found) <= _MAX_ENTRIES else [fields.too_many(path, len(found), _MAX_ENTRIES)]
     for index, name in enumerate(found):
         wrong += check_reference(f"{path}[{index}]", name, known)

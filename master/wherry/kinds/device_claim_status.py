@@ -26,7 +26,7 @@ from wherry.kinds.strategy import Object
 
 _UID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _UID_LENGTHS: Final = (32, 36, 38, 45)
-"""Of a UUID without dashes, with them, in braces, and as a URN."""
+"""The lengths of a UUID without dashes, with dashes, in braces, and as a URN."""
 _UID_TEXT: Final = (
     "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase "
     "hexadecimal characters"
@@ -113,7 +113,7 @@ def drop_deallocated(new: Object, old: Object) -> None:
 
 
 def _same(one: Object, other: Object) -> bool:
-    """Compare allocations; a Go client drops empty lists from what it has read, and adds structs."""
+    """Compare two allocations of a claim, ignoring empty lists and structs that Go clients change."""
     return msgspec.convert(one, Allocation) == msgspec.convert(other, Allocation)
 
 

@@ -32,7 +32,6 @@ class ResourceClaimStrategy(Strategy):
     fixed = ("spec",)
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check what is asked for."""
         return validate_claim("spec", obj.get("spec", {}))
 
     def prepare_status(self, new: Object, old: Object) -> None:
@@ -40,18 +39,17 @@ class ResourceClaimStrategy(Strategy):
         drop_deallocated(new, old)
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Check allocation and consumers."""
         return validate_claim_status(new, old)
 
 
 class ResourceClaimTemplateStrategy(Strategy):
-    """A claim for each pod. It stays: pods were made with it."""
+    """Validates a ResourceClaimTemplate, whose spec is immutable."""
 
     defaults = Defaults(within={"spec": _CLAIM})
     fixed = ("spec",)
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check what is asked for."""
+        """Check the template's claim spec; its metadata may have only labels and annotations."""
         spec = obj.get("spec", {})
         meta = spec.get("metadata", {})
         wrong = names.check_labels("spec.metadata.labels", meta.get("labels", {}))
@@ -67,7 +65,7 @@ def _extended(path: str, name: str) -> list[Cause]:
 
 
 class DeviceClassStrategy(Strategy):
-    """Devices of a sort."""
+    """Validates a DeviceClass."""
 
     generation = True
     rules = Rules(
@@ -97,7 +95,7 @@ class ResourceSliceStrategy(Strategy):
     fixed = ("spec.driver", "spec.nodeName", "spec.pool.name")
 
     def date(self, new: Object, old: Object | None, now: str) -> None:
-        """Date the taints, except those that an earlier release has stored without a time."""
+        """Set `timeAdded` of new device taints; a stored taint without it stays as it is."""
         stored = _taints(old or {})
         for device, taint in _taints(new):
             if "timeAdded" not in taint and (device, taint) not in stored:

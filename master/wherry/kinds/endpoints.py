@@ -39,7 +39,7 @@ _PROTOCOL = one_of(*PROTOCOLS)
 
 
 def _ip(path: str, text: str) -> list[Cause]:
-    """Check an address of Endpoints; upstream refuses one that cannot be parsed twice."""
+    """Check an address of Endpoints. As in Kubernetes, an unparsable one gets two errors."""
     wrong = check_endpoint_ip(path, text)
     if wrong and parse_ip(text) is None:
         wrong.append(fields.invalid(path, text, "must be a valid IP address"))
@@ -68,7 +68,7 @@ def _ports(path: str, ports: list[Object]) -> list[Cause]:
 
 
 class EndpointsStrategy(Strategy):
-    """The old form: subsets of addresses and ports."""
+    """Defaults and validates Endpoints."""
 
     create_on_update = True
     defaults = Defaults(
@@ -83,7 +83,7 @@ class EndpointsStrategy(Strategy):
 
 
 def _full_name(path: str, name: str) -> list[Cause]:
-    """Check a name that needs no search domain; a dot at its end is no part of it."""
+    """Check a fully qualified domain name, which may end in a dot."""
     name = name.removesuffix(".")
     if not name:
         return [fields.required(path)]
@@ -130,7 +130,7 @@ _MAX_ENDPOINTS = Rules(("endpoints", Few(1000)))
 
 
 def _of_type(path: str, each: Object) -> list[Cause]:
-    """Check the endpoints against the slice's type; of addresses of another nothing is known."""
+    """Check an EndpointSlice's endpoints; addresses are checked only for a known `addressType`."""
     if too_many := _MAX_ENDPOINTS(path, each):
         return too_many
     return _ENDPOINTS.get(each.get("addressType", ""), _UNKNOWN)(
@@ -139,7 +139,7 @@ def _of_type(path: str, each: Object) -> list[Cause]:
 
 
 class EndpointSliceStrategy(Strategy):
-    """The new form: one address type, up to a thousand endpoints."""
+    """Defaults and validates an EndpointSlice: one address type, up to a thousand endpoints."""
 
     generation = True
     step_first = False
@@ -165,18 +165,17 @@ class EndpointSliceStrategy(Strategy):
             endpoint.pop("deprecatedTopology", None)
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Drop it when the endpoints change."""
+        """Drop `deprecatedTopology` when the endpoints change."""
         if new.get("endpoints") != old.get("endpoints"):
             self.prepare_create(new)
 
     def is_change(self, new: Object, old: Object) -> bool:
-        """Look at everything, and of the metadata at the labels: they name the Service."""
+        """Count a change of the labels, or of anything outside metadata, as a new generation."""
         labels = [obj["metadata"].get("labels") for obj in (new, old)]
         rest = [{k: v for k, v in obj.items() if k != "metadata"} for obj in (new, old)]
         return labels[0] != labels[1] or rest[0] != rest[1]
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check the endpoints."""
         return _of_type("", obj)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:

@@ -35,9 +35,10 @@ _UNCHANGED: Final[Sequence[tuple[str, Any]]] = (
     ("reportingComponent", ""),
     ("reportingInstance", ""),
 )
-"""What an update by the new version leaves alone, in upstream's order; what it is where it is not."""
+"""The fields of an Event that are immutable through events.k8s.io/v1, in Kubernetes' order, each
+with its value when absent."""
 _SHOWN: Final = {"reportingComponent": "reportingController"}
-"""The one field that upstream calls by its new name to whom uses the new version."""
+"""The one field that errors call by its events.k8s.io name and not by its stored name."""
 
 
 class EventStrategy(Strategy):
@@ -49,7 +50,7 @@ class EventStrategy(Strategy):
     check_name = staticmethod(names.path_segment)
 
     def default(self, obj: Object) -> None:
-        """Name the reporter in the new field as in the old one."""
+        """Default `reportingComponent` and `reportingInstance` from the older field `source`."""
         source = obj.get("source", {})
         if source.get("component") and not obj.get("reportingComponent"):
             obj["reportingComponent"] = source["component"]
@@ -87,7 +88,7 @@ def validate_step(new: Object, old: Object) -> list[Cause]:
 
 
 def _subdomain(meta: Object) -> list[Cause]:
-    """Hold names to more than `check_name` does, which has a say in names of old clients too."""
+    """Require `name` and `generateName` to be DNS subdomains, as only events.k8s.io/v1 does."""
     generate = meta.get("generateName", "")
     reasons = names.dns1123_subdomain(names.masked(generate)) if generate else ()
     wrong = [fields.invalid("metadata.generateName", generate, why) for why in reasons]
@@ -152,7 +153,7 @@ _SELECTED: Final = {
     "regarding": "involvedObject",
     "reportingController": "reportingComponent",
 }
-"""Beginnings of field selectors, and what they are of the stored object."""
+"""Maps prefixes of events.k8s.io field selectors to the fields of the stored core Event."""
 
 
 def to_stored(event: Object) -> Object:
@@ -166,7 +167,7 @@ def from_stored(event: Object) -> Object:
 
 
 def refused(event: Object, old: Object | None) -> list[Cause]:
-    """Return what this version refuses; both as stored."""
+    """Return the errors that only events.k8s.io/v1 reports; both Events are in the stored form."""
     wrong = validate_new(event) if old is None else validate_step(event, old)
     for index, finalizer in enumerate(event["metadata"].get("finalizers", ())):
         wrong += names.check_standard_finalizer(f"metadata.finalizers[{index}]", finalizer)

@@ -31,7 +31,7 @@ _POSITIVE = "must be positive"
 _MAX_PRECEDENCE = 10000
 _MAX_QUEUES = 10_000_000
 _MAX_HASH_BITS = 60
-"""Bits of the hash that a flow's hand of queues is dealt by."""
+"""How many bits of a flow's hash shuffle sharding may use to choose the flow's queues."""
 _STATUS = Rules(
     ("status.conditions[].type", TEXT, UNIQUE, REQUIRED),
 )
@@ -53,7 +53,7 @@ def _method(path: str, method: Object) -> list[Cause]:
 
 
 class _FlowStrategy(Strategy):
-    """Of both kinds: `exempt` and `catch-all` are mandatory, and their specs are fixed.
+    """Base for FlowSchema and PriorityLevelConfiguration, whose `exempt` and `catch-all` are fixed.
 
     Without them a wrong configuration could lock the administrators out, or leave a request
     without a level.
@@ -68,7 +68,7 @@ class _FlowStrategy(Strategy):
     """The specs of the default objects, by name."""
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Hold a mandatory object to its spec; the shares of the exempt level are free."""
+        """Require the fixed spec of `exempt` and `catch-all`; only `spec.exempt` may differ."""
         name, spec = obj["metadata"].get("name"), obj["spec"]
         if name not in (_EXEMPT_NAME, CATCH_ALL):
             return []
@@ -80,12 +80,12 @@ class _FlowStrategy(Strategy):
         return [fields.invalid("spec", spec, f"spec of '{name}'{but} must equal the fixed value")]
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Check a changed spec only: an earlier release may have stored another."""
+        """Check the mandatory spec only if it changes: an earlier release may have stored another."""
         return self.validate_create(new) if self.is_change(new, old) else []
 
 
 class FlowSchemaStrategy(_FlowStrategy):
-    """Which requests belong together, and to which level."""
+    """Defaults and validates a FlowSchema, which assigns requests to a priority level."""
 
     specs = SCHEMAS
     defaults = Defaults(made={"spec": Defaults(empty={"matchingPrecedence": 1000})})
@@ -115,7 +115,7 @@ def _type(_: str, obj: Object) -> list[Cause]:
 
 
 def _level(path: str, spec: Object) -> list[Cause]:
-    """Check that there is the part that the type has, and no other."""
+    """Check that a priority level's `limited` or `exempt` field matches its `type`."""
     kind, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
     at, wrong = f"{path}.limited", list[Cause]()
     if kind == "Exempt":
@@ -181,7 +181,7 @@ def _queues(path: str, queuing: Object) -> list[Cause]:
 
 
 class PriorityLevelConfigurationStrategy(_FlowStrategy):
-    """How many requests of a level at a time, and how many wait."""
+    """Defaults and validates a PriorityLevelConfiguration: concurrency shares and queues."""
 
     specs = LEVELS
     defaults = Defaults(

@@ -30,7 +30,7 @@ LEVELS: Final[dict[str, Object]] = {
     "global-default": _level(20, 50, 128),
     CATCH_ALL: _level(5, 0),
 }
-"""Specs by name."""
+"""The specs of the default PriorityLevelConfigurations, by name."""
 
 
 def _subject(kind: str, name: str) -> list[Object]:
@@ -97,4 +97,4 @@ SCHEMAS: Final = {
     "global-default": _schema(9900, "global-default", "ByUser", _EVERYBODY),
     CATCH_ALL: _schema(10000, CATCH_ALL, "ByUser", _EVERYBODY),
 }
-"""Specs by name."""
+"""The specs of the default FlowSchemas, by name."""

@@ -14,12 +14,12 @@ _MAX_RULES = 20
 _MAX_CODES = 255
 _MAX_INDEXES_TEXT = 64 * 1024
 _LONGEST_INDEX = 18
-"""Digits of an index: what is longer is above any bound, and costs time to read."""
+"""The most digits of a completion index; a longer one exceeds every bound and is slow to parse."""
 _CONTAINERS = ("containers", "initContainers")
 
 
 class IndexesError(ValueError):
-    """A text names no set of indexes; says why."""
+    """A list of completion indexes such as `1,3-5` cannot be parsed; the message says why."""
 
 
 def _choice(*allowed: str) -> tuple[Part, ...]:
@@ -38,7 +38,7 @@ _OPERATOR = Rules(("operator", *_choice("In", "NotIn")))
 
 
 def validate_failure_policy(path: str, spec: Object) -> list[Cause]:
-    """Check what follows from which failure of a pod. `spec` is the job's."""
+    """Check the `podFailurePolicy` of a Job's spec."""
     policy, pod = spec["podFailurePolicy"], spec.get("template", {}).get("spec", {})
     known = {c.get("name") for field in _CONTAINERS for c in pod.get(field, ())}
     wrong = _RULES(path, policy)
@@ -88,7 +88,7 @@ def _exit_codes(path: str, codes: Object, known: Collection[Any]) -> list[Cause]
 
 
 def validate_success_policy(path: str, spec: Object) -> list[Cause]:
-    """Check which indexes are enough for success. `spec` is an indexed job's."""
+    """Check the `successPolicy` of an indexed Job's spec."""
     rules, at = spec["successPolicy"].get("rules", []), f"{path}.rules"
     wrong: list[Cause] = []
     if not rules:

@@ -12,9 +12,11 @@ from wherry.kinds.rules.table import NOT_NEGATIVE, Rules
 Object = dict[str, Any]
 
 _MAX_INDEXED = 100_000
-"""Pods at a time of an indexed job, failed indexes that are remembered, and many completions."""
+"""The bound of an indexed Job's `parallelism` and `maxFailedIndexes`. Above this many
+`completions`, stricter bounds apply."""
 _MAX_AT_MANY = 10_000
-"""The same where completions are many and each index has its own backoff limit."""
+"""The stricter bound of `parallelism` and `maxFailedIndexes`, for a Job with
+`backoffLimitPerIndex` and very many completions."""
 
 
 def _failed_indexes(path: str, spec: Object) -> list[Cause]:
@@ -120,4 +122,4 @@ validate_job: Final = Rules(
     ("template", validate_template),
     ("", _restart),
 )
-"""Everything but the selector."""
+"""Checks all of a Job's spec except the selector."""

@@ -25,14 +25,14 @@ _FINISHED: Final = frozenset({_COMPLETE, _FAILED})
 _COUNTS: Final = ("active", "succeeded", "failed", "ready", "terminating")
 _UNCOUNTED: Final = "uncountedTerminatedPods"
 _TIMES: Final = ("startTime", "completionTime")
-"""In the one form that all stored times have: they are compared as they are."""
+"""A Job's timestamps; they are stored in one canonical form, so they compare as strings."""
 _PLAIN: Final = ("active", "completedIndexes", *_TIMES)
 _OPTIONAL: Final = ("ready", "terminating", "failedIndexes")
-"""Of these nothing is something else than none."""
+"""Status fields for which an absent value differs from 0 or ""."""
 
 
 class _Step:
-    """A status, the one before it, and what differs."""
+    """An update of a Job's status: the new status, the old one, and what differs."""
 
     def __init__(self, new: Object, old: Object) -> None:
         self.spec: Object = new.get("spec", {})
@@ -48,7 +48,7 @@ class _Step:
         self._differ = differ
 
     def changes(self, *what: str) -> bool:
-        """Tell whether a condition or field changes, or whether the Job is finished."""
+        """Tell whether the update changes any of these conditions or status fields."""
         return not self._differ.isdisjoint(what)
 
     def count(self, field: str) -> int:
@@ -80,7 +80,7 @@ def _true(status: Object) -> frozenset[str]:
 
 
 def _differing(status: Object, was: Object) -> set[str]:
-    """Return the fields that differ; what is said of no pod is not said."""
+    """Return the Job status fields that differ; an empty value mostly equals an absent one."""
     differ = {field for field in _OPTIONAL if status.get(field) != was.get(field)}
     differ |= {field for field in _PLAIN if (status.get(field) or None) != (was.get(field) or None)}
     return differ | ({_UNCOUNTED} if _uncounted(status) != _uncounted(was) else set())
@@ -193,7 +193,7 @@ def _readable(field: str, text: str, completions: int) -> list[Cause]:
 
 
 def _intervals(text: str, completions: int) -> list[tuple[int, int]]:
-    """Return those intervals that can be read."""
+    """Parse completion indexes such as `1,3-5` into intervals, skipping malformed parts."""
     found: list[tuple[int, int]] = []
     for part in text.split(","):
         try:
@@ -204,7 +204,7 @@ def _intervals(text: str, completions: int) -> list[tuple[int, int]]:
 
 
 def _overlap(some: list[tuple[int, int]], others: list[tuple[int, int]]) -> int | None:
-    """Return the first index that is in both; both are in order."""
+    """Return the first index that two sorted lists of intervals share, or None."""
     at = other_at = 0
     while at < len(some) and other_at < len(others):
         one, other = some[at], others[other_at]
@@ -247,7 +247,7 @@ def _success(step: _Step) -> list[Cause]:
 
 
 def _kept(step: _Step) -> list[Cause]:
-    """Hold what was said to what is said now."""
+    """Refuse a Job status that takes back a terminal condition or lowers a counter."""
     wrong = [
         fields.invalid_whole(_CONDITIONS, f"cannot disable the terminal {kind}=True condition")
         for kind in (_FAILED, _COMPLETE, _FAILING)

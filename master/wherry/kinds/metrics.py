@@ -9,7 +9,7 @@ GROUP: Final = "metrics.k8s.io"
 VERSION: Final = "v1beta1"
 CUSTOM_GROUP: Final = "custom.metrics.k8s.io"
 EXTERNAL_GROUP: Final = "external.metrics.k8s.io"
-"""These two are served by adapters, as aggregated APIs."""
+"""The custom and external metrics groups are served by adapters, as aggregated APIs."""
 _READ = ("get", "list")
 NODE_METRICS: Final = Kind(GROUP, VERSION, "NodeMetrics", "nodes", namespaced=False)
 POD_METRICS: Final = Kind(GROUP, VERSION, "PodMetrics", "pods")

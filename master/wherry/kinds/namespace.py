@@ -13,7 +13,7 @@ _OURS = "kubernetes"
 
 
 class NamespaceStrategy(Strategy):
-    """Begins Active and held by the finalizer `kubernetes`, which the controller removes."""
+    """A new Namespace is Active and has the finalizer `kubernetes`, which its controller removes."""
 
     check_name = staticmethod(names.dns1123_label)
 
@@ -24,7 +24,7 @@ class NamespaceStrategy(Strategy):
             meta["labels"] = {**meta.get("labels", {}), NAME_LABEL: meta["name"]}
 
     def prepare_create(self, obj: Object) -> None:
-        """Set phase and finalizer."""
+        """Set the phase to Active, and add the finalizer `kubernetes`."""
         asked = obj.get("spec", {}).get("finalizers", [])
         obj["spec"] = {"finalizers": asked if _OURS in asked else [*asked, _OURS]}
         obj["status"] = {"phase": "Active"}
@@ -35,12 +35,12 @@ class NamespaceStrategy(Strategy):
         keep(new, old, "status")
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
-        """Keep the label, which may not be lost by this way either."""
+        """Keep the label `kubernetes.io/metadata.name` in a status update, and default the phase."""
         self.default(new)
         new.setdefault("status", {}).setdefault("phase", "Active")
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check who else holds it."""
+        """Check the names in `spec.finalizers`."""
         return [
             cause
             for finalizer in obj.get("spec", {}).get("finalizers", ())
@@ -48,7 +48,7 @@ class NamespaceStrategy(Strategy):
         ]
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
-        """Let the phase say whether it is being deleted."""
+        """Require the phase Terminating if `deletionTimestamp` is set, and Active otherwise."""
         ends = bool(new["metadata"].get("deletionTimestamp"))
         phase, wanted = new.get("status", {}).get("phase", ""), "Terminating" if ends else "Active"
         if phase == wanted:

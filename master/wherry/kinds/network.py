@@ -96,7 +96,7 @@ def _backend(path: str, backend: Object) -> list[Cause]:
 
 
 class IngressStrategy(Strategy):
-    """Which host and path leads to which Service."""
+    """Validates an Ingress."""
 
     generation = True
     step_first = False
@@ -156,7 +156,7 @@ class IngressClassStrategy(Strategy):
     )
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep the controller; one that is taken away is shown as empty."""
+        """Refuse a change of an IngressClass's `spec.controller`."""
         now, was = (each.get("spec", {}).get("controller", "") for each in (new, old))
         return [] if now == was else [fields.invalid("spec.controller", now, fields.IMMUTABLE)]
 

@@ -19,12 +19,12 @@ class NodeStrategy(Strategy):
     """An agent creates its Node with the status already in it."""
 
     def prepare_create(self, obj: Object) -> None:
-        """Keep the status. Drop the fields of dynamic kubelet configuration, which is gone."""
+        """Drop the fields of the removed dynamic kubelet configuration; a new Node keeps its status."""
         obj.get("spec", {}).pop("configSource", None)
         obj.get("status", {}).pop("config", None)
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep the status."""
+        """Keep the stored status, and drop `configSource` unless the stored Node has it."""
         super().prepare_update(new, old)
         drop_unused(new.get("spec", {}), old.get("spec", {}), "configSource")
 
@@ -92,7 +92,7 @@ def _pod_cidrs(spec: Object) -> list[str]:
 
 
 def _resources(status: Object) -> list[Cause]:
-    """Check amounts. Names are the agent's affair."""
+    """Check the amounts in a Node's `capacity` and `allocatable`; names are not checked."""
     wrong: list[Cause] = []
     for field in ("capacity", "allocatable"):
         resources = status.get(field, {})

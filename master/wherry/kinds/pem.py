@@ -47,7 +47,7 @@ def blocks(data: bytes) -> Iterator[Block]:
 
 
 def certificates_fault(data: bytes) -> str:
-    """Return what is wrong with certificates, in upstream's words but for those inside of one."""
+    """Return why PEM data is no list of valid certificates, or "" if it is one."""
     from cryptography import x509
 
     found = 0
@@ -76,7 +76,7 @@ def groups_of_request(pem: bytes) -> tuple[str, ...]:
 
 
 def key_pair_warnings(certificate: bytes, key: bytes) -> list[str]:
-    """Say what Go's `tls.X509KeyPair` says of the two, but of what only it cannot read."""
+    """Warn, as Go's `tls.X509KeyPair` would, of a certificate and key that do not fit."""
     from cryptography import x509
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives import serialization

@@ -65,18 +65,18 @@ def _annotations(path: str, annotations: dict[str, str]) -> list[Cause]:
 
 
 class PodCertificateRequestStrategy(Strategy):
-    """See the module."""
+    """Defaults and validates a PodCertificateRequest, whose spec is immutable."""
 
     unconditional_update = False
     fixed = ("spec",)
     status_metadata = ()
 
     def default(self, obj: Object) -> None:
-        """Ask for a day at most."""
+        """Default `maxExpirationSeconds` to one day."""
         obj.setdefault("spec", {}).setdefault("maxExpirationSeconds", _DAY_S)
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check the names, the lifetime, and that the requester holds the key."""
+        """Check the names, `maxExpirationSeconds`, and the proof that the requester has the key."""
         spec = obj["spec"]
         signer, seconds = spec.get("signerName", ""), spec["maxExpirationSeconds"]
         wrong = check_signer("spec.signerName", signer)
@@ -95,7 +95,7 @@ class PodCertificateRequestStrategy(Strategy):
         return wrong + _key(spec)
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Allow one answer; an issued certificate must fit the request."""
+        """Let a request be issued, denied or failed once; a certificate must match the request."""
         status = {key: value for key, value in new.get("status", {}).items() if value}
         if wrong := _conditions(status.get("conditions", [])):
             return wrong

@@ -61,7 +61,7 @@ def _address(version: int, path: str, text: str) -> list[Cause]:
 
 
 class SubnetLeaseStrategy(Strategy):
-    """A node's pod subnet. Two nodes cannot have one: the subnet is the name."""
+    """Validates a SubnetLease. Its name is the subnet, so no two nodes can lease the same one."""
 
     unconditional_update = False
     rules = Rules(
@@ -72,7 +72,7 @@ class SubnetLeaseStrategy(Strategy):
 
     @staticmethod
     def check_name(name: str, /) -> Sequence[str]:
-        """Be the subnets, as flannel writes them in its keys."""
+        """Require the name to spell the subnet as flannel's keys do: `10.244.1.0-24`."""
         parts = zip(name.replace("-", "/").split("&"), (4, 6), strict=False)
         subnets = [found for text, version in parts if (found := _network(text, version))]
         if name == "&".join(map(str, subnets)).replace("/", "-"):
@@ -176,7 +176,7 @@ class NetworkConfigStrategy(Strategy):
             backend.setdefault("Port", 8472)
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Name the options that belong to another backend."""
+        """Warn of `Backend` options that the chosen backend type ignores."""
         backend = obj.get("Backend", {})
         return [
             f"Backend.{option} is ignored unless the backend is {kind}"
@@ -187,7 +187,7 @@ class NetworkConfigStrategy(Strategy):
 
     @staticmethod
     def check_name(name: str, /) -> Sequence[str]:
-        """Be `config`: the key is /coreos.com/network/config."""
+        """Require the name `config`, because flannel reads /coreos.com/network/config."""
         return () if name == "config" else ["must be 'config': a cluster has one network"]
 
 

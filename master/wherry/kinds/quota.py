@@ -53,11 +53,9 @@ class ResourceQuotaStrategy(Strategy):
     """Limits for the resources and objects of a namespace."""
 
     def prepare_create(self, obj: Object) -> None:
-        """Begin with nothing counted."""
         obj["status"] = {}
 
     def default(self, obj: Object) -> None:
-        """Have a spec."""
         obj.setdefault("spec", {})
 
     def validate(self, obj: Object) -> list[Cause]:
@@ -70,14 +68,14 @@ class ResourceQuotaStrategy(Strategy):
         return wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep the scopes."""
+        """Refuse a change of a ResourceQuota's `scopes`."""
         was, is_ = old.get("spec", {}), new["spec"]
         if set(was.get("scopes", ())) == set(is_.get("scopes", ())):
             return []
         return [fields.invalid("spec.scopes", is_.get("scopes"), fields.IMMUTABLE)]
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
-        """Check what was counted."""
+        """Check the resource names and amounts in `status.hard` and `status.used`."""
         status = new.get("status", {})
         return _hard("status.hard", status.get("hard", {})) + _hard(
             "status.used", status.get("used", {})
@@ -98,7 +96,7 @@ def _hard(path: str, hard: Object) -> list[Cause]:
 
 
 def _fits(scope: str, name: str) -> bool:
-    """Tell whether a standard resource can be counted for one sort of object only."""
+    """Tell whether a ResourceQuota with this scope may limit this resource."""
     if name not in STANDARD:
         return True  # Names that are not standard are not checked.
     if scope == "BestEffort":
@@ -129,7 +127,7 @@ def _scopes(path: str, scopes: list[str], hard: Object) -> list[Cause]:
 
 
 def _selector(path: str, spec: Object) -> list[Cause]:
-    """Check which objects are counted. Upstream's paths do not say which expression is wrong."""
+    """Check a ResourceQuota's `scopeSelector`; as in Kubernetes, error paths have no index."""
     selector = spec["scopeSelector"]
     found = selector.get("matchExpressions", [])
     wrong: list[Cause] = []
@@ -175,7 +173,7 @@ class LimitRangeStrategy(Strategy):
     create_on_update = True
 
     def default(self, obj: Object) -> None:
-        """Let the upper bound be the default, and the default what is requested."""
+        """Fill in containers' `default` from `max`, and `defaultRequest` from `default` or `min`."""
         spec = obj.setdefault("spec", {})
         for item in spec.get("limits", ()):
             if item.get("type") != "Container":
@@ -190,7 +188,7 @@ class LimitRangeStrategy(Strategy):
                 requests.setdefault(name, least)
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check each type's bounds against each other."""
+        """Check each entry of a LimitRange, and that no type occurs twice."""
         limits = obj["spec"].get("limits", [])
         wrong: list[Cause] = []
         seen: set[str] = set()

@@ -119,7 +119,7 @@ class RoleBindingStrategy(Strategy):
     )
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep the role."""
+        """Refuse a change of `roleRef`."""
         if new.get("roleRef") == old.get("roleRef"):
             return []
         return [fields.invalid("roleRef", new.get("roleRef"), "cannot change roleRef")]

@@ -45,14 +45,14 @@ ALL: Final = ("all",)
 
 @dataclass(frozen=True, slots=True)
 class Conversion:
-    """Between a kind and the kind that it is stored as. Neither function changes its argument."""
+    """Converts between a served kind and the kind that it is stored as, without changing the input."""
 
     kind: Kind
     stored: Kind
     to_stored: Callable[[Object], Object]
     from_stored: Callable[[Object], Object]
     fields: Mapping[str, str] = field(default_factory=dict)
-    """Beginnings of field selectors and their names in the stored object."""
+    """Maps prefixes of this kind's field selectors to the fields of the stored object."""
     refused: Callable[[Object, Object | None], list[Cause]] | None = None
     """The further rules of this version: returns the errors in a new object, given the old one
     (None for a creation). Both are in the stored version."""
@@ -87,11 +87,11 @@ def _address(kind: Kind) -> Object:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Resource:
-    """One row. A kind has only one, so rows are compared and hashed by identity, which is fast."""
+    """All that the API server knows about one kind. Rows are compared and hashed by identity."""
 
     kind: Kind
     strategy: Strategy = _PLAIN
-    """Defaults, rules and warnings."""
+    """The kind's defaults, validation and warnings."""
     columns: Columns = GENERIC
     """What `kubectl get` shows."""
     storage_prefix: str = ""
@@ -124,7 +124,7 @@ class Resource:
     """The components that act on the objects, for docs/kinds.md; "" if they are only stored."""
 
     def __post_init__(self) -> None:
-        """Find the place in the store of a kind with objects of its own."""
+        """Default `storage_prefix` for a kind that stores objects of its own."""
         if not self.storage_prefix and self.answered_by == "registry" and self.stored_as is None:
             object.__setattr__(self, "storage_prefix", f"/registry/{self.kind.plural}/")
 

@@ -82,18 +82,17 @@ _DEFAULTS = Defaults(
 
 
 class ServiceStrategy(Strategy):
-    """A name and an address for a set of pods. Addresses are the allocator's work."""
+    """Defaults and validates a Service. The allocator assigns its cluster IPs and node ports."""
 
     create_on_update = True
 
     check_name = staticmethod(names.dns1123_label)
 
     def prepare_create(self, obj: Object) -> None:
-        """Begin without a load balancer."""
         obj["status"] = {"loadBalancer": {}}
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep addresses and ports that an update does not mention; drop what its type cannot have."""
+        """Keep cluster IPs and node ports that an update omits; drop those the new `type` forbids."""
         super().prepare_update(new, old)
         spec, was = new.setdefault("spec", {}), old["spec"]
         follow_address(spec, was)
@@ -113,7 +112,7 @@ class ServiceStrategy(Strategy):
             _drop_same(spec, was, "externalTrafficPolicy")
 
     def default(self, obj: Object) -> None:
-        """Fill in everything but addresses."""
+        """Apply the Service's defaults; cluster IPs are allocated later."""
         _DEFAULTS.apply(obj)
 
     def validate(self, obj: Object) -> list[Cause]:
@@ -138,7 +137,7 @@ class ServiceStrategy(Strategy):
         return wrong + _traffic(spec)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep address and load balancer for as long as there are any."""
+        """Refuse changes of cluster IPs, `loadBalancerClass` and `healthCheckNodePort` once set."""
         was, is_ = old["spec"], new["spec"]
         if _ends_validation(validate_addresses(is_)):
             return []
@@ -168,19 +167,19 @@ class ServiceStrategy(Strategy):
         ]
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Say of addresses that they are the balancer's own, unless it says otherwise."""
+        """Default `ipMode` of a load balancer's addresses to VIP."""
         if new["spec"].get("type") == "LoadBalancer":
             for each in new.get("status", {}).get("loadBalancer", {}).get("ingress", ()):
                 if each.get("ip"):
                     each.setdefault("ipMode", "VIP")
 
     def warnings(self, obj: Object) -> list[str]:
-        """Warn of what is old, and of what the type makes meaningless."""
+        """Warn of deprecated settings, and of fields that the Service's type ignores."""
         return service_warnings(obj)
 
 
 def _ends_validation(of_addresses: list[Cause]) -> bool:
-    """Tell whether faults of the addresses are the whole answer: upstream's allocator comes first.
+    """Tell whether errors in cluster IPs end the validation, as Kubernetes' allocator does.
 
     The ratchet may let a stored IPv4-mapped address pass, so that one must hide no other fault.
     """
@@ -193,7 +192,7 @@ def is_checked(spec: Object) -> bool:
 
 
 def _drop_same(spec: Object, was: Object, *names_: str) -> None:
-    """Drop unchanged fields of the old type that the new type cannot have."""
+    """Drop these fields from a Service's spec where the update left them unchanged."""
     for field in names_:
         if field in spec and spec[field] == was.get(field):
             del spec[field]
@@ -379,7 +378,7 @@ def _ingress(path: str, each: Object) -> list[Cause]:
 
 
 def service_warnings(obj: Object) -> list[str]:
-    """Return what is old in a Service, and what its type makes meaningless."""
+    """Return warnings of deprecated settings, and of fields that the Service's type ignores."""
     spec = obj.get("spec", {})
     kind = spec.get("type") or "ClusterIP"
     headless = kind == "ClusterIP" and spec.get("clusterIP") == "None"

@@ -72,7 +72,7 @@ def keep_addresses(spec: Object, was: Object) -> None:
 
 
 def default_addresses(spec: Object) -> None:
-    """Fill in the new field from the old one, and the families that there are."""
+    """Default `clusterIPs` from `clusterIP`, and then `ipFamilyPolicy` and `ipFamilies`."""
     _respell(spec)
     if spec.get("clusterIP") and not spec.get("clusterIPs"):
         spec["clusterIPs"] = [spec["clusterIP"]]
@@ -139,7 +139,7 @@ def _listed(ips: list[str]) -> list[Cause]:
 
 
 def _matching(spec: Object) -> list[Cause]:
-    """Check that the addresses are of different families, and of those that are named."""
+    """Check that `clusterIPs` has one address for each family, in the order of `ipFamilies`."""
     ips, families = spec.get("clusterIPs", []), spec.get("ipFamilies", [])
     wrong: list[Cause] = []
     if len(ips) > 1 and len({":" in ip for ip in ips}) < len(ips):
@@ -165,7 +165,7 @@ def _single_stack(spec: Object) -> list[Cause]:
 
 
 def fit_families(spec: Object, configured: Collection[str]) -> list[Cause]:
-    """Add the second family that a valid Service's policy asks for; return what the cluster lacks.
+    """Add a second IP family if `ipFamilyPolicy` asks; return errors for families the cluster lacks.
 
     A headless Service without selector may have any families: its owner writes the endpoints.
     """

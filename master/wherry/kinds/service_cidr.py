@@ -39,7 +39,7 @@ class ServiceCIDRStrategy(Strategy):
     status_metadata = ()
 
     def prepare_create(self, obj: Object) -> None:
-        """Mark the default one as Ready: it shows the ranges of the API server's flag."""
+        """Mark the default ServiceCIDR as Ready; it mirrors the API server's flag."""
         super().prepare_create(obj)
         if obj["metadata"].get("name") == DEFAULT_SERVICE_CIDR:
             ready = {
@@ -52,7 +52,6 @@ class ServiceCIDRStrategy(Strategy):
             obj["status"] = {"conditions": [ready]}
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check the ranges."""
         return _ranges("spec", obj.get("spec", {}))
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:

@@ -89,7 +89,7 @@ def _template(path: str, spec: Object) -> list[Cause]:
 
 
 def _as_in_pods(template: Object, claims: Sequence[Object]) -> Object:
-    """Return the template as the controller uses it: it names the host, and claims replace volumes."""
+    """Return a StatefulSet's template as its pods get it: with claims as volumes, without `hostname`."""
     pod = {k: v for k, v in template["spec"].items() if k not in ("hostname", "subdomain")}
     claimed = dict.fromkeys(claim.get("metadata", {}).get("name", "") for claim in claims)
     made = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in claimed]
@@ -117,7 +117,7 @@ def _update(path: str, strategy: Object) -> list[Cause]:
 
 
 class StatefulSetStrategy(Workload):
-    """Pods with names and claims of their own."""
+    """Defaults and validates a StatefulSet."""
 
     first_status: ClassVar[Object] = {"replicas": 0, "availableReplicas": 0}
     defaults = Defaults(
@@ -155,22 +155,22 @@ class StatefulSetStrategy(Workload):
     _once = Rules(("serviceName?", LABEL), ("volumeClaimTemplates[].spec", validate_claim_spec))
 
     def is_change(self, new: Object, old: Object) -> bool:
-        """Do not count a `rollingUpdate` that comes or goes with the values of an absent one."""
+        """Count spec changes as a generation, except adding or removing a default `rollingUpdate`."""
         return _meant(new["spec"]) != _meant(old.get("spec", {}))
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check what never changes: the Service, and the claims that pods will have."""
+        """Check the fields that are immutable later: `serviceName` and `volumeClaimTemplates`."""
         return self._once("spec", obj["spec"])
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of revisions that are kept for ever; the name is a label."""
+        """Warn of the pod template, and of a negative `revisionHistoryLimit`."""
         spec = obj.get("spec", {})
         of_template = warn_of_template("spec.template", spec.get("template", {}))
         kept = spec.get("revisionHistoryLimit", 0)
         return [*of_template, _ALL_REVISIONS] if kept < 0 else of_template
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep what the pods that are there were made from."""
+        """Refuse changes of the immutable fields of a StatefulSet's spec."""
         was, is_ = old.get("spec", {}), new["spec"]
         changed = {k for k in {*was, *is_} - _MAY_CHANGE if was.get(k) != is_.get(k)}
         return [fields.forbidden("spec", _FIXED)] if changed else []
@@ -189,7 +189,6 @@ class ControllerRevisionStrategy(Strategy):
     _once = Rules(("data", Required("data is mandatory", may_be_empty=True), _object))
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check the data."""
         return self._once("", obj)
 
 

@@ -44,7 +44,7 @@ def _file_systems(spec: Object) -> None:
 
 
 def _modes(path: str, modes: Sequence[str]) -> list[Cause]:
-    """Check the modes. Upstream's paths do not say which."""
+    """Check `volumeLifecycleModes`; as in Kubernetes, error paths have no index."""
     allowed = ("Persistent", "Ephemeral")
     return [fields.unsupported(path, mode, allowed) for mode in modes if mode not in allowed]
 
@@ -73,7 +73,7 @@ def _tokens_in_secrets(path: str, spec: Object) -> list[Cause]:
 
 
 class CSIDriverStrategy(Strategy):
-    """What a driver can do; the driver's name is the object's."""
+    """Defaults and validates a CSIDriver, which is named after its driver."""
 
     generation = True
     first_generation = False
@@ -108,7 +108,7 @@ class CSIDriverStrategy(Strategy):
     fixed = ("spec.volumeLifecycleModes",)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep what kubelets have acted on. Upstream calls the first field by another name."""
+        """Refuse changes of immutable fields; Kubernetes' error says `attachedRequired`."""
         attached, wrong = new["spec"]["attachRequired"], super().validate_update(new, old)
         if attached == old.get("spec", {}).get("attachRequired"):
             return wrong
@@ -122,7 +122,7 @@ def _node_id(path: str, node: str) -> list[Cause]:
 
 
 def _topology_keys(path: str, driver: Object) -> list[Cause]:
-    """Check the keys. Upstream's paths end at the driver."""
+    """Check that a driver's `topologyKeys` are valid and unique."""
     wrong: list[Cause] = []
     seen: set[str] = set()
     for key in driver.get("topologyKeys", ()):
@@ -149,11 +149,10 @@ class CSINodeStrategy(Strategy):
     )
 
     def default(self, obj: Object) -> None:
-        """Have a list of drivers."""
         obj.setdefault("spec", {}).setdefault("drivers", [])
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep every driver that is still there, but for how much it can take."""
+        """Refuse changes to a CSINode's existing drivers, except to `allocatable`."""
         was = old.get("spec", {}).get("drivers", [])
         known, kept = {driver.get("name") for driver in was}, list(map(_identity, was))
         return [
@@ -212,7 +211,7 @@ def _notes(path: str, notes: dict[str, str]) -> list[Cause]:
 
 
 def _message(path: str, text: str) -> list[Cause]:
-    """Check the length; the number that upstream names is another."""
+    """Check the length of an attach or detach error; Kubernetes' message names another limit."""
     return [fields.too_long(path, _MAX_NOTES)] if len(text.encode()) > _MAX_MESSAGE else []
 
 
@@ -254,7 +253,7 @@ class VolumeAttachmentStrategy(Strategy):
     )
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check what an older version did not look at."""
+        """Apply the checks that only a new VolumeAttachment must pass; stored ones may predate them."""
         return self._when_new("spec", obj.get("spec", {}))
 
 
@@ -263,7 +262,7 @@ def _amount(path: str, shown: str) -> list[Cause]:
 
 
 class CSIStorageCapacityStrategy(Strategy):
-    """How much room a driver has for a class."""
+    """Validates a CSIStorageCapacity: the room that a driver has for a StorageClass."""
 
     unconditional_update = False
     rules = Rules(
@@ -288,7 +287,7 @@ class VolumeAttributesClassStrategy(Strategy):
     )
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep both."""
+        """Refuse changes of `driverName` and `parameters`."""
         return [
             fields.forbidden(field, f"updates to {field} are forbidden.")
             for field in ("driverName", "parameters")

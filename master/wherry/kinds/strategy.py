@@ -23,7 +23,7 @@ class Strategy:
     generation: ClassVar[bool] = False
     """`metadata.generation` counts changes; `is_change` says which."""
     first_generation: ClassVar[bool] = True
-    """A kind that counts begins with 1. Otherwise a new object keeps the generation that was sent."""
+    """A new object gets `metadata.generation` 1. If false, it keeps the value that was sent."""
     unconditional_update: ClassVar[bool] = True
     """A PUT without resourceVersion replaces whatever is there."""
     create_on_update: ClassVar[bool] = False
@@ -34,9 +34,10 @@ class Strategy:
         "finalizers",
         "ownerReferences",
     )
-    """What of the metadata a status update changes too: upstream resets the spec, and rarely more."""
+    """The metadata fields that a status update may change too; Kubernetes mostly resets only the
+    spec."""
     step_first: ClassVar[bool] = True
-    """An update names what is wrong with the step from the old object before the new one's faults."""
+    """The errors of `validate_update` are listed before those of `validate`."""
     any_finalizer: ClassVar[bool] = False
     """Finalizers need no domain and slash in their names."""
 
@@ -46,11 +47,11 @@ class Strategy:
     first_status: ClassVar[Object | None] = None
     """What a new object's status is; None: it has none."""
     rules: ClassVar[Rules] = Rules()
-    """Of every object."""
+    """The checks that every object must pass, at creation and at each update."""
     fixed: ClassVar[tuple[str, ...]] = ()
     """Fields that an update leaves as they are, such as `spec.selector`."""
     status_rules: ClassVar[Rules] = Rules()
-    """Of the object, when its status is updated."""
+    """The checks that an object must pass when its status is updated."""
 
     def is_change(self, new: Object, old: Object) -> bool:
         """Tell whether an update counts as a generation. The base looks at the spec."""
@@ -97,7 +98,7 @@ class Strategy:
         return self.status_rules("", new)
 
     def warnings(self, obj: Object) -> Sequence[str]:  # noqa: ARG002
-        """Return what a client is told who makes such an object: it may, but better had not.
+        """Return warnings about settings that are allowed but deprecated or probably a mistake.
 
         The object has passed the schema; no defaults are in it.
         """
@@ -113,7 +114,7 @@ def keep(new: Object, old: Object, field: str) -> None:
 
 
 def _changed(path: str, new: Object, old: Object) -> list[Cause]:
-    """Compare a field; one that is empty is no field."""
+    """Refuse a change of the field at a dotted path; an empty value equals an absent one."""
     *parents, name = path.split(".")
     for parent in parents:
         new, old = new.get(parent) or {}, old.get(parent) or {}

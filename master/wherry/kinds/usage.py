@@ -27,7 +27,7 @@ _OF_PODS: Final = frozenset(
 _NEEDED: Final = frozenset(
     ("cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory")
 )
-"""What every container has to name if a quota counts it."""
+"""The resources that every container must specify if a ResourceQuota limits them."""
 _OF_SERVICES: Final = frozenset(
     ("count/services", "services", "services.loadbalancers", "services.nodeports")
 )
@@ -44,7 +44,7 @@ _NAMED_ALONE: Final = (
 
 
 def tracked(kind: Kind, names: Iterable[str]) -> list[str]:
-    """Return those of a quota's names that objects of a kind count for; Events never do."""
+    """Return the resource names of a quota that objects of this kind use; Events use none."""
     return [] if kind == kinds.EVENT else sorted(name for name in names if _tracks(kind, name))
 
 
@@ -63,7 +63,7 @@ def _tracks(kind: Kind, name: str) -> bool:
 
 
 def usage_of(kind: Kind, obj: Object, *, now: float) -> Usage:
-    """Return what an object takes."""
+    """Return how much of each ResourceQuota resource an object uses."""
     count = {f"count/{kind.qualified}": "1"}
     if kind == kinds.POD:
         return count | (_pod(obj["spec"]) if _lives(obj, now) else {})

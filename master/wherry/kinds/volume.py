@@ -84,7 +84,7 @@ def _amounts(path: str, amounts: Object) -> list[Cause]:
 
 
 def _resized(path: str, name: str) -> list[Cause]:
-    """Check the name of what a claim is resized in: storage, or a resource of another domain."""
+    """Check a resource name in a claim's resize status: `storage`, or an extended resource."""
     if wrong := QUALIFIED(path, name):
         return wrong
     native = "/" not in name or "kubernetes.io/" in name
@@ -100,7 +100,7 @@ def _allocated(path: str, amounts: Object) -> list[Cause]:
 
 
 def _resize_states(path: str, states: Object) -> list[Cause]:
-    """Check how far each resize is. For a wrong state, upstream shows the resource's name."""
+    """Check `allocatedResourceStatuses`; for a bad state, Kubernetes shows the resource's name."""
     wrong: list[Cause] = []
     for name, state in states.items():
         wrong += _resized(path, name)
@@ -116,7 +116,7 @@ def _settle_data_source(claim: Object, was: Object) -> None:
 
 
 class PersistentVolumeClaimStrategy(Strategy):
-    """So much storage, please."""
+    """Defaults and validates a PersistentVolumeClaim."""
 
     defaults = Defaults(
         made={"spec": defaults.CLAIM_SPEC, "status": Defaults(empty={"phase": "Pending"})}
@@ -129,21 +129,21 @@ class PersistentVolumeClaimStrategy(Strategy):
     )
 
     def prepare_create(self, obj: Object) -> None:
-        """Drop the status, and name the data source in both of its fields."""
+        """Drop the status, and make `dataSource` and `dataSourceRef` agree."""
         super().prepare_create(obj)
         _settle_data_source(obj, {})
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep the status; a manifest that names the data source once is no change."""
+        """Keep the stored status, and make `dataSource` and `dataSourceRef` agree."""
         super().prepare_update(new, old)
         _settle_data_source(new, old.get("spec", {}))
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
-        """Give a status without a phase the first."""
+        """Default `status.phase` to Pending."""
         new.setdefault("status", {}).setdefault("phase", "Pending")
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Let a bound claim grow, and a claim be bound."""
+        """Refuse spec changes, except binding the claim and resizing a bound one."""
         was, is_ = mirrored(old.get("spec", {})), new["spec"]
         bound = old.get("status", {}).get("phase") == "Bound"
         wrong = _class_annotation(new, old)
@@ -157,7 +157,7 @@ class PersistentVolumeClaimStrategy(Strategy):
         return wrong + _attributes(is_, old)
 
     def warnings(self, obj: Object) -> list[str]:
-        """Warn of a data source that is dropped, and of a class that is named as it was once."""
+        """Warn of an ignored data source, and of the deprecated storage class annotation."""
         ignored = ignored_data_source(obj.get("spec", {}), {})
         found = [f"spec.{name} is ignored: {why}" for name, why in ignored.items()]
         if BETA_CLASS in obj.get("metadata", {}).get("annotations", {}):
@@ -166,7 +166,7 @@ class PersistentVolumeClaimStrategy(Strategy):
 
 
 def _class_annotation(new: Object, old: Object) -> list[Cause]:
-    """Keep the class that a claim of old names in an annotation."""
+    """Refuse a change of the deprecated annotation that names a claim's storage class."""
     now, was = (obj["metadata"].get("annotations", {}).get(BETA_CLASS, "") for obj in (new, old))
     if now == was:
         return []
@@ -174,7 +174,7 @@ def _class_annotation(new: Object, old: Object) -> list[Cause]:
 
 
 def _fixed(spec: Object, was: Object, *, bound: bool) -> Object:
-    """Return what of `spec`, one side of an update, may not differ from the other's."""
+    """Return the immutable part of a claim's spec, given the stored spec `was`."""
     fixed = dict(spec)
     if not was.get("volumeName"):
         fixed.pop("volumeName", None)
@@ -190,7 +190,7 @@ def _fixed(spec: Object, was: Object, *, bound: bool) -> Object:
 
 
 def _attributes(is_: Object, old: Object) -> list[Cause]:
-    """Let a class of attributes that is in effect be changed for another, but not for none."""
+    """Refuse to clear `volumeAttributesClassName` once a class is in effect."""
     at, field = "spec.volumeAttributesClassName", "volumeAttributesClassName"
     current = "currentVolumeAttributesClassName"
     if (
@@ -228,11 +228,12 @@ _NAMESPACES: Final[Mapping[str, Check]] = {
     "glusterfs": Rules(("endpointsNamespace", _endpoints_namespace)),
     "storageos": _SECRET_NAMESPACE,
 }
-"""A volume has no namespace, so these sources name that of the objects they refer to."""
+"""Checks that these sources of a PersistentVolume, which has no namespace, name the namespace of
+what they refer to."""
 
 
 def check_source(path: str, spec: Object, name: str = "") -> list[Cause]:
-    """Check that the spec of the volume `name` has one source. Two paths are spelled as upstream's."""
+    """Check that the spec of the PersistentVolume `name` has exactly one valid source."""
     given = [kind for kind in _SOURCES if kind in spec]
     if not given:
         return [fields.required(path, "must specify a volume type")]
@@ -284,10 +285,10 @@ _ATTRIBUTES_CLASS = Rules(
 
 
 class PersistentVolumeStrategy(Strategy):
-    """So much storage, there."""
+    """Defaults and validates a PersistentVolume."""
 
     def warnings(self, obj: Object) -> list[str]:
-        """Warn of what is old."""
+        """Warn of deprecated sources, the old storage class annotation, and the policy Recycle."""
         spec = obj.get("spec", {})
         found = [f"spec.{kind}: {why}" for kind, why in OLD_VOLUMES.items() if kind in spec]
         if BETA_CLASS in obj.get("metadata", {}).get("annotations", {}):
@@ -330,11 +331,11 @@ class PersistentVolumeStrategy(Strategy):
     )
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
-        """Give a status without a phase the first."""
+        """Default `status.phase` to Pending."""
         new.setdefault("status", {}).setdefault("phase", "Pending")
 
     def date(self, new: Object, old: Object | None, now: str) -> None:
-        """Date the phase when it changes, unless the client has."""
+        """Set `lastPhaseTransitionTime` when the phase changes, unless the client has set it."""
         status, was = new.get("status", {}), (old or {}).get("status", {})
         stated, since = (each.get("lastPhaseTransitionTime") for each in (status, was))
         if status.get("phase") != was.get("phase") and stated in (None, since):
@@ -343,7 +344,7 @@ class PersistentVolumeStrategy(Strategy):
             status["lastPhaseTransitionTime"] = since
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep the source and the mode, but for the announced switch of a local-path volume."""
+        """Refuse changes of source, mode and node affinity, except in a local-path volume's move."""
         was, is_ = old.get("spec", {}), new["spec"]
         notes = old["metadata"].get("annotations", {})
         if NEXT in notes and local_path.owner(notes) and "local" in was and "local" in is_:
@@ -364,7 +365,7 @@ class PersistentVolumeStrategy(Strategy):
 
 
 def _expandable(new: Object, old: Object) -> Object:
-    """Return the new source as it was, if all that it has got is the secret to grow with."""
+    """Return the new source without a newly added `controllerExpandSecretRef`, an allowed change."""
     field = "controllerExpandSecretRef"
     if "csi" not in new or "csi" not in old or field in old["csi"]:
         return new
@@ -372,7 +373,7 @@ def _expandable(new: Object, old: Object) -> Object:
 
 
 def _same_nodes(new: Any, old: Any) -> bool:
-    """Tell whether two affinities are the same but for labels that have got their final names."""
+    """Tell whether two node affinities are equal, allowing beta labels to become their GA names."""
     if isinstance(old, dict) and isinstance(new, dict):
         if old.keys() != new.keys():
             return False
@@ -388,7 +389,7 @@ def _same_nodes(new: Any, old: Any) -> bool:
 
 
 def check_parameters(path: str, parameters: Mapping[str, str]) -> list[Cause]:
-    """Check what is handed to a driver: not too much of it."""
+    """Check the `parameters` for a storage driver: at most 512 and 256 KiB, and no empty key."""
     size = sum(len(k.encode()) + len(v.encode()) for k, v in parameters.items())
     wrong: list[Cause] = []
     if len(parameters) > 512:
@@ -405,7 +406,7 @@ def _lower_name(path: str, name: str) -> list[Cause]:
 
 
 def _topologies(path: str, terms: list[Object]) -> list[Cause]:
-    """Refuse a term that was there before; an empty one counts as such."""
+    """Refuse duplicate and empty terms in `allowedTopologies`."""
     seen: set[frozenset[object]] = {frozenset()}
     wrong: list[Cause] = []
     for index, term in enumerate(terms):
@@ -418,7 +419,7 @@ def _topologies(path: str, terms: list[Object]) -> list[Cause]:
 
 
 class StorageClassStrategy(Strategy):
-    """How storage of a sort is made."""
+    """Defaults and validates a StorageClass."""
 
     defaults = Defaults(absent={"reclaimPolicy": "Delete", "volumeBindingMode": "Immediate"})
     rules = Rules(
@@ -433,7 +434,7 @@ class StorageClassStrategy(Strategy):
     fixed = ("volumeBindingMode",)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep everything that storage was made by."""
+        """Refuse changes of `parameters`, `provisioner`, `reclaimPolicy` and `volumeBindingMode`."""
         wrong: list[Cause] = []
         for name in ("parameters", "provisioner", "reclaimPolicy"):
             if (new.get(name) or None) != (old.get(name) or None):

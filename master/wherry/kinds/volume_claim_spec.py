@@ -30,7 +30,7 @@ def _requested(path: str, spec: Object) -> list[Cause]:
 
 
 def check_size(path: str, shown: str) -> list[Cause]:
-    """Check that there is any storage at all."""
+    """Require a storage size above zero."""
     if amount_of(shown) > 0:
         return []
     return [fields.invalid(path, shown, "must be greater than zero")]

@@ -56,7 +56,7 @@ def _timeout(path: str, seconds: int) -> list[Cause]:
 
 
 def check_review_versions(path: str, versions: list[str]) -> list[Cause]:
-    """Check the versions of its review that a webhook knows."""
+    """Check a webhook's list of review versions: unique, and at least one that is supported."""
     wrong: list[Cause] = []
     for index, version in enumerate(versions):
         at = f"{path}[{index}]"
@@ -166,15 +166,15 @@ class WebhookConfigurationStrategy(Strategy):
     )
 
     def is_change(self, new: Object, old: Object) -> bool:
-        """Look at the webhooks: there is no spec."""
+        """Count a change of `webhooks` as a new generation; these kinds have no spec."""
         return new.get("webhooks") != old.get("webhooks")
 
 
 class MutatingWebhookConfigurationStrategy(WebhookConfigurationStrategy):
-    """Webhooks that change objects, once."""
+    """Defaults and validates a MutatingWebhookConfiguration."""
 
     def default(self, obj: Object) -> None:
-        """As above."""
+        """Apply the webhooks' defaults, and default `reinvocationPolicy` to Never."""
         super().default(obj)
         for hook in obj.get("webhooks", ()):
             hook.setdefault("reinvocationPolicy", "Never")
@@ -199,7 +199,7 @@ def _priority(most: int) -> Check:
 
 
 def _server(path: str, spec: Object) -> list[Cause]:
-    """Check how who serves is known; what is served here needs no such thing."""
+    """Check an APIService's `caBundle` and `insecureSkipTLSVerify`; a local one has neither."""
     bundle, at = spec.get("caBundle", ""), f"{path}.insecureSkipTLSVerify"
     trusted = spec.get("insecureSkipTLSVerify", False)
     if "service" in spec:
@@ -239,7 +239,7 @@ class APIServiceStrategy(Strategy):
     status_rules = Rules(("status.conditions[].status", TEXT, one_of("True", "False", "Unknown")))
 
     def date(self, new: Object, old: Object | None, now: str) -> None:
-        """Make a group that is served here available from its creation."""
+        """Mark a new local APIService, one without `spec.service`, as Available."""
         if old is None and "service" not in new["spec"]:
             new["status"] = {"conditions": [_LOCAL | {"lastTransitionTime": now}]}
 

@@ -37,26 +37,26 @@ class Templated(Strategy):
         drop_gated_below(self.pod_spec, obj, {})
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep the status; such fields stay only where the stored template has them."""
+        """Keep the stored status; drop feature-gated pod fields unless the stored template has them."""
         super().prepare_update(new, old)
         drop_gated_below(self.pod_spec, new, old)
 
 
 class Workload(Templated):
-    """A selector and a template. Its status begins with the fields that Go always writes."""
+    """The base strategy of kinds that have a selector and a pod template."""
 
     generation = True
     step_first = False
     first_status: ClassVar[Object] = {}
-    """Clients with typed models ask it at once for the fields that Go always writes."""
+    """The status of a new object: typed clients expect the fields that Go always writes."""
     fixed: ClassVar[tuple[str, ...]] = ("spec.selector",)
     """The selector is immutable: other pods would lose their controller."""
     counts: ClassVar[tuple[str, ...]] = ()
-    """Numbers of the status."""
+    """The status fields that must not be negative."""
     shares: ClassVar[tuple[str, ...]] = ()
-    """Numbers of the status that count some of its `replicas`."""
+    """The status fields that must not exceed `status.replicas`."""
     ready_path: ClassVar[str] = "readyReplicas"
-    """What upstream calls the number that `availableReplicas` is a share of."""
+    """How Kubernetes' error names the field that `availableReplicas` must not exceed."""
 
     def default(self, obj: Object) -> None:
         """Fill in the kind's own fields, and the template's pod."""
@@ -64,12 +64,12 @@ class Workload(Templated):
         default_template(obj["spec"].setdefault("template", {}))
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of a name that makes no host names, and of what is old in the template."""
+        """Warn of a name that is no valid host name, and of problems in the pod template."""
         template = obj.get("spec", {}).get("template", {})
         return [*names.warn_of_host_name(obj), *warn_of_template("spec.template", template)]
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Check the counts, each alone and against those that it is a share of."""
+        """Check that the status counts are not negative and do not exceed their totals."""
         status, was = new.get("status", {}), old.get("status", {})
         wrong = not_negative("status", status, *self.counts, "observedGeneration", "collisionCount")
         wrong += [
@@ -115,7 +115,7 @@ def is_empty_selector(selector: Object) -> bool:
 
 
 def refuse_empty_selector(selector: Object, word: str) -> Cause:
-    """Say that a workload cannot own every pod."""
+    """Return the error for an empty selector, which would select every pod."""
     return fields.invalid("spec.selector", selector, f"empty selector is invalid for {word}")
 
 
@@ -137,7 +137,7 @@ def _owned_by(owner: str) -> Check:
 
 
 def _selected(_: str, spec: Object) -> list[Cause]:
-    """Check selector and template of a Deployment or ReplicaSet; upstream calls both deployment."""
+    """Check selector and template of a Deployment or ReplicaSet; errors say "deployment" for both."""
     wrong, readable = validate_owned(spec, "deployment", "invalid label selector")
     return wrong + _FOR_EVER("spec", spec) if readable else wrong
 
@@ -149,7 +149,7 @@ _REPLICAS = ("replicas", "fullyLabeledReplicas", "readyReplicas", "availableRepl
 
 
 class ReplicaSetStrategy(Workload):
-    """A number of equal pods."""
+    """Defaults and validates a ReplicaSet."""
 
     first_status: ClassVar[Object] = {"replicas": 0}
     defaults = _REPLICATED
@@ -235,7 +235,7 @@ def _rolling(path: str, rolling: Object) -> list[Cause]:
 
 
 def is_nothing(value: int | str) -> bool:
-    """Tell whether a number or percentage is none at all, as one is that cannot be read."""
+    """Tell whether a number or percentage is zero; one that cannot be parsed counts as zero."""
     if isinstance(value, str) and not (value.endswith("%") and value[:-1].isdecimal()):
         return not re.fullmatch("[-+]?0*[1-9][0-9]*", value)
     return is_zero(value)
@@ -250,7 +250,7 @@ def _deadline(path: str, spec: Object) -> list[Cause]:
 
 
 class DeploymentStrategy(Workload):
-    """ReplicaSets, one for each template, and the way from one to the next."""
+    """Defaults and validates a Deployment."""
 
     status_metadata = ("annotations", "finalizers", "ownerReferences")
 
@@ -300,7 +300,7 @@ def _rolling_daemons(spec: Object) -> None:
 
 
 def _daemon_selector(path: str, spec: Object) -> list[Cause]:
-    """Check the selector. Nobody asks for one: what is missing selects nothing."""
+    """Check a DaemonSet's selector; a missing one selects nothing, so the labels' check fails."""
     selector, at = spec.get("selector"), f"{path}.selector"
     wrong = [] if selector is None else validate_label_selector(at, selector)
     wrong = wrong or check_labels_selected(spec, selector)
@@ -370,19 +370,19 @@ class DaemonSetStrategy(Workload):
         meta["annotations"] = {_TEMPLATES: "0"} | meta.get("annotations", {})
 
     def prepare_create(self, obj: Object) -> None:
-        """Begin to count templates, at the number of a restored object if it has one."""
+        """Set the template generation annotation to 1, or keep that of a restored DaemonSet."""
         super().prepare_create(obj)
         _note_templates(obj, _templates(obj))
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Count another template; a client cannot change the count."""
+        """Increment the template generation if the template changes; clients cannot set it."""
         super().prepare_update(new, old)
         self.default(new)  # the stored template has its defaults
         changed = new["spec"]["template"] != old["spec"]["template"]
         _note_templates(new, _templates(old) + changed)
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Keep the count of templates."""
+        """Keep the stored template generation annotation."""
         if any(_TEMPLATES in obj["metadata"].get("annotations", ()) for obj in (new, old)):
             _note_templates(new, _templates(old))
 
@@ -406,11 +406,10 @@ class PodTemplateStrategy(Templated):
     rules = Rules(("template", validate_template))
 
     def is_change(self, new: Object, old: Object) -> bool:
-        """Look at the template: there is no spec."""
+        """Count a change of `template` as a new generation; a PodTemplate has no spec."""
         return new.get("template") != old.get("template")
 
     def default(self, obj: Object) -> None:
-        """Fill in the pod."""
         default_template(obj.setdefault("template", {}))
 
 

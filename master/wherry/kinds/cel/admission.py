@@ -16,7 +16,7 @@ from wherry.kinds.cel.types import DYN, Schema, Type, type_of
 
 @dataclass(frozen=True, slots=True)
 class Purpose:
-    """What an expression must give, and what it may use."""
+    """The types that a CEL expression may return, and the variables that it may use."""
 
     gives: tuple[str, ...]
     variables: bool = True
@@ -81,7 +81,7 @@ class Compiler:
         self._variables = {"variables": Type("object")}
         self._definitions: dict[str, Checked] = {}
         self.errors: dict[int, CompileError] = {}
-        """Of `spec.variables`, by index."""
+        """The compile errors of `spec.variables`, by the variable's index."""
         for index, variable in enumerate(spec.get("variables", ())):
             name = f"variables.{variable.get('name', '')}"
             try:

@@ -47,13 +47,14 @@ _INITIALIZER: Final = re.compile(
     | (?<![\w.])Object(?P<path>(?:\.\w+)+)(?=\s*\{)""",
     re.VERBOSE | re.DOTALL,
 )
-"""`Object.spec{`; or a comment or a string, in which that means nothing."""
+"""Matches a CEL initializer such as `Object.spec{`, and comments and strings so as to skip them."""
 _LITERALS: Final = {
     "duration": "duration(text.replace('µ', 'u').replace('μ', 'u'))",
     "timestamp": "timestamp(text)",
     "matches": "''.matches(text)",
 }
-"""Functions whose constant argument is tried at once."""
+"""CEL functions whose constant argument is validated at compile time, and the expression that
+does it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +124,7 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
 
 
 def _as_object(found: re.Match[str]) -> str:
-    """Blank the path in `Object.spec{`: a message cannot have a field and a type of one name."""
+    """Replace `Object.spec{` by `Object{`: protobuf forbids a field and a type of one name."""
     return "Object".ljust(len(found[0])) if found["path"] else found[0]
 
 

@@ -39,14 +39,14 @@ _ROWS: Final[dict[str, _Price]] = {
     "check": lambda *_: 350_000,
 }
 PRICES: Final = {name: price for names, price in _ROWS.items() for name in names.split()}
-"""Operations whose cost depends on the sizes of their first three operands."""
+"""The cost functions of CEL operations whose cost depends on the sizes of their operands."""
 _FREE: Final = ("_&&_", "_||_", "or", "orValue")
 _SHORTEST: Final = {"bool": 4, "int": 1, "double": 1, "dyn": 1, "duration": 3, "timestamp": 21}
 
 
 @dataclass(slots=True)
 class Budget:
-    """What the expressions for one object may still spend."""
+    """The CEL cost that the expressions for one object may still use."""
 
     left: int = PER_OBJECT
 

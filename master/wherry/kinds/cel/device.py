@@ -72,7 +72,7 @@ class Selection:
 
 
 class _Nested(Activation):
-    """Has quantities and versions inside its maps."""
+    """CEL variables whose maps may contain quantities and semantic versions."""
 
     def wrap(self, value: Any) -> Any:
         if isinstance(value, dict):
@@ -81,7 +81,7 @@ class _Nested(Activation):
 
 
 def parsed(function: str, text: str) -> Any:
-    """Return a `quantity` or a `semver`; raise `ExpressionError` if the text is none."""
+    """Parse text with CEL's `quantity` or `semver`; raise `ExpressionError` if it is invalid."""
     try:
         return library.call(function, [text], lambda value: value)
     except ValueError as error:

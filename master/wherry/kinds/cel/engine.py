@@ -46,7 +46,7 @@ def _config(*extensions: str, **declarations: Any) -> Any:
 
 
 def _first_name(found: re.Match[str]) -> str:
-    """Of an unknown `a.b`, cel-go names `a` and points to it."""
+    """Reword the error about an undeclared `a.b` as cel-go does: name `a` and point to it."""
     column, first, rest, between, line = found.groups()
     start = line.rfind(first + rest, 0, int(column) + len(rest))
     if start < 0:
@@ -138,14 +138,14 @@ class Runtime:
         self._env = cel.NewEnv(config=_config(), functions=functions)
 
     def load(self, tree: Expr) -> Any:
-        """Return the first argument of `evaluate`."""
+        """Load a syntax tree into the engine, and return the program for `evaluate`."""
         packed = any_pb2.Any()
         with compiling():
             packed.Pack(ParsedExpr(expr=tree))
             return self._env.deserialize(packed.SerializeToString())
 
     def activation(self, variables: Mapping[str, Any]) -> Any:
-        """Return the second argument of `evaluate`. A variable is copied once, at its first use."""
+        """Bind variables for `evaluate`. The engine copies each once, at its first use."""
         return self._env.Activation(variables)
 
 

@@ -1,4 +1,4 @@
-"""What Kubernetes refuses in an expression, and the engine takes. Pure.
+"""Refuses CEL expressions that Kubernetes refuses but the cel-cpp engine accepts. Pure.
 
 Release 8e0634af stored such expressions. They still run: only one that is written anew is checked.
 
@@ -73,7 +73,7 @@ def _differ(one: Type, other: Type) -> bool:
 
 
 def _is_untyped(checked: Checked, node: Expr) -> bool:
-    """Tell whether this is `dyn(...)`, or a field of an object that a policy gets."""
+    """Tell whether a node is `dyn(...)`, or a field of `object`, `oldObject` or `params`."""
     if checked.type_of(node).name != "dyn":
         return False
     while node.HasField("select") or node.call.function == "_[_]":

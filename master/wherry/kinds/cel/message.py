@@ -1,4 +1,4 @@
-"""Messages of rules and policies: one line of text. Pure."""
+"""Checks the `message` and `messageExpression` of CEL rules, which must be one line. Pure."""
 
 from typing import Final
 

@@ -80,7 +80,7 @@ class Program:
 
     @cached_property
     def _unrolled(self) -> Any:
-        """The form for large inputs; None if it would nest too deeply."""
+        """The program with unrolled loops, for large inputs; None if it would nest too deeply."""
         try:
             with engine.compiling():
                 return _runtime().load(unrolled(self._tree))

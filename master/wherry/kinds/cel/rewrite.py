@@ -26,7 +26,7 @@ from wherry.wire.cel.syntax_pb2 import Expr
 
 _SIZED: Final = ("string", "bytes", "list", "map")
 _CHEAP: Final = 100
-"""An operation that cannot cost more is not worth a call into Python."""
+"""A CEL operation whose worst-case cost is at most this is not priced by size at run time."""
 _parsed = lru_cache(maxsize=512)(engine.parse)
 
 
@@ -53,7 +53,7 @@ class Rewriter:
         self._used: dict[str, Expr] = {}
         self._unions: dict[int, Type] = {}  # by node: `a + b` is a set or map list if `a` is one
         self.types: list[Type] = []
-        """What the numbers in calls of `__unordered` stand for."""
+        """The CEL types that calls of `__unordered` refer to by index."""
 
     def rewrite(self, checked: Checked) -> Expr:
         """Return the tree to run."""
@@ -169,7 +169,10 @@ def _write_containers(arguments: Expr, checked: Checked) -> None:
 
 
 def _for_python(value: str, types: list[Type]) -> str:
-    """Let a value with an optional in it fail in CEL: converting it kills the process."""
+    """Wrap CEL text so that a value that holds an optional is an error.
+
+    Converting an optional to Python would crash the process.
+    """
     if all(typ.name in ("bool", "int", "string") for typ in types):
         return value
     return f"cel.bind(__v, {value}, '%s'.format([[__v]]) != '' ? __v : null)"

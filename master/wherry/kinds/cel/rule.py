@@ -19,11 +19,15 @@ from wherry.kinds.rules import fields
 
 KEYWORD: Final = "x-kubernetes-validations"
 _CONJOINED: Final = 10
-"""Rules in one conjunction, which is compiled in one turn of the event loop."""
+"""How many rules are joined by `&&` into one program, which compiles in one turn of the event
+loop."""
 
 
 def activation_of(value: Any, old: Any) -> Activation:
-    """Return the variables of a rule. Python cannot pass an optional, so `olds` is a list."""
+    """Bind `self` and `oldSelf` for a rule.
+
+    `olds` is a list because Python cannot pass an optional.
+    """
     return Activation({"self": value, "oldSelf": old, "olds": [] if old is None else [old]})
 
 
@@ -58,7 +62,7 @@ class Rule:
 
     @cached_property
     def compiles(self) -> bool:
-        """Compile the rule for `holds`, and tell whether that is possible."""
+        """Compile the CEL rule, and tell whether it compiled without an error."""
         try:
             return self._program is not None
         except CompileError:
@@ -89,7 +93,7 @@ class Rule:
             return ""
 
     def message(self, activation: Activation, budget: Budget) -> str:
-        """Return what is said of a value that breaks the rule."""
+        """Return the failure message: `messageExpression`, else `message`, else the rule's text."""
         plain = str(self) if self.source.get("message") else f"failed rule: {self}"
         if not self.source.get("messageExpression"):
             return plain
@@ -147,7 +151,7 @@ class RuleSet:
         self._conjunctions = [(_conjunction(group), group) for group in groups if len(group) > 1]
 
     def first_evaluated(self) -> list[Rule]:
-        """Return what is evaluated for a valid value."""
+        """Return the programs that run even for a valid value: conjunctions and remaining rules."""
         covered = {rule for _, group in self._conjunctions for rule in group}
         return [*(c for c, _ in self._conjunctions), *(r for r in self.rules if r not in covered)]
 

@@ -19,7 +19,8 @@ from wherry.kinds.custom import jsonpath
 from wherry.kinds.rules import fields
 
 PLACES_PER_STEP: Final = 200
-"""Of a walk through a schema, which may have tens of thousands."""
+"""How many schema nodes are checked before yielding to the event loop; a schema may have tens of
+thousands."""
 _PER_RULE: Final = 10_000_000
 _PER_SCHEMA: Final = 100_000_000
 _REASONS: Final = (
@@ -39,9 +40,11 @@ class _Place:
     path: str
     type: Type
     count: int | None = 1
-    """How many values an object can have here; None: no schema limits it."""
+    """How many values one object can have at this schema node; None if no `maxItems` or
+    `maxProperties` bounds it."""
     uncorrelatable: str = ""
-    """The outermost list around it whose items cannot be paired with those of the old object."""
+    """The path of the outermost enclosing list whose items cannot be matched with old ones,
+    which rules out `oldSelf`."""
 
 
 def check(path: str, schema: Schema) -> list[Cause]:

@@ -1,4 +1,4 @@
-"""Ways through the syntax tree of an expression. Pure."""
+"""Walks the syntax tree of a CEL expression. Pure."""
 
 from collections.abc import Iterator
 

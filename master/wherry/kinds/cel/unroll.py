@@ -36,7 +36,7 @@ def unrolled(root: Expr) -> Expr:
 
 
 def _iterates(node: Expr) -> bool:
-    """`cel.bind` is a loop over no elements."""
+    """Tell whether a node is a real loop; `cel.bind` is represented as a loop over no elements."""
     return node.HasField("loop") and tree.literal_size(node.loop.iter_range) != 0
 
 

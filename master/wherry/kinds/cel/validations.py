@@ -23,7 +23,10 @@ __all__ = ["Validator", "check", "check_in_steps"]
 
 
 class Validator:
-    """The rules of one schema; false if it has none. `root`: it describes a whole resource."""
+    """Evaluates the `x-kubernetes-validations` of one schema; it is false if there are none.
+
+    `root` says that the schema describes a whole resource.
+    """
 
     def __init__(self, schema: Schema, *, root: bool = True) -> None:
         self._root = _Node(type_of(schema, resource=root))
@@ -50,7 +53,7 @@ class _Run:
 
 
 class _Node:
-    """A place in the schema, with those below it that have rules."""
+    """A schema node with its CEL rules, and its children that have rules."""
 
     def __init__(self, typ: Type) -> None:
         self._type = typ

@@ -35,7 +35,7 @@ def encode(value: Any) -> Any:
 
 
 def encode_json(value: Any) -> Any:
-    """Return what `encode` does, without walking a JSON value that needs no change."""
+    """Encode a JSON value for the CEL engine; only a value with NUL characters needs a change."""
     return encode(value) if b"\\u0000" in orjson.dumps(value) else value
 
 

@@ -83,7 +83,11 @@ def _uuid(version: str = _HEX, variant: str = _HEX) -> Format:
 
 
 def _hostname(text: str) -> bool:
-    """Take one label with a dash in second place at most, or several whose last has letters only."""
+    """Check the format `hostname` as kube-openapi does.
+
+    A single label may have a dash only in second place. Of several labels, the last must have
+    letters only.
+    """
     *labels, last = text.split(".")
     if len(text.encode()) > 255 or any(len(label.encode()) > 63 for label in (*labels, last)):
         return False
@@ -97,12 +101,12 @@ def _hostname(text: str) -> bool:
 
 
 def _is_word(text: str) -> bool:
-    """Take letters, symbols and ASCII digits."""
+    """Tell whether a text is not empty and has only letters, symbols and ASCII digits."""
     return bool(text) and all(each in "0123456789" or category(each)[0] in "LS" for each in text)
 
 
 def _sloppy(parse: Callable[[str], Any]) -> Format:
-    """Take leading zeros in the numbers of an IPv4 address, as Go did before 1.17."""
+    """Wrap an IP parser so that it accepts leading zeros in IPv4, as Go did before 1.17."""
     return _parses(lambda text: parse(re.sub(r"(?<![0-9a-fA-F])0+(?=[0-9]+(?:[./]|$))", "", text)))
 
 
@@ -115,7 +119,7 @@ def _uri(text: str) -> None:
 
 
 def _mac(text: str) -> bool:
-    """Take 6, 8 or 20 bytes: `00:00:5e:...`, `00-00-5e-...` or `0000.5e00....`."""
+    """Check a MAC address of 6, 8 or 20 bytes: `00:00:5e:...`, `00-00-5e-...` or `0000.5e00....`."""
     return any(
         len(groups := text.split(mark)) * digits in (12, 16, 40)
         and all(map(_matches(f"{_HEX}{{{digits}}}"), groups))
@@ -171,7 +175,7 @@ FORMATS: Final[dict[str, Format]] = {
     "uuid4": _uuid("4", "[89ab]"),
     "uuid5": _uuid("5", "[89ab]"),
 }
-"""By name without dashes: `date-time` is `datetime`."""
+"""The checks of string formats, by the format's name without dashes: `date-time` is `datetime`."""
 _OF_NUMBERS: Final = {"integer": ("int32", "int64"), "number": ("float", "double")}
 
 

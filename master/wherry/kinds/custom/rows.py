@@ -21,7 +21,8 @@ _BEFORE_RULES: Final = frozenset(
     f"FieldValue{each}"
     for each in ("Required", "NotSupported", "TooLong", "TooMany", "TypeInvalid")
 )
-"""CEL rules, and the estimate of their cost, rely on the absence of these faults."""
+"""If the schema finds an error with one of these reasons, the CEL rules do not run: they and
+their cost estimate assume there is none."""
 _NOT_CHECKED: Final = (
     "some validation rules were not checked because the object was invalid; "
     "correct the existing errors to complete validation"
@@ -54,7 +55,7 @@ class CustomStrategy(Strategy):
         return self._compiling
 
     def is_change(self, new: Object, old: Object) -> bool:
-        """Count everything but the metadata."""
+        """Count a change of anything but the metadata as a new generation."""
         return not same(new | {"metadata": None}, old | {"metadata": None})
 
     def default(self, obj: Object) -> None:
@@ -62,12 +63,12 @@ class CustomStrategy(Strategy):
         self._structural.default(obj)
 
     def prepare_create(self, obj: Object) -> None:
-        """Drop the status, unless it is a field like any other."""
+        """Drop the status if the definition has the status subresource."""
         if self._has_status:
             super().prepare_create(obj)
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep the status, unless it is a field like any other."""
+        """Keep the stored status if the definition has the status subresource."""
         if self._has_status:
             super().prepare_update(new, old)
 
@@ -76,15 +77,15 @@ class CustomStrategy(Strategy):
         new |= _status(self._structural.default(_status(new)))
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check everything."""
+        """Validate the whole object against the schema and its CEL rules."""
         return self._with_rules(validate(self._structural.schema, "", obj), obj, None)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Check what has changed."""
+        """Validate against schema and CEL rules; unchanged values are not checked (ratcheting)."""
         return self._with_rules(validate(self._structural.schema, "", new, old), new, old)
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Check what has changed in the status."""
+        """Validate the changed parts of the status against the schema and its CEL rules."""
         schema = {"properties": _status(self._structural.schema.get("properties", {}))}
         return self._with_rules(validate(schema, "", new, old), new, old)
 

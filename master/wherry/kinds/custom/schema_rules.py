@@ -52,18 +52,21 @@ _WITH_STATUS: Final = (
     "exclusiveMinimum", "maxLength", "minLength", "pattern", "maxItems", "minItems", "uniqueItems",
     "multipleOf", "required", "items", "properties", "externalDocs", "example", PRESERVE, KEYWORD,
 )  # fmt: skip
-"""At the root, any other keyword could tie the status to the rest of the object."""
+"""The keywords allowed at the root of a schema with the status subresource; others could tie the
+status to the rest of the object."""
 _EMPTY: Final = "empty"
-"""Stands for an unsupported keyword that says nothing, and so hides no part of the structure."""
+"""Marks an unsupported keyword whose value is empty, so that the structural checks can still
+run."""
 _GO_NAMES: Final = {PRESERVE: "XPreserveUnknownFields", KEYWORD: "XValidations"}
 _INT_OR_STRING: Final = [{"type": "integer"}, {"type": "string"}]
-"""The one `anyOf` that may name types."""
+"""The only `anyOf` in which a structural schema may name types: that of
+`x-kubernetes-int-or-string`."""
 _checked: ContextVar[dict[tuple[str, bool], list[Cause]]] = ContextVar("checked schemas")
 
 
 @contextmanager
 def remembering() -> Iterator[None]:
-    """Within the block, each schema of one definition is checked once: ahead of its validation."""
+    """Cache the results of `check_ahead` inside the block, so that each schema is checked once."""
     token = _checked.set({})
     try:
         yield
@@ -88,7 +91,7 @@ def check_schema(written: Written) -> list[Cause]:
 
 
 def check_ahead(written: Written) -> Iterator[None]:
-    """Find the result of `check_schema` in short steps, for it to return while `remembering`."""
+    """Check a schema in short steps, and cache the result for `check_schema`."""
     checked, key = _checked.get(), (written.path, written.has_status)
     if key in checked:
         return
@@ -102,7 +105,7 @@ def check_ahead(written: Written) -> Iterator[None]:
 
 
 def _steps(written: Written) -> Iterator[list[Cause]]:
-    """Yield what each step finds. A stage runs if the schema has passed those that it relies on."""
+    """Yield the errors of each step of checking a schema; a stage is skipped if an earlier one failed."""
     path, schema = written.path, written.schema
     at_root = list(_with_status(path, schema)) if written.has_status else []
     if schema.get("nullable"):
@@ -125,7 +128,7 @@ def _steps(written: Written) -> Iterator[list[Cause]]:
 
 
 def _passes(steps: Iterator[list[Cause]]) -> Generator[list[Cause], None, bool]:
-    """Yield the steps of a stage, and return whether they found nothing."""
+    """Yield the errors of each step, and return whether there were none."""
     found = False
     for step in steps:
         found = found or bool(step)
@@ -163,7 +166,7 @@ def _structural(path: str, schema: Schema) -> Iterator[list[Cause]]:
 
 
 def everywhere(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
-    """Yield a schema and all that lie below it: also branches, and those of refused keywords."""
+    """Yield path and schema of every node, also inside `anyOf` and the like or unsupported keywords."""
     yield path, schema
     below = _children(schema) | dict(_alternatives(schema))
     for word in ("definitions", "dependencies"):
@@ -176,7 +179,7 @@ def everywhere(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
 
 
 def places(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
-    """Yield a schema and all that lie below it, without branches."""
+    """Yield path and schema of every node, except inside `allOf`, `anyOf`, `oneOf` and `not`."""
     yield path, schema
     for step, child in _children(schema).items():
         yield from places(f"{path}.{step}", child)
@@ -241,7 +244,7 @@ def _head_defaults(path: str, schema: Schema) -> Iterator[Cause]:
 
 
 def _specified(path: str, schema: Schema, at: str, branch: Schema) -> Iterator[Cause]:
-    """Refuse a branch about a field that would be pruned."""
+    """Refuse a field that `anyOf` or the like mentions but the enclosing schema does not define."""
     known = _children(schema)
     for step, child in _children(branch).items():
         if step == "additionalProperties":

@@ -88,7 +88,7 @@ def has_bad_bundle(crd: Object) -> bool:
 
 
 def approval(crd: Object) -> Verdict | None:
-    """Judge the annotation that Kubernetes' own groups need; None for other groups."""
+    """Return the approval condition of a definition in a `k8s.io` or `kubernetes.io` group, else None."""
     if not f".{crd['spec'].get('group')}".endswith((".k8s.io", ".kubernetes.io")):
         return None
     text = crd["metadata"].get("annotations", {}).get(APPROVAL, "")
@@ -105,7 +105,7 @@ def approval(crd: Object) -> Verdict | None:
 
 
 def _conditions(old: Sequence[Object], verdicts: dict[str, Verdict], now: str) -> Iterator[Object]:
-    """Yield these conditions, each dated when its status changed; then those of other writers."""
+    """Yield the conditions with their `lastTransitionTime`, then old conditions of other types."""
     dates = {(each.get("type"), each.get("status")): each.get("lastTransitionTime") for each in old}
     for name, (holds, reason, message) in verdicts.items():
         yield {

@@ -28,7 +28,9 @@ HEAD: Final = ("apiVersion", "kind", "metadata")
 
 
 class Structural:
-    """A place in a schema. Those below it are made at first use: objects use few of them.
+    """A node of a structural schema.
+
+    Its children are built at first use: objects use few of them.
 
     Args:
         schema: It has passed `schema_rules`.

@@ -21,7 +21,7 @@ from wherry.kinds.schema.definitions import OBJECT_META
 from wherry.kinds.schema.problem import Report
 
 ABSENT: Final[Any] = object()
-"""In place of an old value where there is none; null is a value."""
+"""Stands for a missing old value, because None is JSON's null."""
 JUNCTORS: Final = frozenset({"allOf", "anyOf", "oneOf", "not"})
 ROOT: Final = "<nil>"
 """How upstream writes the path of the whole object."""
@@ -75,7 +75,7 @@ def _is_constant(value: Any, constant: Any) -> bool:
 
 
 def _wrong_type(schema: Schema, path: str, wanted: str, actual: str) -> Cause:
-    """Where there is a format, kube-openapi compares it with the format of the value's Go type."""
+    """Report a wrong type; if the schema has a `format`, kube-openapi's message names that instead."""
     name = schema.get("format", "")
     if actual in _GO_FORMATS and name and is_known(schema.get("type", ""), name):
         return _not_of_type(path, name, _GO_FORMATS[actual])
@@ -215,13 +215,13 @@ def check_kind(path: str, kind: str) -> list[Cause]:
 
 
 def _distance(causes: list[Cause]) -> int:
-    """Count the causes of a branch that name a field."""
+    """Count the errors about fields below the root, to rank the alternatives of `anyOf` or `oneOf`."""
     return sum(cause.field != ROOT for cause in causes)
 
 
 def _junctors(schema: Schema, path: str, value: Any) -> Iterator[Cause]:
     def attempt(branch: Schema) -> list[Cause]:
-        """Try a branch; its causes do not count towards the most that an answer holds."""
+        """Validate against one alternative; its errors do not count towards `MAX_CAUSES`."""
         return fields.collect(lambda: list(validate(branch, path, value)))
 
     def must(what: str) -> Cause:

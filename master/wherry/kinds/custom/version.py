@@ -14,7 +14,7 @@ Object = dict[str, Any]
 
 @dataclass(frozen=True, eq=False)
 class CustomVersion:
-    """A definition that changes gets new ones.
+    """One version of a CustomResourceDefinition; it is built anew when the definition changes.
 
     Attributes:
         uid: Of the definition.

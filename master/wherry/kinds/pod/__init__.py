@@ -38,17 +38,16 @@ _GRACE = "terminationGracePeriodSeconds"
 
 
 class PodStrategy(Strategy):
-    """A pod begins Pending; its spec is what was asked for and stays so."""
+    """Defaults and validates a Pod. It begins Pending, and most of its spec is immutable."""
 
     generation = True
     status_metadata = ("labels", "annotations", "finalizers")
 
     def default(self, obj: Object) -> None:
-        """Fill in the spec."""
         defaults.default_pod(obj.setdefault("spec", {}))
 
     def prepare_create(self, obj: Object) -> None:
-        """Begin Pending, in the class that its resources make it."""
+        """Set phase Pending and the QoS class, drop feature-gated fields, and resolve `matchLabelKeys`."""
         spec_ = obj.get("spec", {})
         obj["status"] = {"phase": "Pending", "qosClass": qos_class(spec_)}
         if spec_.get("schedulingGates"):
@@ -61,14 +60,14 @@ class PodStrategy(Strategy):
             spec_[_GRACE] = 1
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep the status. The manifest that made the pod is no change, though its creation changed it."""
+        """Keep the stored status; turn a negative grace period into 1 s, as the creation did."""
         super().prepare_update(new, old)
         drop_gated(new.get("spec", {}), old["spec"])
         if new.get("spec", {}).get(_GRACE, 0) < 0 < old["spec"].get(_GRACE, 0):
             new["spec"][_GRACE] = 1
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Keep what follows from the spec."""
+        """Keep `qosClass` and `observedGeneration` if a status update omits them; default the IPs."""
         new_status = new.setdefault("status", {})
         qos = old.get("status", {}).get("qosClass")
         if qos and not new_status.get("qosClass"):
@@ -87,7 +86,7 @@ class PodStrategy(Strategy):
         return wrong + spec.validate_pod("spec", obj["spec"], meta)
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check what only a pod that exists may have."""
+        """Refuse what a new pod may not have: ephemeral containers, or `nodeName` with scheduling gates."""
         made = obj["spec"]
         wrong: list[Cause] = []
         if made.get("ephemeralContainers"):
@@ -100,7 +99,7 @@ class PodStrategy(Strategy):
         return wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Check that only what may change has changed."""
+        """Refuse changes of a pod's immutable spec fields and annotations."""
         now, was = _annotations(new), _annotations(old)
         wrong = validate_annotations_update(now, was) if now != was else []
         return wrong + update.validate_update(new["spec"], old.get("spec", {}))
@@ -115,12 +114,11 @@ class PodStrategy(Strategy):
         return wrong + status.validate_status(new, old)
 
     def warnings(self, obj: Object) -> list[str]:
-        """Warn of what is old, repeated or matches nothing."""
         return warn_of_pod(obj)
 
 
 def _since(meta: Object) -> Object:
-    """Date a condition to the pod's creation; a static pod has no such time."""
+    """Return the pod's creation time as `lastTransitionTime`; {} for a static pod, which has none."""
     return {"lastTransitionTime": meta["creationTimestamp"]} if "creationTimestamp" in meta else {}
 
 

@@ -10,7 +10,7 @@ from wherry.kinds.rules.formats import check_descending
 
 Object = dict[str, Any]
 MIRROR: Final = "kubernetes.io/config.mirror"
-"""The annotation of a pod that only shows what its node runs by itself."""
+"""The annotation that marks a mirror pod: the API's copy of a static pod."""
 APP_ARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
 SECCOMP: Final = "seccomp.security.alpha.kubernetes.io/pod"
 SECCOMP_OF: Final = "container.seccomp.security.alpha.kubernetes.io/"

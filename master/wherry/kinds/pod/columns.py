@@ -18,7 +18,7 @@ _NODE_LOST = "NodeLost"
 
 @dataclass(frozen=True, slots=True)
 class PodState:
-    """The three computed cells."""
+    """The cells READY, STATUS and RESTARTS of `kubectl get pods`."""
 
     ready: str
     status: str
@@ -27,7 +27,7 @@ class PodState:
 
 @dataclass(slots=True)
 class _Restarts:
-    """Restarts, counted apart for regular containers and for those that restart beside them."""
+    """A pod's restart count and last restart, in total and for restartable containers only."""
 
     total: int = 0
     restartable_total: int = 0
@@ -88,7 +88,7 @@ def _exit_word(terminated: dict[str, Any]) -> str:
 def _init_word(
     word: str, spec: dict[str, Any], status: dict[str, Any], restarts: _Restarts
 ) -> tuple[str, bool, int]:
-    """Return the word, whether an init container holds the pod up, and the ready sidecars."""
+    """Return the STATUS cell, whether the pod is still initializing, and how many sidecars are ready."""
     sidecars = _restartable_names(spec)
     count = len(spec.get("initContainers") or ())
     ready = 0

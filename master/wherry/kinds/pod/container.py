@@ -59,7 +59,7 @@ _RESTART_RULES = Rules(
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What a container can refer to in its pod."""
+    """The settings of a pod that the validation of its containers needs."""
 
     volumes: Mapping[str, Object] = field(default_factory=dict)
     claims: Collection[str] = ()
@@ -124,7 +124,7 @@ def validate_common(path: str, container: Object, pod: Surroundings) -> list[Cau
 
 
 def check_image(path: str, container: Object) -> list[Cause]:
-    """Check what is refused of a pod's image only: templates with spaces in it are as old as templates."""
+    """Refuse spaces around a pod's `image`; as in Kubernetes, a template may have them."""
     image = container.get("image", "")
     if image == image.strip():
         return []
@@ -154,7 +154,7 @@ def _ports(path: str, ports: list[Object]) -> list[Cause]:
 
 
 def _resize(path: str, policies: list[Object], restart_policy: str) -> list[Cause]:
-    """Check what a resize does to the container. Upstream's paths have an index for repetitions only."""
+    """Check a container's `resizePolicy`."""
     above, _, field_ = path.rpartition(".")
     wrong: list[Cause] = []
     seen: set[str] = set()
@@ -172,7 +172,7 @@ def _resize(path: str, policies: list[Object], restart_policy: str) -> list[Caus
 
 
 def _restart(path: str, container: Object, *, init: bool = False) -> list[Cause]:
-    """Check when the container is started again, whatever its pod says."""
+    """Check a container's own `restartPolicy` and `restartPolicyRules`."""
     policy = container.get("restartPolicy")
     wrong: list[Cause] = []
     if policy is not None and policy not in _RESTART_POLICIES:
@@ -222,7 +222,7 @@ _NO_SOURCE = (
 
 
 def validate_env(path: str, env: list[Object]) -> list[Cause]:
-    """Check every variable."""
+    """Check name and `valueFrom` of each environment variable."""
     wrong: list[Cause] = []
     for index, each in enumerate(env):
         text = each.get("name", "")
@@ -260,7 +260,7 @@ def _value_from(path: str, source: Object, value: str) -> list[Cause]:
 
 
 check_key_ref: Final = Rules(("name", TEXT, SUBDOMAIN), ("key", REQUIRED, name(names.config_key)))
-"""Of a reference to one key of a ConfigMap or Secret."""
+"""Checks a `configMapKeyRef` or `secretKeyRef`."""
 _file_key: Final = Rules(
     ("key", REQUIRED),
     ("volumeName", REQUIRED),
@@ -269,11 +269,11 @@ _file_key: Final = Rules(
     ("volumeName?", LABEL),
     ("path", check_no_backsteps),
 )
-"""Of a reference to one line of a file that another container writes."""
+"""Checks a `fileKeyRef`, which reads a variable from a file that another container writes."""
 
 
 def check_field_ref(path: str, ref: Object, allowed: tuple[str, ...]) -> list[Cause]:
-    """Check a reference to a field of the pod itself; `allowed` are those of this place."""
+    """Check a `fieldRef` of the downward API; `allowed` lists the field paths valid here."""
     version: str = ref.get("apiVersion", "")
     field: str = ref.get("fieldPath", "")
     if not version:
@@ -373,7 +373,7 @@ _PORT = ("port", NUMBER, check_port_or_name)
 
 
 def forbid_handlers(path: str, container: Object) -> list[Cause]:
-    """Say that an init container that runs to its end has no probes and no hooks."""
+    """Refuse probes and lifecycle hooks, which only sidecars among init containers may have."""
     return [
         fields.forbidden(f"{path}.{field}", _NOT_FOR_INIT)
         for field in ("lifecycle", *_PROBES)
@@ -433,7 +433,7 @@ def _sleep(path: str, body: Object, grace_s: int) -> list[Cause]:
 
 
 def _header_names(path: str, headers: list[Object]) -> list[Cause]:
-    """Check the names. Upstream's path does not say which."""
+    """Check the names of `httpHeaders`; as in Kubernetes, an error's path has no index."""
     return [c for h in headers for c in names.check(path, h.get("name", ""), names.header_name)]
 
 

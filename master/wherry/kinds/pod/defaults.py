@@ -84,14 +84,14 @@ def _pod(spec: Object) -> None:
 
 
 def _open_on_host(container: Object) -> None:
-    """Give ports the only number on the host that they can have there. A template's wait for its pods."""
+    """Default `hostPort` to `containerPort`, for a pod with `hostNetwork`."""
     for port in container.get("ports", ()):
         if port.get("containerPort") and not port.get("hostPort"):
             port["hostPort"] = port["containerPort"]
 
 
 def _request_limits(resources: Object) -> None:
-    """Request what is limited and not requested."""
+    """Default each missing resource request to its limit."""
     limits = resources.get("limits")
     if limits:
         resources["requests"] = {**limits, **resources.get("requests", {})}

@@ -23,14 +23,14 @@ def drop_gated(spec: Object, old: Object) -> None:
 
 
 def drop_gated_below(path: str, obj: Object, old: Object) -> None:
-    """Do the same for the pod spec at a dotted path of an object; `old` is {} for a new one."""
+    """Drop feature-gated fields from the pod spec at a dotted path; `old` is {} for a creation."""
     for name in path.split("."):
         obj, old = obj.get(name, {}), old.get(name, {})
     drop_gated(obj, old)
 
 
 def drop_gated_status(status: Object) -> None:
-    """Remove such fields from a pod's status."""
+    """Drop the fields of a pod's status whose feature gates are off."""
     status.pop("nodeAllocatableResourceClaimStatuses", None)
     for field in ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"):
         for container in status.get(field, ()):

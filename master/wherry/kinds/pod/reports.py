@@ -20,7 +20,8 @@ from wherry.kinds.rules.table import (
 Object = dict[str, Any]
 _DEVICES: Final = "allocatedResourcesStatus"
 _ID = Test(lambda id_: 0 <= id_ < 1 << 32, lambda path, id_: in_range(path, id_, 0, (1 << 31) - 1))
-"""Takes every id of Linux: an image may name one above 2^31, and its pod still needs a status."""
+"""Accepts every Linux user or group id: an image may name one above 2^31, and its pod still
+needs a status."""
 _USER = Rules(("uid", _ID), ("gid", _ID), ("supplementalGroups[]", _ID))
 _HEALTH = Rules(
     ("resources[].health", TEXT, one_of("Healthy", "Unhealthy", "Unknown")),

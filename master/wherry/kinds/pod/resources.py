@@ -28,7 +28,7 @@ COUNTED: Final = frozenset(
         "services.loadbalancers",
     }
 )
-"""Standard resources of which there is no half."""
+"""The standard resources that count objects, and so must be whole numbers."""
 STANDARD: Final = (
     _CONTAINER
     | COUNTED
@@ -70,14 +70,14 @@ def check_resource_name(path: str, name: str) -> list[Cause]:
 
 
 def is_extended(name: str) -> bool:
-    """Tell whether the resource is of a domain, which counts it in whole units."""
+    """Tell whether a name is an extended resource, such as `example.com/gpu`."""
     if "/" not in name or "kubernetes.io/" in name or name.startswith("requests."):
         return False
     return not names.qualified_name(f"requests.{name}")  # as a quota calls it
 
 
 def check_whole(path: str, name: str, shown: Any, amount: Fraction) -> list[Cause]:
-    """Check that there is no fraction of what is counted."""
+    """Require a whole number for an extended resource or a count of objects."""
     if amount.denominator == 1 or not (name in COUNTED or is_extended(name)):
         return []
     return [fields.invalid(path, shown, "must be an integer")]
@@ -190,7 +190,7 @@ _SUPPORTED = ("cpu", HUGE, "memory")
 
 
 def default_pod_level(spec: Object) -> None:
-    """Give the pod its containers' huge pages and requests; its own limits fill the other requests."""
+    """Default pod-level `resources` from the containers' totals, and then requests from limits."""
     resources = spec["resources"]
     limits, requests = resources.get("limits", {}), resources.get("requests", {})
     pages = {
@@ -248,7 +248,7 @@ def _check_name(path: str, name: str) -> list[Cause]:
 
 
 def _together(spec: Object, part: str = "requests") -> dict[str, tuple[Fraction, str]]:
-    """Return the containers' requests or limits together at their peak, and how it is written.
+    """Return the peak sum of the containers' requests or limits, as a number and as a quantity.
 
     App containers and sidecars run at the same time; before them each init container runs with
     the sidecars that were started before it.

@@ -30,7 +30,7 @@ def validate_node_selector(path: str, selector: Object) -> list[Cause]:
 
 
 def _node_term(path: str, term: Object, *, strict: bool = True) -> list[Cause]:
-    """Check one term. The values of a wish may be no label values: nothing is refused for them."""
+    """Check a node selector term. Unless `strict`, as for a preference, values are not checked."""
     wrong: list[Cause] = []
     for index, requirement in enumerate(term.get("matchExpressions", ())):
         at = f"{path}.matchExpressions[{index}]"
@@ -112,7 +112,7 @@ def _label_keys(path: str, term: Object, field: str) -> list[Cause]:
 
 
 def _selected_twice(path: str, term: Object) -> list[Cause]:
-    """Say which of the keys, whose values are in the selector by now, it had before. The path is upstream's."""
+    """Refuse a key that is in both `matchLabelKeys` and the user's own `labelSelector`."""
     keys = {key: index for index, key in enumerate(term.get("matchLabelKeys", ()))}
     if not keys:
         return []
@@ -151,7 +151,7 @@ validate_affinity: Final = Rules(
     ("podAffinity", _POD_AFFINITY),
     ("podAntiAffinity", _POD_AFFINITY),
 )
-"""Of the nodes and pods that a pod wants to be beside."""
+"""Checks a pod's `affinity`: node affinity, pod affinity and pod anti-affinity."""
 
 
 def check_preemption(path: str, policy: str) -> list[Cause]:
@@ -247,7 +247,7 @@ def select_own_labels(spec: Object, labels: Mapping[str, str]) -> None:
 
 
 def _add(selector: Object, requirement: Object) -> None:
-    """Add what is not there yet: a pod is begun again where the name that was made up for it is taken."""
+    """Add a requirement to a selector unless it is there: a creation may be prepared twice."""
     there = selector.get("matchExpressions", [])
     if requirement not in there:
         selector["matchExpressions"] = [*there, requirement]

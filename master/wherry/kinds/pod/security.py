@@ -1,4 +1,4 @@
-"""Security contexts of pods and containers, and what an operating system has of them."""
+"""Validates the security contexts of pods and containers, and `spec.os`."""
 
 import re
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ _SYSCTL_TEXT = (
     r"^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$"
 )
 _HOST_FIELDS = {"hostNetwork": "hostNetwork", "hostPID": "HostPID", "hostIPC": "HostIPC"}
-"""What upstream calls them where it forbids them."""
+"""The pod's host namespace fields, and how Kubernetes spells each in its error paths."""
 _MAX_PROFILE = 4095
 _NET_SYSCTLS = ("net.",)
 _IPC_SYSCTLS = ("kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue.")
@@ -32,7 +32,7 @@ _POD_CHOICES = Rules(
 
 
 def validate_host_users(path: str, spec: Object) -> list[Cause]:
-    """Check that users of the pod's own go with no namespace of the host. `path` is the spec's."""
+    """Refuse host namespaces and `volumeDevices` in a pod spec with `hostUsers: false`."""
     if spec.get("hostUsers") is not False:
         return []
     shared = [f"{path}.{name}" for field, name in _HOST_FIELDS.items() if spec.get(field)]
@@ -185,7 +185,7 @@ _LINUX_CONTAINER = (
 
 
 def validate_os(path: str, spec: Object) -> list[Cause]:
-    """Check the name of the system, and that nothing is asked that it has not. `path` is the spec's."""
+    """Check `spec.os`, and refuse fields that this operating system does not support."""
     if "os" not in spec:
         return []
     system = spec["os"].get("name", "")

@@ -161,7 +161,7 @@ def _hostname_override(path: str, spec: Object) -> list[Cause]:
 
 
 def _scheduling_gates(path: str, gates: list[Object]) -> list[Cause]:
-    """Check the gates. Upstream's path ends at the gate."""
+    """Check that the names of `schedulingGates` are valid and unique."""
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, gate in enumerate(gates):
@@ -200,7 +200,7 @@ _REST = Rules(
     ("preemptionPolicy", check_preemption),
     ("overhead?", _overhead),
 )
-"""Fields that mean nothing to each other."""
+"""Checks the fields of a pod spec that do not depend on other fields."""
 
 
 def _resource_claims(path: str, claims: list[Object], wrong: list[Cause]) -> set[str]:
@@ -267,7 +267,7 @@ def _host_ports(path: str, containers: Sequence[Object]) -> list[Cause]:
 
 
 def _host_network(path: str, spec: Object, *, is_pod: bool) -> list[Cause]:
-    """Check that ports on the host are those of the containers; those of a template may wait."""
+    """With `hostNetwork`, require `hostPort` to equal `containerPort`; a template may omit it."""
     detail = "must match `containerPort` when `hostNetwork` is true"
     return [
         fields.invalid(
@@ -284,7 +284,7 @@ def _host_network(path: str, spec: Object, *, is_pod: bool) -> list[Cause]:
 
 
 def _dns(path: str, spec: Object) -> list[Cause]:
-    """Check the configuration, which policy None needs. `path` is the spec's."""
+    """Check a pod spec's `dnsConfig`, which `dnsPolicy: None` requires."""
     config, at = spec.get("dnsConfig"), f"{path}.dnsConfig"
     if spec.get("dnsPolicy") == "None":
         if config is None:

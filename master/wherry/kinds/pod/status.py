@@ -23,7 +23,7 @@ _TYPE = Test(
         f"{at}.Type", condition.get("type", ""), names.qualified_name
     ),
 )
-"""Upstream's path has a capital letter."""
+"""Checks a pod condition's type; Kubernetes spells its error path `Type`."""
 _CONDITIONS = Rules(
     ("conditions[].observedGeneration", _GENERATION),
     ("conditions[]", _TYPE),
@@ -32,7 +32,7 @@ _CONDITIONS = Rules(
 
 
 def validate_status(new: Object, old: Object) -> list[Cause]:
-    """Return what is wrong with the step from the old status."""
+    """Return the errors in an update of a pod's status."""
     status, was = new.get("status", {}), old.get("status", {})
     spec = new.get("spec", {})
     wrong = _CONDITIONS("status", status)
@@ -67,7 +67,7 @@ def default_addresses(status: Object) -> None:
 
 
 def keep_generations(status: Object, was: Object) -> None:
-    """Keep which generation a report was about, where a client that does not know of it leaves it out."""
+    """Keep `observedGeneration` of a pod's status and conditions if an older client omits it."""
     if not status.get("observedGeneration") and was.get("observedGeneration"):
         status["observedGeneration"] = was["observedGeneration"]
     seen: dict[str, list[int]] = {}

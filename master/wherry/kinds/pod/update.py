@@ -46,7 +46,7 @@ def validate_update(new: Object, old: Object) -> list[Cause]:
 
 
 def _node_selector(new: Object, old: Object) -> list[Cause]:
-    """Let a pod that is not yet to be scheduled be held to fewer nodes."""
+    """Allow only additions to the `nodeSelector` of a pod that has scheduling gates."""
     if old.items() <= new.items():
         return []
     detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)"
@@ -59,7 +59,7 @@ def _affinity_to_nodes(spec: Object) -> Object:
 
 
 def _node_affinity(new: Object, old: Object) -> list[Cause]:
-    """Let the terms that a pod that is not yet to be scheduled has be narrowed."""
+    """Allow only additions to the required node affinity terms of a pod with scheduling gates."""
     path = f"spec.affinity.nodeAffinity.{_REQUIRED}.nodeSelectorTerms"
     before = old.get(_REQUIRED, {}).get("nodeSelectorTerms", [])
     now = new.get(_REQUIRED, {}).get("nodeSelectorTerms", [])
@@ -98,7 +98,7 @@ def _active_deadline(new: Object, old: Object) -> list[Cause]:
 
 
 def _tolerations(new: list[Object], old: list[Object]) -> list[Cause]:
-    """Let tolerations be added, and the seconds of one be changed."""
+    """Allow only new tolerations and changes of `tolerationSeconds` in a pod update."""
     if new is old or {_without_seconds(t) for t in old} <= {_without_seconds(t) for t in new}:
         return []
     detail = "existing toleration can not be modified except its tolerationSeconds"

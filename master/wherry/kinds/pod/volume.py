@@ -44,7 +44,7 @@ _PROJECTED = (
     "podCertificate",
 )
 _SPELLED = {"cephfs": "cephFS", "downwardAPI": "downwarAPI"}
-"""Upstream's paths of a volume's second source."""
+"""How Kubernetes spells these volume sources in the error about a second source."""
 
 
 def validate_volumes(
@@ -131,7 +131,7 @@ def _size_limit(path: str, amount: str) -> list[Cause]:
 
 
 def _downward(path: str, source: Object) -> list[Cause]:
-    """Check files that tell of the pod. Upstream's paths say of which volume, not which file."""
+    """Check a `downwardAPI` volume; as in Kubernetes, errors name the volume and not the item."""
     return [
         *_DEFAULT_MODE(path, source),
         *(cause for item in source.get("items", ()) for cause in _told(path, item)),
@@ -181,7 +181,7 @@ def _projected(path: str, source: Object) -> list[Cause]:
 
 
 def _files_of(kind: str, source: Object) -> list[tuple[str, str]]:
-    """Return the files of a projection, and what upstream shows where one is there already."""
+    """Return each file path of a projected source, with the value that a conflict's error shows."""
     if kind == "clusterTrustBundle":
         return [(source.get("path", ""), source.get("path", ""))]
     if kind == "podCertificate":
@@ -192,7 +192,7 @@ def _files_of(kind: str, source: Object) -> list[tuple[str, str]]:
 
 
 def _token(volume: str, path: str, source: Object) -> list[Cause]:
-    """Check a token. What is wrong with its file is said of the `volume`, as upstream does."""
+    """Check a projected `serviceAccountToken`; as in Kubernetes, path errors name the volume."""
     seconds = source.get("expirationSeconds", 3600)
     wrong = check_token_lifetime(f"{path}.expirationSeconds", seconds)
     if not source.get("path"):
@@ -240,7 +240,7 @@ def _only_notes(path: str, meta: Object) -> list[Cause]:
 
 
 def _publish_secret(path: str, source: Object) -> list[Cause]:
-    """Check who the driver is told that it acts for; upstream's path of a bad name is another."""
+    """Check the `nodePublishSecretRef` of an inline CSI volume."""
     if "nodePublishSecretRef" not in source:
         return []
     secret = source["nodePublishSecretRef"].get("name", "")

@@ -54,7 +54,7 @@ ORDER = (
     "ephemeral",
     "image",
 )
-"""Which of several sources counts: the first."""
+"""The volume sources in Kubernetes' order: if a volume sets several, the first is validated."""
 OLD_VOLUMES: Final = {
     "photonPersistentDisk": "deprecated in v1.11, non-functional in v1.16+",
     "gitRepo": "deprecated in v1.11",
@@ -113,7 +113,7 @@ _GCE = Rules(("pdName", REQUIRED), _PARTITION)
 
 
 def _initiator(unknown: str) -> Check:
-    """Check the name of one end of iSCSI; `unknown` is what to say of a form that is none."""
+    """Return a check of an iSCSI name; `unknown` is the message for an unknown prefix."""
 
     def check(path: str, name: str) -> list[Cause]:
         pattern = _INITIATORS.get(name[:3])
@@ -260,7 +260,7 @@ SHARED: Final[Mapping[str, Check]] = {
     "cinder": Rules(("volumeID", REQUIRED), _SECRET_NAME),
     "storageos": Rules(("volumeName", REQUIRED, LABEL), ("volumeNamespace?", LABEL), _SECRET_NAME),
 }
-"""What pods and PersistentVolumes have in common."""
+"""The checks of volume sources that are the same in pods and PersistentVolumes."""
 PERSISTENT: Final[Mapping[str, Check]] = {
     **SHARED,
     "iscsi": _iscsi("must be valid format", _SECRET_NAME),
@@ -275,4 +275,4 @@ PERSISTENT: Final[Mapping[str, Check]] = {
         ("nodeExpandSecretRef", _SECRET),
     ),
 }
-"""Those of a PersistentVolume."""
+"""The check of each volume source of a PersistentVolume."""

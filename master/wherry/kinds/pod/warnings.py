@@ -94,7 +94,7 @@ def _warn(path: str, meta: Object, spec: Object) -> list[str]:
 
 
 def _dropped(path: str, struct: Object, field: str, gate: str) -> list[str]:
-    """Tell of a field that `gated` drops. Kubernetes drops it silently."""
+    """Warn that a field is dropped because its feature gate is off; Kubernetes does not warn."""
     return [f"{path}.{field}: dropped, the feature gate {gate} is off"] if field in struct else []
 
 
@@ -219,7 +219,7 @@ def _container(path: str, container: Object) -> list[str]:
 
 
 def _hides(variable: Object, reference: str) -> bool:
-    """Tell whether nothing of the earlier value is left: one that is made longer is meant so."""
+    """Tell whether a repeated variable replaces the earlier value rather than extending it."""
     value = variable.get("value", "")
     return "valueFrom" in variable or value == reference or reference not in value
 
@@ -238,7 +238,7 @@ def _ports(ports: list[tuple[str, Object]]) -> list[str]:
 
 
 def _beside(at: str, port: Object, other_at: str, other: Object) -> list[str]:
-    """Say how two definitions of one port get on."""
+    """Warn if two definitions of one container port are duplicate, overlapping or ambiguous."""
     ip, other_ip = port.get("hostIP", ""), other.get("hostIP", "")
     number, other_number = port.get("hostPort", 0), other.get("hostPort", 0)
     if ip == other_ip and number == other_number:

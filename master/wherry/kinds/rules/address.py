@@ -24,7 +24,7 @@ _ZEROS_OF_PREFIX = re.compile(r"(?<=/)0+(?=[0-9])")
 
 
 def strict_ip(text: str) -> Sequence[str]:
-    """Return the reasons why this is no address for a field of an old kind."""
+    """Return the errors in an IP address; leading zeros and IPv4-mapped IPv6 are refused."""
     plain = _without_zeros(text)
     if parse_ip(plain) is None:
         return (IP_TEXT,)
@@ -34,12 +34,12 @@ def strict_ip(text: str) -> Sequence[str]:
 
 
 def canonical_ip(text: str) -> Sequence[str]:
-    """Return the reasons why this is not the one form of an address."""
+    """Return the errors in an IP address that must be written in its canonical form."""
     return strict_ip(text) or _canonical(text, str(parse_ip(text)))
 
 
 def strict_cidr(text: str) -> Sequence[str]:
-    """Return the reasons why this is no range for a field of an old kind."""
+    """Return the errors in a CIDR; leading zeros, IPv4-mapped IPv6 and host bits are refused."""
     plain = _without_zeros(text)
     network, address = parse_cidr(plain), parse_ip(plain.rpartition("/")[0])
     if network is None:
@@ -54,7 +54,7 @@ def strict_cidr(text: str) -> Sequence[str]:
 
 
 def canonical_cidr(text: str) -> Sequence[str]:
-    """Return the reasons why this is not the one form of a range."""
+    """Return the errors in a CIDR that must be written in its canonical form."""
     return strict_cidr(text) or _canonical(text, str(parse_cidr(text)))
 
 

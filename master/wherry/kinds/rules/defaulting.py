@@ -66,7 +66,7 @@ class Defaults:
 
 
 NOTHING = Defaults()
-"""The table of a struct that is only made."""
+"""No defaults: for a struct that is only created if it is absent."""
 
 
 def drop_unused(new: Object, old: Object, *fields: str) -> None:

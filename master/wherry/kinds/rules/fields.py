@@ -14,12 +14,12 @@ from wherry.api.errors import Cause
 
 IMMUTABLE = "field is immutable"
 MAX_CAUSES: Final = 500
-"""Causes that one answer holds: more than anybody reads."""
+"""The most validation errors that one response lists."""
 _found: ContextVar[list[Cause] | None] = ContextVar("found", default=None)
 
 
 class _EnoughError(Exception):
-    """Ends the checks."""
+    """Stops validation once `MAX_CAUSES` errors are found."""
 
 
 def collect(*checks: Callable[[], list[Cause]]) -> list[Cause]:
@@ -60,7 +60,7 @@ def type_invalid(field: str, value: Any, detail: str) -> Cause:
 
 
 def invalid_whole(field: str, detail: str) -> Cause:
-    """Say that the field is not possible here, where its value is too much to be shown."""
+    """Report an invalid field without quoting its value, for values that are too large to show."""
     return _cause("FieldValueInvalid", _with("Invalid value", detail), field)
 
 
@@ -70,7 +70,7 @@ def duplicate(field: str, value: Any, detail: str = "") -> Cause:
 
 
 def unsupported(field: str, value: Any, allowed: Iterable[str]) -> Cause:
-    """Say which values there are: in the order given, for upstream lists some enums in its own."""
+    """Report an unsupported value, and list the `allowed` ones in the order given."""
     values = ", ".join(f'"{v}"' for v in allowed)
     message = f"Unsupported value: {_quote(value)}: supported values: {values}"
     return _cause("FieldValueNotSupported", message, field)

@@ -17,7 +17,8 @@ from wherry.kinds.rules import fields, names
 Object = dict[str, Any]
 
 _USUAL_ENDPOINT: Final = re.compile(r"(10|100|172|192)(\.(25[0-5]|(2[0-4]|1[0-9]|[1-9]|)[0-9])){3}")
-"""Valid without parsing, which would be half the cost of writing a thousand endpoints."""
+"""Matches common IPv4 endpoint addresses, which then need no parsing; that halves the cost of
+writing a thousand endpoints."""
 PROTOCOLS: Final = ("SCTP", "TCP", "UDP")
 PREEMPTION: Final = ("PreemptLowerPriority", "Never")
 NOT_NEGATIVE_TEXT: Final = "must be greater than or equal to 0"
@@ -34,7 +35,7 @@ _MAX_TOKEN_S: Final = 1 << 32
 _PATH = re.compile(r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+")
 _PERCENT = re.compile(r"[0-9]+%")
 _LONG: Final = 12
-"""Characters of a percentage: longer numbers are too large, and cost time to read."""
+"""The most characters of a percentage; a longer one is too large, and slow to parse."""
 _PERCENT_TEXT: Final = (
     "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or "
     "'93%', regex used for validation is '[0-9]+%')"
@@ -122,7 +123,7 @@ def check_int_or_percent(path: str, value: Any, most_percent: int | None = None)
 
 
 def is_zero(value: Any) -> bool:
-    """Tell whether a number or percentage that was checked is none at all."""
+    """Tell whether a validated number or percentage is 0 or "0%"."""
     return value == 0 or (isinstance(value, str) and value.strip("0") == "%")
 
 
@@ -241,7 +242,7 @@ def quantities(path: str, resources: Mapping[str, Any], wrong: list[Cause]) -> d
 
 
 def amount_of(text: Any) -> Fraction:
-    """Return a quantity's value; 0 for what is none (the schema has refused it before)."""
+    """Return a quantity's value, or 0 for an invalid one, which the schema has refused before."""
     try:
         return parse_quantity(str(text))
     except InvalidQuantityError:
@@ -277,7 +278,7 @@ def check_no_backsteps(path: str, text: str) -> list[Cause]:
 
 
 def check_file_name(path: str, text: str) -> list[Cause]:
-    """Check a file below a volume: as above, and not one of the names kept for the node's own."""
+    """Check a file's path in a volume: relative, without `..`, and not beginning with `..`."""
     wrong = check_descending(path, text)
     if text.startswith("..") and not text.startswith("../"):
         wrong.append(fields.invalid(path, text, "must not start with '..'"))

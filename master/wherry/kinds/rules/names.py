@@ -46,13 +46,13 @@ _HOST_NAME_TEXT = (
     "behavior; a DNS label is recommended"
 )
 _REMEMBERED = 2048
-"""Answers of a rule that are kept: most names of a request were seen a moment ago."""
+"""How many results each name rule caches: most names in a request were seen a moment ago."""
 _SHORT = 512
-"""Longer names are not kept: they would be kept by somebody who wants to fill the memory."""
+"""Longer names are not cached, so that a client cannot fill the memory with them."""
 MAX_ANNOTATIONS = 256 * 1024
 """Bytes of all annotations together."""
 _DOTS_TEXT = "must not contain dots"
-"""What is said instead of a name that is good but for its dots."""
+"""The error for a name that would be a valid DNS label without its dots."""
 _ENV_TEXT = (
     "a valid environment variable name must consist only of printable ASCII characters other "
     "than '='"
@@ -155,12 +155,12 @@ def dns1123_subdomain(name: str) -> Sequence[str]:
 
 
 def masked(prefix: str) -> str:
-    """Return what to ask a rule where a name is only begun: a dash at the end is none at the end."""
+    """Mask the trailing dash of a `generateName` prefix, so that it can be checked as a name."""
     return f"{prefix[:-2]}a" if len(prefix) > 1 and prefix.endswith("-") else prefix
 
 
 def path_segment(name: str) -> Sequence[str]:
-    """Whatever can stand in a URL path (RBAC names)."""
+    """Check a name that only has to be a valid URL path segment, as RBAC's names do."""
     wrong = [f"may not be '{name}'"] if name in (".", "..") else []
     return wrong + [f"may not contain '{c}'" for c in "/%" if c in name]
 
@@ -301,7 +301,7 @@ def validate_metadata(
 
 
 def _owners(owners: list[dict[str, Any]]) -> list[Cause]:
-    """Check owners. Upstream's paths have no index here."""
+    """Check `ownerReferences`; as in Kubernetes, error paths have no index."""
     path = "metadata.ownerReferences"
     wrong: list[Cause] = []
     first, several = "", False
@@ -353,12 +353,12 @@ def check_standard_finalizer(path: str, finalizer: str) -> list[Cause]:
 
 
 def check_finalizer(path: str, finalizer: str) -> list[Cause]:
-    """Check the name of one who is asked before an object goes."""
+    """Check a finalizer's name: it must be qualified, or one of Kubernetes' own."""
     return check(path, finalizer, qualified_name) + check_standard_finalizer(path, finalizer)
 
 
 def validate_metadata_update(new: dict[str, Any], old: dict[str, Any]) -> list[Cause]:
-    """Return what may not be changed and was; missing immutable fields were carried over before."""
+    """Refuse changes of immutable metadata, and new finalizers on an object being deleted."""
     wrong: list[Cause] = []
     if old.get("deletionTimestamp"):
         had = set(old.get("finalizers", ()))

@@ -68,7 +68,7 @@ def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[C
 
 
 def _is_ratcheted(cause: Cause) -> bool:
-    """Select the later rules, and annotations, which a pod may have got by its status."""
+    """Tell whether an update may keep this error, because a stored object may have it already."""
     if _LATER.search(f"{cause.field}: {cause.message}"):
         return True
     annotation = cause.field.startswith("metadata.annotations[")

@@ -35,7 +35,7 @@ from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT
 Object = dict[str, Any]
 Check = Callable[[str, Any], list[Cause]]
 _Seen = set[tuple[str, Any]]
-"""Fields of earlier entries of a list, and their values."""
+"""The fields and values of earlier list entries, by which `Unique` finds duplicates."""
 
 
 class Test:
@@ -70,18 +70,18 @@ class Few(Test):
 
 
 class Zero:
-    """Says what a field is where it is absent."""
+    """In a row of rules: the value to check if the field is absent."""
 
     def __init__(self, value: Any) -> None:
         self.value = value
 
 
 class Unique:
-    """Refuses a value that was there before."""
+    """In a row of rules: refuses a value that an earlier entry of the list has."""
 
 
 class _Absent:
-    """What a field that has to be there is where it is not."""
+    """Stands for a required field that is missing; it is false."""
 
     def __bool__(self) -> bool:
         return False
@@ -105,7 +105,7 @@ Part = Zero | Unique | Check
 Row = tuple[str, *tuple[Part, ...]]
 _Split = tuple[Sequence[str], Sequence[Part]]
 _Step = Callable[[str, Any, list[Cause], _Seen], None]
-"""Checks a struct, the paths of whose fields begin with the text."""
+"""A compiled check of one struct; its first argument is the prefix of the fields' paths."""
 
 
 class Rules:
@@ -129,7 +129,10 @@ class Rules:
 
 
 def _names(rows: Sequence[_Split]) -> frozenset[str]:
-    """Return the fields of which one has to be there for anything to be checked; or nothing."""
+    """Return the fields these rules need: if none is set, they can be skipped.
+
+    Empty: never skip.
+    """
     names_: set[str] = set()
     for (head, *below), parts in rows:
         name = head.removesuffix("?").removesuffix("[]")
@@ -159,13 +162,13 @@ _FIELDS: Final = "."
 
 
 def _begins(row: _Split) -> str:
-    """Return what rows have in common that are asked together."""
+    """Return the key by which consecutive rows of rules are grouped into one step."""
     head, *below = row[0]
     return head if below or not head or head.endswith("[]") else _FIELDS
 
 
 class _Field:
-    """One row: what the field is, whether it passes, and what is said if not."""
+    """One compiled row of rules: a field's name, a quick test, and the checks that report errors."""
 
     def __init__(self, name: str, parts: Sequence[Part]) -> None:
         checks = [part for part in parts if not isinstance(part, Zero)]
@@ -182,7 +185,7 @@ class _Field:
 
 
 def _all(tests: Sequence[Callable[[Any], Any]]) -> Callable[[Any], Any]:
-    """Return one test for all of them."""
+    """Combine tests into one that passes if all of them pass."""
     first, *others = tests
     if not others:
         return first
@@ -265,7 +268,7 @@ def _entries(name: str, rows: Sequence[_Split]) -> _Step:
 
 
 def under(path: str, *rows: Row) -> Sequence[Row]:
-    """Return rows of a struct as rows of the one that it stands in."""
+    """Prefix the field paths of rows with `path`, for use in the rules of the parent struct."""
     return [(f"{path}.{field}" if field else path, *parts) for field, *parts in rows]
 
 
@@ -273,12 +276,12 @@ def under(path: str, *rows: Row) -> Sequence[Row]:
 
 
 def name(rule: names.NameRule) -> Test:
-    """Hold a text to a rule of `names`."""
+    """Return a test that checks a string with a name rule such as `names.dns1123_label`."""
     return Test(lambda text: not rule(text), lambda path, text: names.check(path, text, rule))
 
 
 def one_of(*allowed: str) -> Test:
-    """Take some values only."""
+    """Return a test that accepts only the `allowed` values."""
     return Test(
         frozenset(allowed).__contains__,
         lambda path, value: [fields.unsupported(path, value, allowed)],
@@ -305,7 +308,7 @@ def short(most: int) -> Test:
 
 
 def alone(what: str) -> Test:
-    """Refuse `*` among others: it means all of them."""
+    """Return a test that refuses a list in which `*` stands beside other values."""
     detail = f"if '*' is present, must not specify other {what}"
     return _refusing(lambda values: "*" not in values or len(values) == 1, detail)
 

@@ -41,7 +41,8 @@ from wherry.kinds.schema.zeros import ZeroTable, get_zeros
 
 _MAX_UNKNOWN = 100
 _SCHEMA_OR = {f"{JSON_SCHEMA}OrArray": list, f"{JSON_SCHEMA}OrBool": bool}
-"""Types of CustomResourceDefinitions that hold a schema, or else this."""
+"""The types of CustomResourceDefinitions that hold either a schema or a value of this Python
+type."""
 _EMPTY_STRUCT = f"{EXTENSIONS}CustomResourceSubresourceStatus"
 _CORE = "io.k8s.api.core.v1."
 _RESOURCE_LIST = f"{_CORE}ResourceList"
@@ -189,7 +190,7 @@ def _struct(  # every value of every write passes here: no calls to spare
 
 
 def _schema_or(other: type, schema: Check) -> Check:
-    """Check a schema or a value of the other type. Where that is a list, Go ignores all else."""
+    """Return a check for a field that holds a schema, or else a list or a boolean."""
 
     def check(value: Any, path: Path, report: Report) -> Any:
         if type(value) is dict:
@@ -316,7 +317,10 @@ class Schema:
 
     @classmethod
     def load(cls) -> "Schema":
-        """Load checks that leave zero values and small amounts as they are: a static pod's uid is a hash of the result."""
+        """Load a schema that does not normalise zero values or round amounts.
+
+        A static pod's uid is a hash of the checked manifest, and must stay the same.
+        """
         return cls(Definitions.load())
 
     def knows(self, kind: Kind | GVK) -> bool:

@@ -16,7 +16,7 @@ import orjson
 from wherry.api.kinds import Kind
 
 GVK = tuple[str, str, str]
-"""(group, version, kind): how a body that belongs to no row of the catalogue is addressed."""
+"""Group, version and kind; names a type that need not have a row in the catalogue."""
 
 QUANTITY = "io.k8s.apimachinery.pkg.api.resource.Quantity"
 INT_OR_STRING = "io.k8s.apimachinery.pkg.util.intstr.IntOrString"
@@ -34,7 +34,7 @@ GVK_KEY = "x-kubernetes-group-version-kind"
 
 
 def gvk_of(kind: Kind | GVK) -> GVK:
-    """Return the address of a `Kind`, or the address itself."""
+    """Return group, version and kind of a `Kind`; such a tuple is returned as it is."""
     return (kind.group, kind.version, kind.kind) if isinstance(kind, Kind) else kind
 
 

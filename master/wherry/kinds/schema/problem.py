@@ -23,7 +23,7 @@ class Problem(NamedTuple):
 
 
 class MapKey(str):
-    """A step of a path into a map; unlike a field's name it is not part of a Go field path."""
+    """A map's key in a field path; Go's messages leave it out, unlike a field's name."""
 
     __slots__ = ()
 

@@ -15,7 +15,7 @@ from wherry.kinds.schema.definitions import Definitions
 
 
 def describe(definitions: Definitions) -> dict[str, dict[str, Any]]:
-    """Return the definitions with descriptions; the plain ones where there are none to have."""
+    """Return the definitions with descriptions for `kubectl explain`, where those are installed."""
     source = _read(definitions.version)
     return {
         name: _described(definition, source.get(name, {}))

@@ -117,7 +117,7 @@ def micro_time(text: str) -> str | None:
 
 
 def _written(moment: datetime, precision: str) -> str | None:
-    """Go's zero time is null; `strftime` would write the second after it as `1-01-01`."""
+    """Format a time as RFC 3339; return None for Go's zero time, which is written as null."""
     if moment == datetime.min.replace(tzinfo=UTC):
         return None
     return moment.isoformat(timespec=precision).replace("+00:00", "Z")
@@ -159,7 +159,7 @@ def _time_error(text: str, layout: str) -> str:
 
 
 def base64(text: str) -> str:
-    """Return the text itself, without the line breaks that Go's decoder skips."""
+    """Validate base64, and return it without the line breaks that Go's decoder skips."""
     try:
         binascii.a2b_base64(text, strict_mode=True)
     except (binascii.Error, ValueError):

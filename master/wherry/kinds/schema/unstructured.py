@@ -9,7 +9,7 @@ from typing import Any
 
 _SCALARS = frozenset({"string", "bool", "int32", "int64", "float64"})
 _CONVERTIBLE = frozenset({("int64", "string"), ("float64", "int32"), ("float64", "int64")})
-"""Steps that Go's language would take and the converter does not."""
+"""Pairs of types that Go could convert but its unstructured converter refuses."""
 
 
 def refusal(value: Any, go_type: str) -> str:

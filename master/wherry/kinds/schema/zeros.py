@@ -22,12 +22,12 @@ _TOLD_APART = {"io.k8s.api.autoscaling.v2.HPAScalingRules": {"policies"}}
 
 
 class Zeros(NamedTuple):
-    """The fields of one struct."""
+    """How Go serializes the zero values of one struct's fields."""
 
     omitted: frozenset[str] = frozenset()
-    """Left out where they are "", 0, false, [] or {}."""
+    """The `omitempty` fields, which are left out if they are "", 0, false, [] or {}."""
     written: tuple[str, ...] = ()
-    """Held by value, so never absent."""
+    """The fields that Go holds by value and always writes."""
 
 
 class ZeroTable:
@@ -38,7 +38,7 @@ class ZeroTable:
         self._lines: Mapping[str, str] = {name: words for name, _, words in lines}
 
     def of(self, name: str) -> Zeros:
-        """Return those of a definition. One that is not from Go keeps what it is given."""
+        """Return the `Zeros` of a definition; they are empty for a type that is not from Go."""
         words = self._lines.get(name.removeprefix("io.k8s."), "").split()
         return Zeros(
             frozenset(word[:-1] for word in words if word[-1] == "?").difference(

@@ -30,7 +30,8 @@ _COMPARISONS: Final = [
     for operator in ("<", "<=", ">", ">=")
     for left, right in permutations(("int", "uint", "double"), 2)
 ]
-"""The engine evaluates `1 < 1.5`, but does not declare it."""
+"""Signatures of mixed comparisons such as `1 < 1.5`, which the engine evaluates but does not
+declare."""
 
 
 def _by_name(signatures: Iterable[str]) -> dict[str, list[Overload]]:
@@ -41,16 +42,16 @@ def _by_name(signatures: Iterable[str]) -> dict[str, list[Overload]]:
 
 
 FUNCTIONS: Final = _by_name(_TABLE)
-"""Those that are implemented in Python."""
+"""The overloads of the CEL functions that are implemented in Python, by function name."""
 SHARED: Final = frozenset({"indexOf", "lastIndexOf", "string"})
-"""The engine has these for scalars."""
+"""Functions that the engine has for scalars, and to which this library adds overloads."""
 IN_CEL: Final = {
     # Python cannot receive optionals.
     **dict.fromkeys(("optional.unwrap", "unwrapOpt"), "__0.map(x, x.hasValue(), x.value())"),
     # Nor a string that is not UTF-8, which `%s` makes of bytes.
     "format": "string(bytes(NATIVE))",
 }
-"""Those that are written in CEL, as templates for `rewrite.py`."""
+"""The functions that are written in CEL itself, as templates for `rewrite.py`."""
 AS_IN_GO: Final = {
     ("getMilliseconds", "duration"): "__0.getSeconds() * 1000 + NATIVE",
     ("string", "timestamp"): "__call('@trimFraction', [NATIVE])",
@@ -61,7 +62,8 @@ AS_IN_GO: Final = {
 TYPE_NAMES: Final = {"net.IP": "IP", "net.CIDR": "CIDR"}
 """The opaque types that an expression can name. At run time such a type is its name."""
 EMPTY_SUM: Final = {"duration": "duration('0s')", "double": "0.0", "uint": "0u"}
-"""By the type of the elements, which Python does not see in an empty list."""
+"""The result of `sum()` on an empty list, by element type, which Python cannot see in such a
+list."""
 DECLARED: Final = {name: each for name, each in FUNCTIONS.items() if "@" not in name} | _by_name(
     (*_COMPARISONS, "optional.unwrap([?T]) [T]", "<[?T]>.unwrapOpt() [T]")
 )

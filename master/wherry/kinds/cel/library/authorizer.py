@@ -14,7 +14,7 @@ class Check:
 
     decide: Callable[["Check", str], tuple[bool, str]]
     account: tuple[str, str] | None = None
-    """Namespace and name of a ServiceAccount; None: the user of the request."""
+    """Namespace and name of the ServiceAccount to authorize; None for the user of the request."""
     path: str = ""
     group: str = ""
     resource: str = ""

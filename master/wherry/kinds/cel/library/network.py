@@ -46,7 +46,7 @@ def _is_link_local_multicast(address: _Address) -> bool:
 
 
 def _is_global_unicast(address: _Address) -> bool:
-    """As in Go: private addresses are, too."""
+    """Mirror Go's `IsGlobalUnicast`, which is also true for private addresses."""
     local = address.is_unspecified or address.is_loopback or address.is_link_local
     return not (local or address.is_multicast or str(address) == "255.255.255.255")
 
