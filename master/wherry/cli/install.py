@@ -72,6 +72,11 @@ from wherry.system.text import read_text
     help="A registry to use instead of all others, by HTTP unless it begins with https://.",
 )
 @click.option(
+    "--daily-backup",
+    metavar="DIR",
+    help="On a master: save it to DIR now and every night, by a systemd timer; '' ends that.",
+)
+@click.option(
     "--firewall/--no-firewall",
     default=None,
     help="Add the cluster's rules to an active ufw or firewalld.  [default: as before, or yes]",
@@ -108,6 +113,7 @@ def command(
     keep_nodes: bool,
     force: bool,
     registry_mirror: str | None,
+    daily_backup: str | None,
     firewall: bool | None,
     ignore_check: tuple[str, ...],
     timeout_s: float,
@@ -131,11 +137,13 @@ def command(
     given = given if recovery is None else _for_recovery(given)
     if registry_mirror:
         texts.mirror(registry_mirror)
+    daily_backup = daily_backup and _directory(daily_backup)
     clock = SystemClock()
 
     def examine(given: Settings, *, joining: bool) -> tuple[Wanted, Facts]:
         wanted = up_settings.wanted(given, joining=joining)
         wanted = replace(wanted, mirror=registry_mirror, firewall=firewall, snapshot=snapshot)
+        wanted = replace(wanted, daily_backup=daily_backup)
         return wanted, observe(wanted, clock.now())
 
     with as_root("install"):
@@ -151,6 +159,10 @@ def command(
                 performer.perform(recovered.restic_steps(wanted, facts))
                 recovered.restore_master(recovery, wanted, facts, given, click.echo, force=force)
             performer.perform(recovered.settings_steps(wanted.data_dir))
+            wanted, facts = examine(given, joining=False)
+            _check(wanted, facts, ignore_check, said)
+        elif not dry_run and (restored := recovered.runtime_steps(wanted, facts)):
+            performer.perform(restored)
             wanted, facts = examine(given, joining=False)
             _check(wanted, facts, ignore_check, said)
         if server is not None:
@@ -171,6 +183,12 @@ def command(
             )
             (wanted.data_dir / recovered.UNFINISHED).unlink()
     click.echo("\n".join(_greeting(wanted)))
+
+
+def _directory(text: str) -> str:
+    if not os.path.isdir(text):  # noqa: PTH112  # never raises
+        raise ConfigError(f"--daily-backup {text}: there is no such directory; make or mount it")
+    return str(Path(text).absolute())
 
 
 def _roll_back() -> NoReturn:

@@ -1,26 +1,36 @@
 """`wherry uninstall`: take away what `wherry install` has made."""
 
+import asyncio
 from pathlib import Path
 
 import click
 
 from wherry.cli import up_settings
 from wherry.client.clock import SystemClock
-from wherry.machine.install import paths, provisioned, steps
+from wherry.machine.install import daily_backup, paths, provisioned, steps
 from wherry.machine.install.commands import as_root
 from wherry.machine.install.observe import observe_installed, read, read_record
 from wherry.machine.install.perform import Performer
 from wherry.machine.install.plan import first_record
 from wherry.machine.install.removal import plan_removal
+from wherry.machine.masters.leave import leave, set_store_aside
 
 
 @click.command("uninstall")
 @click.option(
     "--purge", is_flag=True, help="Also remove volumes, store, keys, images and settings."
 )
+@click.option(
+    "--keep-member",
+    is_flag=True,
+    help="On one of several masters: stay a member of the store, which then counts it as down.",
+)
 @click.option("--dry-run", is_flag=True, help="List every change, and make none.")
-def command(purge: bool, dry_run: bool) -> None:
-    """End this machine's pods, and remove their mounts, network and cgroups, and Wherry's units."""
+def command(purge: bool, keep_member: bool, dry_run: bool) -> None:
+    """End this machine's pods, and remove their mounts, network and cgroups, and Wherry's units.
+
+    One of several masters first leaves the store; if it cannot, nothing is changed.
+    """
     with as_root("uninstall"):
         record, first = read_record(), list[steps.Step]()
         if record is None and provisioned.unit_flags(read(paths.UNIT)) is not None:
@@ -33,9 +43,16 @@ def command(purge: bool, dry_run: bool) -> None:
         if record is None:
             click.echo(f"Wherry is not installed here: there is no {paths.RECORD}")
             return
-        installed = observe_installed(Path(record.data_dir))
-        planned = [*first, *plan_removal(record, installed, purge=purge)]
+        data = Path(record.data_dir)
+        performer = Performer(record, click.echo, SystemClock())
+        left = not keep_member and asyncio.run(leave(data, click.echo, dry_run=dry_run))
+        if left and not dry_run:
+            performer.perform([steps.Stop(paths.SERVICE)])
+            click.echo(f"move the store to {set_store_aside(data)}")
+        installed = observe_installed(data)
+        planned = [*first, *daily_backup.stop(record, installed)]
+        planned += plan_removal(record, installed, purge=purge)
         if dry_run:
             click.echo("\n".join([*map(steps.describe, planned), "--dry-run: nothing was changed"]))
         else:
-            Performer(record, click.echo, SystemClock()).perform(planned)
+            performer.perform(planned)

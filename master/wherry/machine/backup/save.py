@@ -10,6 +10,7 @@ from random import SystemRandom
 from typing import Final
 
 from wherry.api.errors import ConfigError, UnavailableError
+from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import LOG, SNAPSHOT, write_archive
 from wherry.machine.backup.contents import UNFINISHED, Contents
 from wherry.machine.backup.files import Collection
@@ -88,6 +89,9 @@ def _collect(file: Path, directory: Path, include: Sequence[Path], warn: Warn) -
     found = Collection(directory, known_start(directory))
     for path in include:
         found.add(path.resolve(), ", which --include names")
+    for path in runtime_settings.to_save(found.flags):
+        found.add(path, ", which holds settings of containerd")
+        del found.named[str(path)]  # no restore points the agent's flag at the copy
     _check_keys(directory, found.files, warn)
     if file in {Path(directory, name).resolve() for name in (*found.files, *found.named)}:
         raise ConfigError(f"{file} is one of the files to save: choose another name")

@@ -22,7 +22,7 @@ class Wanted:
         ranges: Those of pods and Services; empty until a joining machine has learned them.
         listeners: (name, address, port) of all TCP ports.
         overlay: Wherry's own pod network is used.
-        mirror: None leaves it as it is, "" removes it.
+        mirror, daily_backup: None leaves it as it is, "" removes it.
         firewall: None leaves the choice as it was.
         snapshot: An upgrade saves the store first.
         dns: The arguments of the node's DNS; empty if it runs none.
@@ -41,6 +41,7 @@ class Wanted:
     addons: tuple[str, ...] = ()
     addon_ports: tuple[int, ...] = ()
     mirror: str | None = None
+    daily_backup: str | None = None
     firewall: bool | None = None
     snapshot: bool = True
     dns: tuple[str, ...] = ()

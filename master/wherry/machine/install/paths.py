@@ -23,6 +23,8 @@ SERVICE: Final = "wherry"
 RUNTIME_SERVICE: Final = "wherry-containerd"
 UNIT: Final = Path(f"/etc/systemd/system/{SERVICE}.service")
 RUNTIME_UNIT: Final = UNIT.with_stem(RUNTIME_SERVICE)
+BACKUP_UNIT: Final = UNIT.with_stem("wherry-backup")
+BACKUP_TIMER: Final = BACKUP_UNIT.with_suffix(".timer")
 MODULES: Final = Path("/etc/modules-load.d/wherry.conf")
 OLD_SYSCTL: Final = Path("/etc/sysctl.d/90-wherry.conf")
 """Written by the provisioning scripts of earlier releases."""
@@ -54,7 +56,7 @@ DIRECTORIES: Final = (
 """Directories that other programs may have too, inner ones first."""
 FILES: Final = (
     *(SETTINGS, CONTAINERD_CONFIG, MIRROR, LAUNCHER, COMMAND),
-    *(UNIT, RUNTIME_UNIT, MODULES, OLD_SYSCTL),
+    *(UNIT, RUNTIME_UNIT, BACKUP_UNIT, BACKUP_TIMER, MODULES, OLD_SYSCTL),
 )
 
 SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -13,7 +13,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.machine.install import drop_ins, firewall, packages, paths, provisioned, texts, upgrade
+from wherry.machine.install import (
+    daily_backup,
+    drop_ins,
+    firewall,
+    packages,
+    paths,
+    provisioned,
+    texts,
+    upgrade,
+)
 from wherry.machine.install.facts import Facts, Installed, Wanted
 from wherry.machine.install.record import Node, Record, digest
 from wherry.machine.install.steps import (
@@ -70,8 +79,10 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
         steps.append(RememberPrevious(str(replaced)))
     if wanted.settings is not None:
         steps.append(Write(paths.SETTINGS, wanted.settings, 0o600))
-    for path, text, mode in _files(wanted, facts):
+    for path, text, mode in (*_files(wanted, facts), *daily_backup.files(record)):
         steps += _write(Write(path, text, mode), installed, record)
+    if wanted.daily_backup == "":
+        steps += daily_backup.remove(record, installed)
     steps += _unused_drop_ins(wanted, facts, record)
     steps += _mirror(wanted, installed, record)
     if wanted.node and facts.knows_modules:
@@ -84,6 +95,7 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
     if wanted.own_runtime:
         steps.append(Restart(paths.RUNTIME_SERVICE, texts.runtime_command(_containerd(facts))))
     steps += [_START, _wait(wanted, facts, record, replaced, steps)]
+    steps += daily_backup.start(wanted, record, installed)
     kept = (software.directory, replaced or Path(record.previous))
     return steps + [Remove(old) for old in installed.environments if old not in kept]
 
@@ -131,6 +143,8 @@ def _record(wanted: Wanted, facts: Facts) -> Record:
     record = installed.record or first_record(installed, wanted.data_dir, wanted.node)
     if installed.record is None or installed.record.node is None:
         record = replace(record, nftables=facts.nftables, forwarded=facts.forwards)
+    if wanted.daily_backup is not None:
+        record = replace(record, daily_backup=wanted.daily_backup)
     new = () if wanted.data_dir in installed.present else (str(wanted.data_dir),)
     return replace(
         record,

@@ -36,6 +36,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
         unfinished: Those whose installation was begun and may have left a service enabled.
         firewall: The rules that Wherry has added.
         manages_firewall: False after `--no-firewall`.
+        daily_backup: The directory of `--daily-backup`; "" if there is none.
         nftables: The tables and chains that existed before.
         forwarded: `net.ipv4.ip_forward` was on before.
     """
@@ -49,6 +50,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     unfinished: tuple[str, ...] = ()
     firewall: tuple[Rule, ...] = ()
     manages_firewall: bool = True
+    daily_backup: str = ""
     nftables: tuple[str, ...] = ()
     forwarded: bool = True
 

@@ -9,9 +9,9 @@ from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
 
 MODULES: Final = ("overlay", "br_netfilter", "vxlan")
-_HEAD: Final = "# Written by 'wherry install', which leaves this file alone once you change it.\n"
+HEAD: Final = "# Written by 'wherry install', which leaves this file alone once you change it.\n"
 CONTAINERD_HEAD: Final = (
-    f"{_HEAD}# To keep its updates, put your settings into {paths.DROP_INS}/*.toml.\n"
+    f"{HEAD}# To keep its updates, put your settings into {paths.DROP_INS}/*.toml.\n"
 )
 UP: Final = (str(paths.LAUNCHER), "up", "--config", str(paths.SETTINGS))
 
@@ -31,13 +31,13 @@ def unit(endpoint: str | None, data_dir: Path) -> str:
     services = {paths.OWN_ENDPOINT: paths.RUNTIME_SERVICE, paths.MACHINE_ENDPOINT: "containerd"}
     runtime = f" {services[endpoint]}.service" if endpoint in services else ""
     return f"""\
-{_HEAD}[Unit]
+{HEAD}[Unit]
 Description=Wherry
 Wants=network-online.target{runtime}
 After=network-online.target{runtime}
 # Docker makes FORWARD drop by default only if it finds IP forwarding off, and Wherry turns it on.
 After=docker.service ufw.service firewalld.service
-RequiresMountsFor={_quoted(data_dir)}
+RequiresMountsFor={quoted(data_dir)}
 
 [Service]
 ExecStart={" ".join(UP)}
@@ -63,10 +63,10 @@ def runtime_command(containerd: str) -> tuple[str, ...]:
 def runtime_unit(containerd: str, data_dir: Path) -> str:
     """Return the unit of Wherry's containerd."""
     return f"""\
-{_HEAD}[Unit]
+{HEAD}[Unit]
 Description=Wherry's containerd
 After=network.target
-RequiresMountsFor={_quoted(data_dir)}
+RequiresMountsFor={quoted(data_dir)}
 
 [Service]
 Type=notify
@@ -132,13 +132,13 @@ def mirror(registry: str) -> str:
     if not re.fullmatch(r"(https?://)?([A-Za-z0-9._-]+|\[[0-9a-fA-F:]+\])(:[0-9]+)?/?", registry):
         raise ConfigError(f"--registry-mirror {registry!r}: expected HOST:PORT or https://HOST")
     url = _toml(registry if "://" in registry else f"http://{registry}")
-    return f'{_HEAD}server = {url}\n[host.{url}]\n  capabilities = ["pull", "resolve"]\n'
+    return f'{HEAD}server = {url}\n[host.{url}]\n  capabilities = ["pull", "resolve"]\n'
 
 
 def _toml(text: str | Path) -> str:
     return json.dumps(str(text), ensure_ascii=False)
 
 
-def _quoted(path: Path) -> str:
+def quoted(path: Path) -> str:
     """Quote a path for a unit, where % begins a specifier."""
     return _toml(path).replace("%", "%%")

@@ -17,7 +17,7 @@ from wherry.addons.backup.restic import Restic, ResticError
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
 from wherry.machine import machine_file
-from wherry.machine.backup import contents
+from wherry.machine.backup import contents, runtime_settings
 from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.restore import restore
 from wherry.machine.install import paths, steps
@@ -49,11 +49,15 @@ def needs_store(recovery: Recovery, directory: Path) -> bool:
 
 def restic_steps(wanted: Wanted, facts: Facts) -> list[steps.Step]:
     """Return the steps before the archive can be fetched; the record has no node yet."""
-    record = facts.installed.record or first_record(facts.installed, wanted.data_dir, None)
-    found: list[steps.Step] = [steps.Remember(replace(record, data_dir=str(wanted.data_dir)))]
+    found: list[steps.Step] = [_remember(wanted, facts)]
     if "restic" not in facts.programs and facts.manager:
         found.append(steps.InstallPackages(facts.manager, ("restic",)))
     return found
+
+
+def _remember(wanted: Wanted, facts: Facts) -> steps.Remember:
+    record = facts.installed.record or first_record(facts.installed, wanted.data_dir, None)
+    return steps.Remember(replace(record, data_dir=str(wanted.data_dir)))
 
 
 async def snapshots(data: dict[str, bytes]) -> list[Snapshot]:
@@ -124,19 +128,19 @@ def restore_master(
             say(note)
 
 
+def runtime_steps(wanted: Wanted, facts: Facts) -> list[steps.Step]:
+    """Return the steps that give containerd its saved settings after a `wherry restore`."""
+    found = runtime_settings.put_back(wanted.data_dir)
+    return [_remember(wanted, facts), *found] if found else []
+
+
 def settings_steps(directory: Path) -> list[steps.Step]:
     """Return the steps that put the saved settings where an installation has them.
 
-    The registry's go where containerd reads them. The flags go from `last-start.json` to
-    `config.yaml`; from `machine.yaml`, one that the owner removes would come back.
+    The flags go from `last-start.json` to `config.yaml`; from `machine.yaml`, one that the owner
+    removes would come back.
     """
-    saved = directory / f"{contents.OUTSIDE}{paths.CERTS}"
-    places = {paths.CERTS / path.relative_to(saved): path for path in sorted(saved.rglob("*"))}
-    found: list[steps.Step] = [
-        steps.Write(place, read(path), 0o600)
-        for place, path in places.items()
-        if path.is_file() and not place.exists()
-    ]
+    found = runtime_settings.put_back(directory)
     defaults = directory / machine_file.FILE_NAME
     if defaults.exists() and (directory / contents.LAST_START).exists():
         found.append(steps.Remove(defaults))

@@ -4,18 +4,12 @@ import asyncio
 import shutil
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.machine.backup.last_backup import LastBackup, write_last_backup
 from wherry.machine.backup.save import check_master, write_backup
-from wherry.machine.install import paths
-from wherry.machine.last_start import known_start
 from wherry.machine.recovery.file import ARCHIVE
-
-_RUNTIME_SETTINGS: Final = (paths.CERTS, paths.CONTAINERD_CONFIG, paths.DROP_INS)
-"""Without its registry mirror, a restored cluster may be unable to start any pod."""
 
 
 async def archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitable[str]]) -> None:
@@ -30,11 +24,9 @@ async def archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitabl
     if file.parent.is_symlink():
         raise ConfigError(f"{file.parent} is a link, but each backup empties it: remove the link")
     lacks: list[str] = []
-    installed = known_start(directory).flags.get("runtime-endpoint") == paths.OWN_ENDPOINT
-    include = [path for path in _RUNTIME_SETTINGS if installed and path.exists()]
     try:
         file.parent.mkdir(mode=0o700, exist_ok=True)
-        await asyncio.to_thread(write_backup, file, directory, include, now_s, lacks.append)
+        await asyncio.to_thread(write_backup, file, directory, (), now_s, lacks.append)
         where = await send(file)
     except OSError as error:
         raise ConfigError(f"cannot write {file}: {error.strerror}") from error

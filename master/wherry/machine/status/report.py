@@ -31,6 +31,8 @@ _LITTLE_FREE_BYTES: Final = 256 << 20
 _CERTIFICATE_WARNING_S: Final = 21 * _DAY_S  # a master renews 30 days before the end
 _CERTIFICATE_WARNING: Final = 0.08  # of its life; a node renews while more than a tenth is left
 _CA_WARNING_S: Final = 90 * _DAY_S
+_DAILY_LATE_S: Final = 26 * 3600
+"""A day, the hour that the end of summer time adds to it, and one for the backup itself."""
 _UNSAVED_S: Final = 7 * _DAY_S
 _OWN_TOPICS: Final = ("disk", "quota", "clock")
 
@@ -58,6 +60,21 @@ class Saved:
 
     file: str
     at_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DailyBackup:
+    """The timer of `wherry install --daily-backup`.
+
+    Attributes:
+        since_s: When it was installed.
+        scheduled: It is active.
+        failure: Why its last run has failed; "" if it has not.
+    """
+
+    since_s: float
+    scheduled: bool = True
+    failure: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,13 +129,14 @@ class Facts:
     api_address: Endpoint | None = None
     api_servers: Sequence[Endpoint] = ()
     backup: Saved | None = None
+    daily_backup: DailyBackup | None = None
     snapshot: Saved | None = None
     snapshot_interval_s: float = 0
 
 
 def judge(facts: Facts) -> list[Row]:
     """Return the rows of the report."""
-    topics = (_processes, _disk, _quota, _clock, _certificates, _masters, _backups)
+    topics = (_processes, _disk, _quota, _clock, _certificates, _masters, _backups, _daily)
     rows = [row for topic in topics for row in topic(facts)]
     return [*rows, *_problems(facts, {row.topic for row in rows if row.level})]
 
@@ -389,3 +407,20 @@ def _backups(facts: Facts) -> Iterator[Row]:
             "and see logs/store.log"
         )
     yield Row("last snapshot", Level.WARNING if late else Level.OK, text)
+
+
+def _daily(facts: Facts) -> Iterator[Row]:
+    if (daily := facts.daily_backup) is None:
+        return
+    saved_s = facts.backup.at_s if facts.backup and facts.backup.at_s <= facts.now_s else None
+    age_s = facts.now_s - (daily.since_s if saved_s is None else saved_s)
+    again = "see 'journalctl -u wherry-backup', and run 'sudo systemctl start wherry-backup'"
+    if daily.failure:
+        yield Row("daily backup", Level.WARNING, f"has failed ({daily.failure}): {again}")
+    elif not daily.scheduled:
+        text = "wherry-backup.timer is stopped: run 'sudo systemctl start wherry-backup.timer'"
+        yield Row("daily backup", Level.WARNING, text)
+    elif age_s > _DAILY_LATE_S:
+        yield Row("daily backup", Level.WARNING, f"nothing was saved for {_span(age_s)}: {again}")
+    else:
+        yield Row("daily backup", Level.OK, "wherry-backup.timer is active")

@@ -1,0 +1,83 @@
+"""The systemd timer of `wherry install --daily-backup DIR`, which runs `wherry backup`. Pure."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.install import paths
+from wherry.machine.install.facts import Installed, Wanted
+from wherry.machine.install.record import Record
+from wherry.machine.install.steps import Remove, Run, Step, Stop
+from wherry.machine.install.texts import HEAD, quoted
+
+SERVICE: Final = paths.BACKUP_UNIT.name
+TIMER: Final = paths.BACKUP_TIMER.name
+_UNITS: Final = (paths.BACKUP_TIMER, paths.BACKUP_UNIT)
+_TIMER_TEXT: Final = f"""\
+{HEAD}[Unit]
+Description=Wherry's daily backup
+
+[Timer]
+OnCalendar=03:30
+# For a machine that was off at that time. Persistent= would run it while the store starts.
+OnBootSec=15min
+
+[Install]
+WantedBy=timers.target
+"""
+
+
+def files(record: Record) -> Iterator[tuple[Path, str, int]]:
+    """Yield the units: one file a weekday, named by the host, so that masters can share DIR."""
+    if not record.daily_backup:
+        return
+    script = 'exec "$$0" backup --data-dir "$$1" "$$2/%H-$$(date +%%a).tar"'
+    places = [quoted(Path(each)) for each in (record.data_dir, record.daily_backup)]
+    arguments = " ".join(places).replace("$", "$$")
+    service = f"""\
+{HEAD}[Unit]
+Description=Wherry's daily backup
+After={paths.SERVICE}.service
+RequiresMountsFor={" ".join(places)}
+
+[Service]
+Type=oneshot
+Environment=LC_ALL=C.UTF-8
+ExecStart=/bin/sh -c '{script}' {paths.LAUNCHER} {arguments}
+SyslogIdentifier={paths.BACKUP_UNIT.stem}
+TimeoutStartSec=6h
+"""
+    yield paths.BACKUP_UNIT, service, 0o644
+    yield paths.BACKUP_TIMER, _TIMER_TEXT, 0o644
+
+
+def start(wanted: Wanted, record: Record, installed: Installed) -> Iterator[Step]:
+    """Yield the steps once the cluster is ready; a first backup shows that the flag works.
+
+    Raises:
+        ConfigError: the flag is given on a machine that cannot follow it.
+    """
+    if wanted.daily_backup and not wanted.master:
+        raise ConfigError("--daily-backup is a flag of the masters: a node has no store to save")
+    if wanted.daily_backup and not installed.systemd:
+        raise ConfigError("--daily-backup needs systemd: have cron run 'wherry backup FILE'")
+    if record.daily_backup:
+        yield Run(("systemctl", "enable", "--quiet", "--now", TIMER))
+    if wanted.daily_backup:
+        yield Run(("systemctl", "start", SERVICE))
+
+
+def stop(record: Record, installed: Installed) -> Iterator[Step]:
+    """Yield the steps that end the timer, if Wherry has made one; the saved files stay."""
+    for path in _UNITS:
+        if path in installed.files and str(path) in record.files:
+            yield Stop(path.name)
+
+
+def remove(record: Record, installed: Installed) -> Iterator[Step]:
+    """Yield the steps of `--daily-backup ''`; a unit that the owner has changed stays."""
+    yield from stop(record, installed)
+    yield from (
+        Remove(path) for path in _UNITS if record.wrote(path, installed.files.get(path, ""))
+    )

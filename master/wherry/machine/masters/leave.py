@@ -1,0 +1,97 @@
+"""Takes this master out of the store's members, before `wherry uninstall` stops it.
+
+A voter counts for the majority whether it runs or not: the second of two masters that just went
+away would stop the first. The other masters are asked too, so the machine's own store may be
+stopped, or may have been removed by a run that was killed.
+"""
+
+import itertools
+from collections.abc import Callable
+from pathlib import Path
+from random import SystemRandom
+from typing import Final
+
+from wherry.api.errors import ConfigError, UnavailableError
+from wherry.machine.last_start import known_start
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.plan import at
+from wherry.pki.tls import client_context
+from wherry.process.files import sync_directory
+from wherry.store.members.membership import NOT_FOUND, MemberError, MemberInfo, RemoveMember
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.pin import ClusterPin, pin_file, read_pin
+from wherry.store.tools.old_cluster import master_certificate
+
+AGREE_S: Final = 15.0
+_HELP: Final = (
+    "nothing was uninstalled. Start the masters that are down ('wherry status' names them), or "
+    "give --keep-member: the others then go on counting this one, until 'wherry store member "
+    "remove' on one of them"
+)
+
+
+async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -> bool:
+    """Remove the member of this data directory; tell whether the cluster goes on without it.
+
+    Raises:
+        ConfigError: no majority answers, or the remaining masters would have none.
+    """
+    cluster, name = read_masters(directory), known_start(directory).flags.get("name")
+    others = [master for master in cluster.masters if master.name != name]
+    socket = directory / "store.sock"
+    if not (directory / "store").is_dir() or not (others or socket.exists()):
+        return False
+    endpoints = [at(master.address, cluster.ports["store-rpc"]) for master in others]
+    tls = client_context(master_certificate(directory)) if others else None
+    client = StoreClient(
+        [f"unix://{socket}", *endpoints],
+        Sockets(client_tls=tls),
+        SystemRandom(),
+        timeout_s=AGREE_S,
+        pin=ClusterPin(read_pin(pin_file(socket))),
+    )
+    try:
+        members = await client.members()
+        own = next((member for member in members if member.name == name), None)
+        if own is None:
+            return bool(others)
+        if all(member.learner for member in members if member != own):
+            return False
+        say(f"remove master {name} from the members of the store")
+        if not dry_run:
+            await _remove(client, own)
+    except UnavailableError as error:
+        if not others:  # a lone master that was killed has left its socket
+            return False
+        raise ConfigError(
+            f"{name} is one of {len(others) + 1} masters, and no majority of them answers, so it "
+            f"cannot leave the store; {_HELP}"
+        ) from error
+    finally:
+        await client.close()
+    return True
+
+
+async def _remove(client: StoreClient, own: MemberInfo) -> None:
+    answer = await client.change_members(RemoveMember(own.id))
+    if isinstance(answer, MemberError) and answer != NOT_FOUND:  # a repeated request finds none
+        raise ConfigError(
+            f"the other masters would have no majority without {own.name} ({answer.message}); "
+            f"{_HELP}"
+        )
+
+
+def set_store_aside(directory: Path) -> Path:
+    """Move a removed member's store away, so that the next start joins the others as a new one."""
+    names = (directory / f"store.before-rejoin-{number}" for number in itertools.count(1))
+    aside = next(name for name in names if not name.exists())
+    try:
+        (directory / "store").rename(aside)
+        sync_directory(directory)
+    except OSError as error:
+        raise ConfigError(
+            f"this master has left the store, but {directory / 'store'} cannot be moved aside "
+            f"({error.strerror}): empty it, and run the command again with --keep-member"
+        ) from error
+    return aside

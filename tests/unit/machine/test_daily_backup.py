@@ -1,0 +1,101 @@
+"""The timer of `wherry install --daily-backup`, and containerd's settings in a backup."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from wherry.api.errors import ConfigError
+from wherry.cli import install
+from wherry.machine import lock
+from wherry.machine.backup.runtime_settings import put_back
+from wherry.machine.install import paths, steps
+from wherry.machine.install.facts import Facts, Installed, Software, Wanted
+from wherry.machine.install.plan import plan
+from wherry.machine.install.record import Record, digest
+from wherry.machine.status import report
+from wherry.machine.status.report import DailyBackup, Saved
+from wherry.machine.status.rows import Level
+
+NOW, HOUR = 1_800_000_000, 3600
+WANTED = Wanted(settings=None, data_dir=paths.DATA, address="10.0.0.1", master=True, node=None)
+FACTS = Facts(software=Software(directory=paths.LIB / "new", python="/usr/bin/python3"), now=NOW)
+ENABLE = "run systemctl enable --quiet --now wherry-backup.timer"
+FIRST = "run systemctl start wherry-backup.service"
+
+
+def about_timer(directory: str | None, facts: Facts = FACTS) -> list[str]:
+    lines = map(steps.describe, plan(replace(WANTED, daily_backup=directory), facts))
+    return [line for line in lines if "wherry-backup" in line]
+
+
+def with_timer() -> Facts:
+    planned = plan(replace(WANTED, daily_backup="/mnt/nas"), FACTS)
+    files = {s.path: digest(s.text.encode()) for s in planned if isinstance(s, steps.Write)}
+    record: Record = planned[0].record
+    for path, content in files.items():
+        record = record.with_file(path, content)
+    return replace(FACTS, installed=Installed(record=record, files=files))
+
+
+def test_the_flag_makes_a_timer_that_stays_until_it_is_given_empty() -> None:
+    writes = [f"write {paths.BACKUP_UNIT}", f"write {paths.BACKUP_TIMER}"]
+    assert about_timer(None) == []
+    assert about_timer("/mnt/nas") == [*writes, ENABLE, FIRST]
+    assert about_timer(None, with_timer()) == [ENABLE]
+    assert about_timer("", with_timer()) == [
+        "stop and disable wherry-backup.timer",
+        "stop and disable wherry-backup.service",
+        f"remove {paths.BACKUP_TIMER}",
+        f"remove {paths.BACKUP_UNIT}",
+    ]
+
+
+def test_a_directory_reaches_the_unit_as_text() -> None:
+    planned = plan(replace(WANTED, daily_backup='/mnt/$a "100%"'), FACTS)
+    [unit] = [s.text for s in planned if isinstance(s, steps.Write) and s.path == paths.BACKUP_UNIT]
+    assert '"/var/lib/wherry" "/mnt/$$a \\"100%%\\""\nSyslog' in unit
+
+
+def test_a_node_a_machine_without_systemd_and_a_missing_directory_are_refused(
+    tmp_path: Path,
+) -> None:
+    with pytest.raises(ConfigError, match="a flag of the masters"):
+        plan(replace(WANTED, master=False, daily_backup="/mnt"), FACTS)
+    with pytest.raises(ConfigError, match="needs systemd"):
+        about_timer("/mnt", replace(FACTS, installed=Installed(systemd=False)))
+    done = CliRunner().invoke(install.command, ["--dry-run", f"--daily-backup={tmp_path}/no"])
+    assert "no such directory" in str(done.exception)
+
+
+@pytest.mark.parametrize(
+    ("daily", "saved_h", "level", "text"),
+    [
+        (DailyBackup(since_s=0), 25, Level.OK, "is active"),
+        (DailyBackup(since_s=0), 27, Level.WARNING, "nothing was saved for 27 hours"),
+        (DailyBackup(since_s=NOW - HOUR), None, Level.OK, "is active"),
+        (DailyBackup(since_s=NOW - 27 * HOUR), None, Level.WARNING, "nothing was saved"),
+        (DailyBackup(since_s=0), -5, Level.WARNING, "nothing was saved"),
+        (DailyBackup(since_s=0, failure="disk full"), 1, Level.WARNING, "has failed (disk full)"),
+        (DailyBackup(since_s=0, scheduled=False), 1, Level.WARNING, "is stopped"),
+    ],
+)
+def test_status(daily: DailyBackup, saved_h: int | None, level: Level, text: str) -> None:
+    saved = None if saved_h is None else Saved("/mnt/b.tar", NOW - saved_h * HOUR)
+    facts = report.Facts(directory="/d", now_s=NOW, free_bytes=0, backup=saved, daily_backup=daily)
+    [row] = [row for row in report.judge(facts) if row.topic == "daily backup"]
+    assert (row.level, text in row.text) == (level, True)
+
+
+def test_containerd_gets_its_saved_settings_only_until_the_first_start(tmp_path: Path) -> None:
+    own = paths.DROP_INS / "of-this-test.toml"
+    for place in (own, paths.CONTAINERD_CONFIG):
+        (saved := tmp_path / f"files{place}").parent.mkdir(parents=True, exist_ok=True)
+        saved.write_text("version = 2")
+    with lock.locked(tmp_path, "wherry restore"):
+        pass
+    assert [step.command[-1] for step in put_back(tmp_path)] == [str(own)]
+    with lock.locked(tmp_path, "wherry up"):
+        pass
+    assert put_back(tmp_path) == []
