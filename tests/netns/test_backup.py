@@ -1,5 +1,6 @@
 """docs/backup.md: its commands are run as they stand there, but for addresses and directories."""
 
+import re
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -18,7 +19,7 @@ def commands(heading: str) -> str:
     """Return the first block of commands below a heading."""
     block = PAGE.partition(f"\n## {heading}\n")[2].partition("```\n")[2].partition("```")[0]
     assert block, f"docs/backup.md has no commands below {heading!r}"
-    return block
+    return re.sub(r"systemctl .*\n", "", block)  # these machines are not installed
 
 
 def type_in(made: Machines, name: str, heading: str, snapshot: Path) -> str:

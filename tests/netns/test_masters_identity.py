@@ -58,9 +58,10 @@ def join_again(made: Machines, name: str, through: str, *, block: int) -> None:
     made.stop(name)
     script = PAGE.partition("\n## A master runs another cluster\n")[2].split("```\n")[2 * block + 1]
     words = made.join_words(name, made.token(through, "--role", "master"), through)
+    script = script.partition("\n")[2]  # the first line stops an installed master
     script = script.replace("/var/lib/wherry", str(made.data(name))).replace(
-        "wherry join TOKEN --server https://192.168.56.12:6443",
-        shlex.join([sys.executable, "-m", "wherry.cli", *words]),
+        "wherry install --join 192.168.56.12 --token TOKEN --role master --role node",
+        shlex.join([sys.executable, "-m", "wherry.cli", *words, "--role", "master"]),
     )
     subprocess.run([*made.hosts.hosts[name].enter, "bash", "-ec", script], check=True, timeout=180)
     made.up(name)

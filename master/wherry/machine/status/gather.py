@@ -21,6 +21,7 @@ from wherry.machine.masters import lists
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.plan import at
 from wherry.machine.status.ask import ask_as_node, ask_masters, ask_readiness, ask_settings, tls_of
+from wherry.machine.status.daily_backup import daily_backup
 from wherry.machine.status.masters import Endpoint, Master
 from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
 from wherry.process import health
@@ -81,6 +82,7 @@ async def gather(directory: Path, now_s: float) -> Facts:
         api_address=api_address,
         api_servers=api_servers,
         backup=Saved(backup.file, backup.saved_at) if backup else None,
+        daily_backup=daily_backup(directory),
         snapshot=_snapshot(
             Path(str(start.flags.get("snapshot-dir", directory / "snapshots"))), name
         ),
