@@ -46,7 +46,7 @@ async def validated(
 def portions(
     items: Sequence[bytes], most_items: int = _STEP_ITEMS, most_bytes: int = _STEP_BYTES
 ) -> Iterator[list[bytes]]:
-    """Cut encoded objects into what one step takes; a larger object is a portion by itself."""
+    """Split encoded objects into batches bounded by count and size; a larger object goes alone."""
     portion: list[bytes] = []
     size = 0
     for raw in items:

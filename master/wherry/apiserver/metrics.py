@@ -59,14 +59,14 @@ def address_of(asked: Attributes) -> Address:
 
 
 class _Answers:
-    """The requests of one sort: how long they took, and how they ended."""
+    """The durations and status codes of the requests with one set of labels."""
 
     __slots__ = ("codes", "counts", "total_s")
 
     def __init__(self) -> None:
         self.codes = Counter[int]()
         self.counts = [0] * len(_BOUNDS)
-        """By bucket, each without the smaller ones."""
+        """The number of requests in each latency bucket, not cumulative."""
         self.total_s = 0.0
 
 
@@ -197,7 +197,7 @@ class Levels(Collector):
         self._caches = caches
 
     def collect(self) -> Iterable[Metric]:
-        """Return the levels, as prometheus_client has them."""
+        """Yield the gauges as prometheus_client's metric families."""
         inflight = GaugeMetricFamily(
             "apiserver_current_inflight_requests",
             "Requests being answered, but for those that last as long as they like.",

@@ -44,7 +44,7 @@ def already_exists(resource: Resource, name: str) -> AlreadyExistsError:
 
 
 def not_generated(resource: Resource, name: str) -> AlreadyExistsError:
-    """Say that a name which was made up, or is one of several to choose from, is taken."""
+    """Return the error that no unique name could be generated; the client may retry."""
     kind = resource.kind
     message = (
         f'{kind.qualified} "{name}" already exists, the server was not able to generate a unique '
@@ -79,7 +79,7 @@ def invalid(resource: Resource, name: str, causes: Sequence[Cause]) -> InvalidEr
 
 
 def invalid_kind(kind: str, group: str, name: str, causes: Sequence[Cause]) -> InvalidError:
-    """Say the same of something that is no resource: a question, or the body of a subresource."""
+    """Return the Invalid error for a kind that is no resource, such as a review or an Eviction."""
     what = f"{kind}.{group}" if group else kind
     each = [f"{c.field}: {c.message}" for c in causes]
     text = each[0] if len(each) == 1 else f"[{', '.join(each)}]"
@@ -88,7 +88,7 @@ def invalid_kind(kind: str, group: str, name: str, causes: Sequence[Cause]) -> I
 
 
 def internal(why: str) -> InternalError:
-    """Say `Internal error occurred: why`: of what is not wrong by itself, and cannot be had."""
+    """Return the error `Internal error occurred: why`."""
     return InternalError(f"Internal error occurred: {why}", causes=[Cause("", why)])
 
 

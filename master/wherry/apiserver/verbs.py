@@ -129,7 +129,7 @@ class ApiRequest(msgspec.Struct):
 
     @property
     def attributes(self) -> Attributes:
-        """The request in the terms of authorization, in which a Namespace lies in itself."""
+        """The request's attributes for authorization; a Namespace counts as being in itself."""
         kind = self.resource.kind
         return Attributes(
             self.verb,
@@ -146,7 +146,7 @@ class ApiRequest(msgspec.Struct):
         self.annotations[key] = value
 
     def advise(self, text: str) -> None:
-        """Add a Warning header, once, that strict field validation does not refuse."""
+        """Add a Warning header once; unlike other warnings, strict validation does not refuse it."""
         if text not in self.warnings:
             self.warnings.append(text)
             self.advice.append(text)
@@ -214,7 +214,7 @@ class Page:
 
 
 class Written(msgspec.Struct, frozen=True):
-    """The object as it is now; `created` asks for 201; `deleted` says that it is gone for good."""
+    """The result of a write: the object's bytes, and whether it was created or finally removed."""
 
     object: bytes
     created: bool = False
@@ -298,7 +298,7 @@ def check_served(request: ApiRequest) -> None:
 
 
 def not_allowed() -> MethodNotAllowedError:
-    """Refuse a method."""
+    """Return the error 405 Method Not Allowed."""
     return MethodNotAllowedError("the server does not allow this method on the requested resource")
 
 

@@ -50,7 +50,7 @@ class Access:
         return {"poststarthook/rbac/bootstrap-roles": "" if self._ready() else "not finished"}
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
-        """See `Gate.authenticate`. The reason of a refusal is in the log and not in the answer."""
+        """Return the request's user. Why credentials are refused is logged, and not sent."""
         try:
             return await self._authenticator.authenticate(certificate, token)
         except UnauthorizedError as error:

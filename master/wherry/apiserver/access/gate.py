@@ -34,7 +34,8 @@ from wherry.apiserver.access.constrained import ways
 from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
 
 PROTOCOL_TOKEN: Final = "base64url.bearer.authorization.k8s.io."  # noqa: S105 - a prefix
-"""Begins the subprotocol that is a browser's token: it can set no header of a WebSocket."""
+"""The prefix of the subprotocol that carries a bearer token: browsers cannot set headers on a
+WebSocket."""
 PREFIX = "impersonate-"
 _EXTRA = f"{PREFIX}extra-"
 _ACCOUNT = "system:serviceaccount:"
@@ -43,7 +44,7 @@ _AUTHN_GROUP = "authentication.k8s.io"
 
 
 class Decision(msgspec.Struct, frozen=True):
-    """Allowed or not; `reason` is for the user. `pending`: not yet, the server is starting."""
+    """An authorization result. `reason` is for the user; `pending` means the server is starting."""
 
     allowed: bool
     reason: str = ""

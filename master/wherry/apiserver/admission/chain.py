@@ -131,7 +131,7 @@ class Chain:
                 await plugin.mutate(attempt, view)
 
     async def mutate_again(self, attempt: Attempt, view: View) -> None:
-        """Mutate a new object after a failed guard; webhooks and policies do not run twice."""
+        """Run the built-in mutating plugins again after a conflict, but no webhooks or policies."""
         attempt.fresh, attempt.guards = True, []
         for plugin in self._active("mutate", attempt, view):
             if not isinstance(plugin, DynamicPlugin):

@@ -25,7 +25,7 @@ class AdmissionConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdmissionFlags:
-    """Named as kube-apiserver's."""
+    """The flags that choose and configure admission plugins, named as kube-apiserver's."""
 
     enable_admission_plugins: Annotated[
         tuple[str, ...], "Admission plugins to run besides the default ones.", _NAMES

@@ -46,7 +46,7 @@ class Setup:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A plugin. No flag switches one that runs `always`: upstream has it in the kind's registry."""
+    """An admission plugin and its default. One that is `always` on cannot be switched off."""
 
     name: str
     make: Callable[[Setup], Plugin]

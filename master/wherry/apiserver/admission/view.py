@@ -55,5 +55,5 @@ class View(Lookup, Protocol):
         ...
 
     async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
-        """Return an object in another of these versions; `obj` is left as it is."""
+        """Convert an object to another served version of its kind, without changing `obj`."""
         ...

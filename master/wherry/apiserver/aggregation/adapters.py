@@ -22,11 +22,11 @@ from wherry.kinds.resource import Resource
 
 ADAPTER: Final = "adapter"
 _ANSWER_S: Final = 4.0
-"""`GrpcApi` waits 5 s."""
+"""How long a metrics adapter may take: less than the 5 s for which `GrpcApi` waits."""
 
 
 class _Answer(msgspec.Struct):
-    """A list of values, or a Status."""
+    """A metrics adapter's response: a list of values, or a Status with a message."""
 
     items: list[dict[str, object]] | None = None
     message: str = ""

@@ -50,7 +50,7 @@ from wherry.kinds.resource import Resource
 
 log = logging.getLogger(__name__)
 AGGREGATED: Final = "aggregated"
-"""`Resource.answered_by` of what `forwarder` serves."""
+"""The value of `Resource.answered_by` for resources that an aggregated API server serves."""
 _FORWARDED: Final = ("delete", "get", "list", "patch", "watch")
 _DISCOVERY: Final = Resource(AGGREGATED_API, verbs=("list",), answered_by=AGGREGATED)
 _API_SERVICE: Final = BUILT_IN[kinds.API_SERVICE]
@@ -59,7 +59,8 @@ _METRICS: Final = (metrics.GROUP, metrics.VERSION)
 """The one built-in API that an APIService replaces, while it is available: metrics-server's."""
 _FOLLOW_S: Final = 0.5
 _CHECK_S: Final = 10.0
-"""Between two checks. After a failure the pause begins with `_FOLLOW_S` and doubles up to this."""
+"""The time between two checks of an APIService. After a failure the pause starts at `_FOLLOW_S`
+and doubles up to this."""
 _ANSWER_S: Final = 5.0
 _ATTEMPTS: Final = 3
 
@@ -148,7 +149,7 @@ class Aggregator(Collector):
         return AggregatedApi(ObjectMeta(name=api.name), group, version, resources)
 
     async def forward(self, parts: Sequence[str], request: Request, user: User) -> Answer | None:
-        """Send an authorized request on, and return the head of the answer; None if it is for us.
+        """Forward an authorized request to its aggregated server; None if no APIService serves it.
 
         Raises:
             StatusError: the server is not available, or answers with a redirect.
@@ -197,7 +198,7 @@ class Aggregator(Collector):
         *,
         timeout_s: float,
     ) -> tuple[int, bytes]:
-        """As `get`, for any request that may be repeated."""
+        """Send a repeatable request to an aggregated server as `user`; return status and body."""
         headers = [*headers, *user_headers(user)]
         outbound, backend = self._registry.outbound, self._backend(api)
         return await outbound.fetch(backend, method, target, headers, body, timeout_s=timeout_s)

@@ -11,7 +11,7 @@ Object = dict[str, Any]
 
 
 class Availability(NamedTuple):
-    """The result of a check."""
+    """The result of checking an APIService's server, for the condition Available."""
 
     reason: str
     message: str

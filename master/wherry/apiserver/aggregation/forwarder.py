@@ -46,11 +46,11 @@ from wherry.http.message import JSON
 
 Object = dict[str, Any]
 _ANSWER_S: Final = 4.0
-"""`GrpcApi` waits 5 s."""
+"""How long an aggregated server may take: less than the 5 s for which `GrpcApi` waits."""
 _WATCH_S: Final = 120
 """A watch ends after this time, so that a server whose node has died is noticed."""
 _MAX_BYTES: Final = 16 << 20
-"""Of one event, or of a refusal."""
+"""The size limit of one watch event or error response from an aggregated server."""
 _ONE: Final = f"{JSON};as=PartialObjectMetadata;g=meta.k8s.io;v=v1,{JSON}"
 _MANY: Final = f"{JSON};as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,{JSON}"
 _PASSED_ON: Final = frozenset({400, 403, 405, 409, 410, 415, 422, 429})
@@ -284,7 +284,7 @@ def _event(request: ApiRequest, line: bytearray) -> WatchEvent:
 
 
 def _refusal(request: ApiRequest, body: bytes, code: int = 0) -> StatusError:
-    """Return the error for a server's Status; see the module."""
+    """Convert an aggregated server's error response to the error that our client gets."""
     try:
         status = msgspec.json.decode(body, type=_Status)
     except msgspec.DecodeError:

@@ -24,7 +24,7 @@ _AGAIN_S: Final = 10.0
 
 
 async def keep_published(registry: Registry, own: Mapping[str, str], clock: Clock) -> None:
-    """Run until cancelled; often at first, while the namespace may still be missing."""
+    """Keep the authentication ConfigMap current; retry quickly until the first success."""
     api, published = LocalApi(registry, API_SERVER), False
     backoff = Backoff(None, first_s=_FIRST_S, most_s=_AGAIN_S)
     while True:

@@ -19,7 +19,7 @@ APPLY: Final = "Apply"
 UPDATE: Final = "Update"
 MAX_UPDATERS: Final = 10
 ANCIENT: Final = "ancient-changes"
-"""Whom the changes of the oldest updaters are ascribed to when there are too many."""
+"""The field manager into which the oldest managers are merged when there are too many."""
 
 Entry = dict[str, Any]
 
@@ -145,7 +145,7 @@ def cap(managed: Managed) -> Managed:
 
 
 MAX_CONFLICTS = 100
-"""A refusal names so many fields, and counts the others."""
+"""The most conflicting fields that a refused apply lists; the rest are only counted."""
 
 
 def conflict(conflicts: Sequence[Owned]) -> ConflictError:

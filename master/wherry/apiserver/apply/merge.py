@@ -101,7 +101,7 @@ def prune(merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: Type) ->
 
 
 def _with_structs(fields: Node, typ: Type) -> Node:
-    """Add to a set each field of a struct that has a member inside."""
+    """Add to a field set every struct field that has a member below it."""
     out: Node = {}
     for step, node in fields.items():
         named = step.startswith("f:")
@@ -112,7 +112,7 @@ def _with_structs(fields: Node, typ: Type) -> Node:
 
 
 def remove(value: Any, fields: Node, typ: Type | None) -> Any:
-    """Return a value without the members of a set; a container that loses all stays, empty."""
+    """Return a value without the fields in a field set; an emptied list or map stays."""
     if typ is None or not is_granular(value, typ):
         return value
     if isinstance(value, dict):

@@ -39,7 +39,7 @@ BEFORE_FIRST_APPLY = "before-first-apply"
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """The object with a configuration in it, and its managers as they are then."""
+    """The result of a server-side apply: the merged object and its `managedFields`."""
 
     object: Object
     managed: list[entries.Entry]
@@ -80,7 +80,7 @@ class Tracker(msgspec.Struct, frozen=True):
         return Manager(name or self.manager, operation, self._version, subresource)
 
     def created(self, obj: Object) -> list[entries.Entry]:
-        """Return the managers of a new object: one that owns all fields."""
+        """Return `managedFields` for a new object: one manager that owns all its fields."""
         fields = self._changes({}, obj, self._version).changed
         return entries.encode({(): Owned(self._manager(UPDATE), fields, self.now)})  # type: ignore[dict-item]
 
@@ -201,7 +201,7 @@ class Tracker(msgspec.Struct, frozen=True):
         return {version: self._changes(old, new, version) for version in versions}
 
     def _converted(self, owned: Owned, live: Object) -> FieldSet:
-        """Return a manager's fields in the request's version: those that change when its own are removed."""
+        """Convert a manager's field set to the request's API version, by diffing with it removed."""
         version = owned.manager.api_version
         if self.conversion is None or version == self._version:
             return owned.fields

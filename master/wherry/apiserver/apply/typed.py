@@ -28,7 +28,7 @@ def problems(config: Any, gvk: GVK, custom: CustomVersion | None = None) -> list
 
 
 class _Walk:
-    """One walk along a value, its schema and its type of apply; below what is atomic there is none."""
+    """Walks an applied configuration along its schema, and collects the type errors."""
 
     def __init__(self) -> None:
         self._definitions = get_schema().definitions

@@ -25,18 +25,19 @@ from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY,
 from wherry.kinds.schema.zeros import get_zeros
 
 SCALARS = frozenset({INT_OR_STRING, MICRO_TIME, QUANTITY, TIME})
-"""Types that are any scalar to apply."""
+"""The types that server-side apply treats as scalars of any JSON type."""
 _RAW = "io.k8s.apimachinery.pkg.runtime.RawExtension"
 _KEY_DEFAULTS = {
     "io.k8s.api.core.v1.ContainerPort": {"protocol": "TCP"},
     "io.k8s.api.core.v1.LocalObjectReference": {"name": ""},
     "io.k8s.api.core.v1.ServicePort": {"protocol": "TCP"},
 }
-"""Defaults of keys in built-in kinds, beside the zero of each key that Go always writes."""
+"""Defaults of list keys in built-in kinds, such as a port's `protocol`, where they are not Go's
+zero value."""
 
 
 class Shape(Enum):
-    """See the module."""
+    """How server-side apply merges a value: as a whole, by field, by key, or as a set."""
 
     LEAF = auto()
     STRUCT = auto()
@@ -44,7 +45,7 @@ class Shape(Enum):
     KEYED = auto()
     SET = auto()
     DEDUCED = auto()
-    """Without a schema: objects are maps of the same, everything else a leaf."""
+    """A value without a schema: objects are maps of such values, and everything else is a leaf."""
 
 
 @dataclass(slots=True, eq=False)
@@ -53,11 +54,13 @@ class Type:
 
     shape: Shape
     element: "Type | None" = None
-    """Of a map, a keyed list or a set; of the unknown fields of a struct that preserves them."""
+    """The type of the elements of a map, keyed list or set, or of a struct's preserved unknown
+    fields."""
     keys: tuple[str, ...] = ()
     key_defaults: Mapping[str, Any] = field(default_factory=dict)
     by_value: frozenset[str] = frozenset()
-    """Fields that Go's type holds by value: they are there from the beginning, nobody adds them."""
+    """Fields that Go's struct holds by value: they always exist, so no manager owns their
+    creation."""
     fields: dict[str, "Type | None"] = field(default_factory=dict)
     _properties: dict[str, Any] = field(default_factory=dict)
     _compiler: "_Compiler | None" = None

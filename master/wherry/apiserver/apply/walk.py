@@ -35,7 +35,7 @@ _STRIPPED = frozenset(
 _UNOWNED = frozenset({"apiVersion", "kind"})
 _CONTAINERS = (dict, list)
 _ABSENT: Any = object()
-"""Where a field is not there; null is a value."""
+"""Stands for a missing field, because None is JSON's null."""
 
 
 class Changes(msgspec.Struct, frozen=True):
@@ -60,7 +60,7 @@ def key_of(item: Any, typ: Type) -> dict[str, Any] | None:
 
 
 def step_of(item: Any, typ: Type) -> str | None:
-    """Return the step to an element of a keyed list or a set, None if it cannot be found again."""
+    """Return the FieldsV1 key (`k:` or `v:`) of a list element; None if it has no usable key."""
     if typ.shape is Shape.SET:
         return None if isinstance(item, _CONTAINERS) else f"v:{orjson.dumps(item).decode()}"
     keys = key_of(item, typ)
@@ -111,7 +111,7 @@ def fields_of(obj: dict[str, Any], typ: Type) -> FieldSet:
 
 
 def _said(value: Any, typ: Type) -> Node | None:
-    """Return the node of a value without deciding whether it is a member itself; None says nothing."""
+    """Return the field set below a configured value, without the value itself; None if empty."""
     if _is_struct(value, typ):
         return _said_fields(value, typ)
     if _is_elements(value, typ) and typ.element is not None:
@@ -142,7 +142,7 @@ def _with_self(node: Node | None) -> Node:
 
 
 def _strip(fields: FieldSet) -> FieldSet:
-    """Take out what nobody owns."""
+    """Remove the fields that no manager owns, such as `kind` and `metadata.uid`."""
     out = {step: node for step, node in fields.items() if step[2:] not in _UNOWNED}
     if metadata := out.pop("f:metadata", None):
         kept = {s: n for s, n in metadata.items() if s[2:] not in _STRIPPED and s != SELF}
@@ -252,7 +252,7 @@ class _Comparison:
 
 
 def _added(value: Any, typ: Type) -> Node:
-    """Return the node of a value that was not there: it and all below it.
+    """Return the field set of a newly added value: the value and everything below it.
 
     The most travelled function here: objects have passed the schema, so that only containers
     need their types.

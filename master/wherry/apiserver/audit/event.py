@@ -21,7 +21,8 @@ _NOT_AUTHENTICATED: Final = User("")
 _USUAL_BYTES: Final = 16 << 10
 _LONGEST_TEXT: Final = 2048
 _LONGEST_URI: Final = 48 << 10
-"""All that REST accepts: the command of an exec is never cut."""
+"""The longest URI that the REST listener accepts, so an exec's command is never cut in the audit
+log."""
 
 
 class Record(msgspec.Struct):
@@ -40,9 +41,9 @@ class Record(msgspec.Struct):
     content_type: str = ""
     code: int = 0
     status: dict[str, Any] | None = None
-    """Of a refusal."""
+    """The Status of a request that failed."""
     answer: bytes | Pieces = b""
-    """JSON."""
+    """The response's body, as JSON."""
 
     @property
     def acts_as(self) -> User:

@@ -31,14 +31,14 @@ _DAY_S = 24 * 3600
 _BATCH_EVENTS = 100
 _BATCH_S = 0.1
 _KEPT_BYTES = 64 * 1024
-"""A record with larger bodies does not wait in a batch."""
+"""An audit record with larger bodies is written at once, and does not wait in a batch."""
 Write = Callable[[bytes, float], None]
-"""Takes whole lines, and the time."""
+"""Writes complete lines of the audit log; the second argument is the current time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuditFlags:
-    """Named as kube-apiserver's."""
+    """The flags `--audit-*`, named as kube-apiserver's."""
 
     audit_log_path: Annotated[
         Path | None, FILE, "Log requests to this file; '-' is standard output."

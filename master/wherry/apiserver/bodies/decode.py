@@ -80,7 +80,7 @@ _PATCH_SAID = {
     PatchType.STRATEGIC: "",
     PatchType.APPLY: "error decoding YAML: error converting YAML to JSON: ",
 }
-"""What upstream says before the decoder's own words."""
+"""The prefix that Kubernetes gives a decoding error, by patch type."""
 
 
 def decode_patch(data: bytes, form: PatchType) -> tuple[Any, list[str]]:
@@ -100,7 +100,7 @@ def decode_patch(data: bytes, form: PatchType) -> tuple[Any, list[str]]:
 
 
 def strictly(found: list[str]) -> list[str]:
-    """Return what was found in a body as the errors of a strict decoder: all of a YAML body are one."""
+    """Return a body's findings as strict decoding errors; those of YAML are joined into one."""
     lines = [f"  {each}" for each in found if each.startswith("line ")]
     return ["\n".join(["yaml: unmarshal errors:", *lines])] if lines else found
 
@@ -154,17 +154,17 @@ _TYPE_META = (
     r'struct { APIVersion string "json:\"apiVersion,omitempty\""; '
     r'Kind string "json:\"kind,omitempty\"" }'
 )
-"""How Go writes the type that it looks for a kind with."""
+"""The Go type that Kubernetes' message names when it cannot read a body's apiVersion and kind."""
 
 
 def _interpreted(error: UnreadableError, content_type: str) -> str:
-    """Return an error as upstream's search for a kind tells it: only JSON is searched."""
+    """Word a decoding error as Kubernetes does, which has a prefix for JSON bodies only."""
     known = error.message.startswith(_NO_KIND) or _media(content_type) not in JSON_TYPES
     return error.message if known else f"{_NO_KIND}{error.message}"
 
 
 def _typed(value: Any) -> dict[str, Any]:
-    """Return a body as the object that it is; null is one without a field.
+    """Check that a decoded body is an object with valid apiVersion and kind; null becomes {}.
 
     Raises:
         UnreadableError: It is none, or its kind cannot be one.
@@ -186,7 +186,8 @@ def _typed(value: Any) -> dict[str, Any]:
 
 
 _OLD_EVICTION = ("policy/v1beta1", "Eviction", "policy/v1")
-"""kubectl 1.20 evicts by it, and upstream takes it still: every field is the same."""
+"""kubectl 1.20 sends a policy/v1beta1 Eviction, which is accepted as policy/v1: the fields are
+the same."""
 
 
 def expect_kind(obj: dict[str, Any], expected: Kind | GVK) -> dict[str, Any]:

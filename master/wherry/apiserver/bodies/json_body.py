@@ -56,7 +56,7 @@ def _repaired(data: bytes) -> tuple[bytes, Any]:
 
 
 def _told_apart(data: bytes, value: Any) -> bool:
-    """Tell whether no field can stand twice: each ends in `":`, and there are no more of these."""
+    """Rule out duplicate JSON fields cheaply: the text has as many `":` as the value has fields."""
     return data.count(b'":') == _fields(value) and _LOOSE_COLON.search(data) is None
 
 
@@ -122,7 +122,7 @@ def in_order(data: bytes, messages: list[str]) -> list[str]:
 
 
 def _possible(value: Any, path: str) -> Iterator[str]:
-    """Yield what could be said about each field; objects are tuples of pairs."""
+    """Yield the "unknown field" or "duplicate field" message of every field, in text order."""
     if isinstance(value, tuple):
         seen = set()
         for key, item in value:

@@ -23,7 +23,8 @@ MAX_COPIED_BYTES = 3 * 1024 * 1024
 _INDEX = re.compile(r"[-+]?[0-9]{1,9}")
 _REJECTED = "the server rejected our request due to an error in our request"
 _OPERATION = {"op": "string", "path": "string", "from": "string"}
-"""What must be of this type where it is there; everything else is found out when it is applied."""
+"""The types that members of a JSON patch operation must have; other errors show when it is
+applied."""
 
 
 class FailedTestError(InvalidError):
@@ -109,7 +110,7 @@ def _operations(ops: Any) -> list[dict[str, Any]]:
 
 
 def unknown_members(ops: Any) -> list[str]:
-    """Return an `unknown field "..."` for whatever in operations is no part of one."""
+    """Return an `unknown field "..."` for each unknown member of a JSON patch's operations."""
     known = {*_OPERATION, "value"}
     return [
         f'unknown field "[{index}].{name}"'
@@ -120,7 +121,7 @@ def unknown_members(ops: Any) -> list[str]:
 
 
 def operation_of(finding: str) -> int:
-    """Return which operation something was found in, by the index in its path."""
+    """Return the index of the JSON patch operation that a message about a field refers to."""
     found = re.search(r"\[([0-9]+)\]", finding)
     return int(found[1]) if found else 0
 

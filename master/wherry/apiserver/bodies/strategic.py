@@ -53,7 +53,7 @@ def strategic_merge_patch(
 
 
 def _fresh(value: Any) -> Any:
-    """Return what a patch's value stands for where nothing was before, `_GONE` for nothing."""
+    """Return a patch's value without its directives, for a new field; `_GONE` if it deletes."""
     if isinstance(value, list):
         return _fresh_list(item for item in value if not _replaces(item))
     if not isinstance(value, dict):

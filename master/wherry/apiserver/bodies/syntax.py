@@ -58,7 +58,7 @@ def _in_literal(text: str, at: int, literal: str) -> tuple[int, str]:
 
 
 def _after_zero(text: str, at: int) -> tuple[int, str]:
-    """Tell what may follow the zero that a number begins with: orjson knows, asked for anything else."""
+    """Return position and Go's wording of a syntax error after a number's leading zero."""
     zero = _ZERO.match(text, at)
     end = zero.end() if zero else at
     try:

@@ -1,4 +1,4 @@
-r"""Replaces what is no character by U+FFFD, as Go's decoders do. Pure.
+r"""Replaces invalid UTF-8 and lone surrogates by U+FFFD, as Go's decoders do. Pure.
 
 A Python or JavaScript client that cuts a string inside an emoji sends half a surrogate pair,
 `"\ud83d"`; a file saved as Latin-1 has bytes that are not UTF-8. Callers come here only after strict

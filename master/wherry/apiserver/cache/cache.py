@@ -146,7 +146,7 @@ class Change:
 
 
 class _Group:
-    """Watchers of one selection, and the events of the batch being delivered."""
+    """The watchers that share one selection, and their events of the current batch."""
 
     __slots__ = ("batch", "selection", "watchers")
 
@@ -174,7 +174,7 @@ class Progress:
 
 
 class WatchCache:
-    """See the module."""
+    """Holds one kind's objects and recent changes in memory, and serves its lists and watches."""
 
     def __init__(
         self,

@@ -11,7 +11,7 @@ from wherry.apiserver.cache.storage import Entry
 
 
 class Cursor:
-    """See the module.
+    """Keeps an index up to date by applying a watch cache's changes when it is asked to.
 
     Args:
         cache: What is indexed.

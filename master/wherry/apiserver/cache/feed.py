@@ -68,11 +68,10 @@ class CacheFollower:
 
     @property
     def prefix(self) -> bytes:
-        """The resource's keys."""
         return self.cache.resource.prefix()
 
     def owns(self, key: bytes) -> bool:
-        """Leave the keys of resources below this one to them."""
+        """Exclude the keys of other resources whose prefix lies below this one's."""
         return self.cache.resource.owns(key)
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:
@@ -148,7 +147,10 @@ class Feed:
             self._routes.clear()
 
     def leave(self, follower: CacheFollower) -> None:
-        """Keep a cache no longer. The list is replaced, since a load may be walking it."""
+        """Stop feeding a cache.
+
+        The list of followers is replaced, since a load may be iterating it.
+        """
         self._followers = [each for each in self._followers if each is not follower]
         self._routes.clear()
 

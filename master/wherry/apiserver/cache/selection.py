@@ -74,16 +74,16 @@ class Selection:
         )
 
     def _has_banned(self, labels: Mapping[str, str]) -> bool:
-        """Look at the labels that there are: what is banned may be thousands."""
+        """Tell whether a label is excluded; iterates the labels, as exclusions may be thousands."""
         return any(not r.matches(labels) for key in labels for r in self._banned.get(key, ()))
 
 
 @dataclass(slots=True)
 class _Asked:
-    """All that is asked of one field."""
+    """All that a field selector requires of one field."""
 
     wanted: set[str] | None = None
-    """One of these; more than one cannot be met."""
+    """The values that the field must equal; if there are several, nothing matches."""
     refused: set[str] = field(default_factory=set)
 
     def holds(self, value: str) -> bool:

@@ -31,7 +31,7 @@ _FIELD_AT = {
 }
 """Field selectors of Events, Jobs and pods whose name is not the path."""
 _POD_IPS = "status.podIPs"
-"""Kubernetes accepts this selector, and compares it with "" for every pod."""
+"""Kubernetes accepts the field selector `status.podIPs`, but compares it with "" for every pod."""
 _FIELD_UNSET = {
     "spec.unschedulable": "false",
     "spec.hostNetwork": "false",
@@ -42,7 +42,7 @@ _FIELD_UNSET = {
 
 
 class _Struct(msgspec.Struct, frozen=True, gc=False):
-    """Frozen and acyclic, so the garbage collector need not walk 20,000 of them."""
+    """The base of indexed parts: frozen and acyclic, so the garbage collector can skip them."""
 
 
 class Owner(_Struct, frozen=True, gc=False):
@@ -52,7 +52,7 @@ class Owner(_Struct, frozen=True, gc=False):
 
 
 class IndexMeta(_Struct, frozen=True, gc=False, rename="camel"):
-    """What every object is found by."""
+    """The metadata that the watch cache indexes for every object."""
 
     name: str = ""
     namespace: str = ""

@@ -42,14 +42,14 @@ class Watcher:
         return self._ended
 
     def start(self, events: Sequence[WatchEvent]) -> None:
-        """Queue what comes before live events; it may be longer than the limit."""
+        """Queue a watch's initial events, which do not count towards the queue's limit."""
         self._pending.extend(events)
         self._limit += len(self._pending)
         if self._pending:
             self._woken.set()
 
     def push(self, events: Sequence[WatchEvent]) -> bool:
-        """Hand live events to the consumer, queue them, or cut it off; False once it is."""
+        """Deliver or queue live events; return False if the watch has ended or was cut off as too slow."""
         if self._ended:
             return False
         if self._push is not None:

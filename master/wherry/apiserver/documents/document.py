@@ -16,7 +16,7 @@ class Document:
 
     @property
     def gzipped(self) -> bytes:
-        """Return the body as `Content-Encoding: gzip` wants it, compressed at first use."""
+        """Return the gzip-compressed body, which is computed at first use."""
         if self._gzipped is None:  # `cached_property` has one lock for all documents and threads
             self._gzipped = gzip.compress(self.body, compresslevel=5, mtime=0)
         return self._gzipped

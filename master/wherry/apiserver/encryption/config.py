@@ -16,7 +16,7 @@ from wherry.kinds.catalogue import BUILT_IN, KINDS
 from wherry.process.config_file import read_config
 
 REGISTRY: Final = b"/registry/"
-"""Only objects below it are encrypted: flannel reads its own keys from the store."""
+"""Only keys below this prefix are encrypted: flannel reads its own keys from the store."""
 _SOME: Final = msgspec.Meta(min_length=1)
 _ROWS: Final = [BUILT_IN[kind] for kind in KINDS if BUILT_IN[kind].prefix().startswith(REGISTRY)]
 _CUSTOM: Final = re.compile(r"(\*|[a-z0-9-]+)(\.[a-z0-9-]+){2,}")
@@ -25,7 +25,7 @@ _KEY_NAME: Final = re.compile(rf"[ -9;-~]{{1,{_LONGEST_NAME}}}")
 
 
 class _Strict(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """An unknown field is an error."""
+    """The base of the file's structs, which refuse unknown fields."""
 
 
 class _Key(_Strict, frozen=True):

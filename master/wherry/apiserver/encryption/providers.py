@@ -1,4 +1,4 @@
-"""The ways to store a value, in kube-apiserver's formats.
+"""The encryption providers for stored values, in kube-apiserver's formats.
 
     identity   the value
     aesgcm     k8s:enc:aesgcm:v1:KEY-NAME: | nonce (12) | ciphertext | tag (16)

@@ -46,7 +46,8 @@ log = logging.getLogger(__name__)
 COMPRESSED: Final = b"wherry:zlib:"
 _CONFIG_MAPS: Final = BUILT_IN[CONFIG_MAP].prefix()
 _TO_COMPRESS: Final = range(MAX_COMMAND_BYTES - (16 << 10), 7 << 20)
-"""Sizes in bytes: from what leaves room for the rest of a transaction, to what 1 MiB can become."""
+"""ConfigMaps of these sizes in bytes are compressed: from the largest that fits a transaction,
+to the most JSON that 1 MiB of data can become."""
 
 
 def decode(encryption: Encryption, kv: KeyValue) -> KeyValue:

@@ -41,7 +41,7 @@ _GAUGES: Final = (
 
 
 class FlowControl(Collector):
-    """Shared by both listeners. A default object that is missing counts as if it were stored.
+    """API Priority and Fairness for both listeners. Missing default objects count as present.
 
     Args:
         registry: Has the objects.

@@ -17,7 +17,8 @@ from wherry.api.kinds import LEASE
 from wherry.apiserver.verbs import Attributes
 
 PER_TURN: Final = 16
-"""Enough for the store to commit writes in groups."""
+"""How many requests begin in one turn of the event loop; enough for the store to commit in
+groups."""
 _SHORT_TURNS: Final = 8
 
 
@@ -37,7 +38,7 @@ class Pace:
         self._waiting: deque[asyncio.Future[None]] = deque()
 
     def call_accepted(self) -> None:
-        """Keep the next turns short, because more gRPC calls may wait."""
+        """Note a new gRPC call, and keep the next loop turns short because more may be waiting."""
         self._short_turns = _SHORT_TURNS
 
     @property

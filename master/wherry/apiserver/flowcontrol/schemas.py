@@ -42,7 +42,7 @@ class Schemas:
         ]
         self._rules_of = lru_cache(_USERS)(self._select)
         self.classify = Memo(self._classify).get
-        """Returns the flow of a request."""
+        """Returns a request's flow, cached by user, verb and resource."""
 
     def _classify(self, user: User, asked: Attributes) -> Flow:
         matches = _matches_path if asked.path else _matches_resource

@@ -35,7 +35,7 @@ class Level(Generic[T]):
     executing: int = 0
     waiting: int = 0
     queues: dict[Flow, deque[T]] = field(default_factory=dict)
-    """The first has the next turn; none is empty."""
+    """The waiting requests of each flow. The first queue is served next, and none is empty."""
 
 
 class Seats(Generic[T]):

@@ -37,7 +37,7 @@ class Caller(NamedTuple):
     token: str
     metadata: Sequence[tuple[str, str]]
     peer: str
-    """As `ipv4:10.0.0.1:40312`."""
+    """The client's address, such as `ipv4:10.0.0.1:40312`."""
 
 
 def caller_of(call: Call) -> Caller:

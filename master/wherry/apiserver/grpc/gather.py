@@ -10,7 +10,8 @@ from typing import Final
 GATHER_S: Final = 0.02
 _BURST: Final = 4
 _ROW: Final = 20
-"""So many messages are sent without a wait: the steps of one pod or rollout are not delayed."""
+"""So many watch messages in a row are sent without gathering, so that the steps of one pod or
+rollout are not delayed."""
 
 
 class Gatherer:

@@ -43,7 +43,7 @@ class _Accepted(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generi
         self._tell = tell
 
     async def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
-        """Tell of a call, and let it go on."""
+        """Call `accepted` for each incoming call, and pass the call on."""
         self._tell()
         return await continuation(handler_call_details)
 

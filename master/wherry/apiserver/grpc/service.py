@@ -50,7 +50,8 @@ from wherry.wire.v1.cluster_pb2_grpc import ClusterServicer
 _BATCH_WRITES = 32
 """Writes of one Batch stream under way at once."""
 _STREAM_BYTES = 4 * BATCH_BYTES
-"""The memory of a watch whose client does not read: a batch as objects, as bytes and as frames."""
+"""The estimated memory of a watch whose client does not read: one batch as objects, bytes and
+frames."""
 T = TypeVar("T")
 
 
@@ -125,19 +126,16 @@ class ClusterService(ClusterServicer):
         return await self._call(context, "list", message, perform)
 
     async def Create(self, message: pb.CreateRequest, context: Call) -> pb.ObjectReply:
-        """Create, or act on a subresource."""
+        """Create an object, or post to a subresource such as `binding`."""
         return await self._call(context, "create", message, self._writer(message))
 
     async def Update(self, message: pb.UpdateRequest, context: Call) -> pb.ObjectReply:
-        """Replace."""
         return await self._call(context, "update", message, self._writer(message))
 
     async def Patch(self, message: pb.PatchRequest, context: Call) -> pb.ObjectReply:
-        """Patch."""
         return await self._call(context, "patch", message, self._writer(message))
 
     async def Delete(self, message: pb.DeleteRequest, context: Call) -> pb.ObjectReply:
-        """Delete."""
         return await self._call(context, "delete", message, self._writer(message))
 
     async def DeleteCollection(

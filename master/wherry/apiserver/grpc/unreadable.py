@@ -15,15 +15,15 @@ from wherry.api.errors import BadRequestError
 from wherry.apiserver.grpc.service import abort
 
 Handler = Any
-"""`grpc.RpcMethodHandler`, whose fields its stubs do not know."""
+"""A `grpc.RpcMethodHandler`; its type stubs lack the fields that are needed here."""
 
 
 class _Unreadable:
-    """Stands where a message would."""
+    """Stands for a request message that could not be decoded."""
 
 
 class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # stubs only
-    """Gives every method of one service a reader that does not raise."""
+    """Makes a service refuse undecodable messages as the client's error instead of raising."""
 
     def __init__(self, service: str) -> None:
         self._prefix = f"/{service}/"
@@ -34,7 +34,7 @@ class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-ar
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Handler]],
         details: grpc.HandlerCallDetails,
     ) -> Handler:
-        """Return the handler of a method; only of those that exist one is kept."""
+        """Return the wrapped handler of a method; only existing methods are cached."""
         method = str(details.method)
         known = self._methods.get(method)
         if known is not None:
@@ -68,7 +68,7 @@ class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-ar
         return checked
 
     def _stream(self, perform: Callable[[Any, Any], Awaitable[None]]) -> Any:
-        """What was read before is performed and answered first."""
+        """Wrap a streaming method: it answers the messages before an undecodable one, then fails."""
 
         async def checked(requests: AsyncIterator[Any], context: Any) -> None:
             stopped = False

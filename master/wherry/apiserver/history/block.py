@@ -20,7 +20,7 @@ _decode = msgspec.msgpack.Decoder(list[Version]).decode
 
 
 class DamagedError(Exception):
-    """The history cannot be read, and never will be."""
+    """The history's file is damaged for good, and has to be discarded."""
 
 
 class Block(NamedTuple):

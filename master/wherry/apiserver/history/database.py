@@ -59,7 +59,7 @@ _PASSING: Final = {
     *(sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_NOMEM, sqlite3.SQLITE_PERM),
     *(sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY),
 }
-"""Errors of the machine. All others say that the content is wrong."""
+"""SQLite errors that come from disk or machine and may pass; all others mean damaged content."""
 _SPARE_BYTES: Final = 256 << 20
 """Free space that the history leaves to the store."""
 _LOCK_S: Final = 0.05
@@ -74,7 +74,7 @@ class TooSmallError(Exception):
 
 
 class Type(IntEnum):
-    """What a row says; `FOUND` is added to it if the recorder did not see the write."""
+    """The type of a recorded change; `FOUND` is added if the recorder did not see the write."""
 
     ADDED = 0
     MODIFIED = 1
@@ -132,7 +132,7 @@ class Batch(msgspec.Struct):
 
 
 class Tables:
-    """The statements, inside one transaction."""
+    """The SQL statements on the history's tables, for use inside one transaction."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._execute = connection.execute
@@ -267,7 +267,7 @@ class Tables:
         return int((used + 1) * self._one("PRAGMA page_size"))
 
     def _drop(self, state: State, horizon: int) -> State:
-        """Keep of the time up to `horizon` only the last versions of the objects that lived then."""
+        """Delete history before `horizon`, except the last version of each object alive then."""
         horizon = next((end for start, end, _ in state.gaps if start < horizon < end), horizon)
         span = {"since": state.since, "horizon": horizon}
         self._execute(
@@ -327,7 +327,7 @@ class Database:
 
     @asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
-        """Be the only recorder meanwhile: the processes of `--workers` share the file."""
+        """Lock the history for one recorder: the processes of `--workers` share the file."""
         if self._path is None:
             yield
             return

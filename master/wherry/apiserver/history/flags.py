@@ -46,7 +46,7 @@ class HistoryFlags:
         return bool(self.history_max_age and self.history_max_bytes)
 
     def arguments(self) -> tuple[str, ...]:
-        """Return the flags again."""
+        """Return these settings as command-line arguments for `wherry apiserver`."""
         return (
             f"--history-max-age={self.history_max_age}s",
             f"--history-max-bytes={self.history_max_bytes}",

@@ -51,7 +51,7 @@ _CATCH_UP_S: Final = 20.0
 _TROUBLED_S: Final = 2.0
 """How long a read waits for a recorder whose last round has failed."""
 _AHEAD_US: Final = 60_000_000
-"""By so much a client's clock may be ahead; it gets the present."""
+"""How far a requested time may lie in the future, for clock skew; it then means the present."""
 _MAX_OBJECTS: Final = 5000
 _MAX_CHANGES: Final = 500
 _PAGE_BYTES: Final = 8 << 20
@@ -106,7 +106,7 @@ class _Step:
 
 
 class Past:
-    """Every method raises `StatusError`."""
+    """Reads the recorded history. Every method raises `StatusError`."""
 
     def __init__(self, recorder: Recorder, registry: Registry) -> None:
         self.recorder = recorder
@@ -211,7 +211,7 @@ class Past:
         return steps, 0
 
     async def _bounds(self, window: Window) -> tuple[int, int, int]:
-        """Return the time after which a page begins, its last time, and its most rows."""
+        """Return the start time, end time and row limit of a page of changes."""
         after = (
             _parse_token(window.continue_token)[0] if window.continue_token else window.since - 1
         )
@@ -244,14 +244,13 @@ class Past:
 
 
 class Moment:
-    """`get` and `list` of `Verbs` at one time, and the clock of that time."""
+    """Serves `get` and `list` as of a past time, and is a clock that stands at that time."""
 
     def __init__(self, past: Past, time: int) -> None:
         self._past = past
         self._time = time
 
     def now(self) -> float:
-        """Return the time."""
         return self._time / 1e6
 
     monotonic = now
@@ -380,7 +379,7 @@ async def _page(steps: Iterable[_Step], end: int, *, with_objects: bool) -> Chan
 
 
 def _change(step: _Step, *, with_object: bool) -> Change | None:
-    """Describe a step; None if it has no object, as the deletion of one that must not be seen."""
+    """Convert a history row to a `Change`; None if no visible version of the object is recorded."""
     row, (value, stamp) = step.row, step.version
     shown = step.before if row.deleted else value
     if not shown.startswith(HEAD):

@@ -65,11 +65,13 @@ log = logging.getLogger(__name__)
 ROUND_S: Final = 5.0
 _LONGEST_PAUSE_S: Final = 3600.0
 _SILENT_S: Final = 30.0
-"""A watch waits for ever for a store that is away."""
+"""The recorder gives up a watch after this long without events: it would wait for ever for a
+store that is down."""
 _STEP_BYTES: Final = 8 << 20
 _MINUTE_US: Final = 60_000_000
 _DOUBT_S: Final = 3600.0
-"""For so long after a start or a jump the clock may be wrong, and nothing is deleted by it."""
+"""For this long after a start or a clock jump, the clock may be wrong, so nothing is deleted by
+age."""
 _MAX_GAPS: Final = 100
 _ALL: Final = b"\0"
 _COMPACTED: Final = "this master did not record, and the store has since been compacted or restored"
@@ -274,7 +276,7 @@ class Recorder:
         return await self._compare(state)
 
     def _steady_s(self) -> float:
-        """Return for how long the date has not jumped."""
+        """Return the seconds since the wall clock last jumped."""
         monotonic = self._clock.monotonic()
         offset_s = self._clock.now() - monotonic
         if abs(offset_s - self._offset_s) > _MINUTE_US / 1e6:

@@ -71,11 +71,10 @@ class Taken:
         return self._prefix
 
     def owns(self, key: bytes) -> bool:
-        """Take every key below the prefix."""
         return key.startswith(self._prefix)
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002
-        """Begin anew."""
+        """Replace the allocated names by those of these keys."""
         self._names = {kv.key[len(self._prefix) :].decode() for kv in kvs}
 
     def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
@@ -90,7 +89,7 @@ class Taken:
 
 @dataclass(slots=True)
 class Allocation:
-    """The further conditions and writes of a transaction that writes a Service."""
+    """The guards and writes that claim or release a Service's IPs and ports in its transaction."""
 
     guards: list[Guard] = field(default_factory=list)
     ops: list[Op] = field(default_factory=list)
@@ -364,7 +363,7 @@ def _full(what: str) -> StatusError:
 
 
 class ServiceAddresses:
-    """Asks the allocator where a write is of a Service; every other kind has no addresses."""
+    """Allocates and frees cluster IPs and node ports for Services; does nothing for other kinds."""
 
     def __init__(self, allocator: ServiceAllocator, reader: Reader) -> None:
         self._allocator = allocator

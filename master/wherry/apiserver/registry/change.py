@@ -35,7 +35,8 @@ Edit = Callable[[Object], Awaitable[Edited]]
 _APPLY_ATTEMPTS = 8
 """How often an object may appear and vanish under an apply."""
 _APART = frozenset({"apiVersion", "kind", "metadata", "status"})
-"""What is left of an object without these is its spec, or what stands for one."""
+"""The top-level fields that are not an object's content; the rest is its spec, or `data` and the
+like."""
 _WHOLE = ("", "scale")
 """Subresources that are validated as a change of the whole object."""
 
@@ -195,7 +196,7 @@ def _is_large(value: Any) -> bool:
 
 
 def _update_status(request: ApiRequest, sent: Object, old: Object) -> Object:
-    """Validate a status. It is written often, so the stored one gets today's form only before a refusal."""
+    """Validate a status update. For speed, the stored status is normalised only after a failure."""
     try:
         return prepare.update_status(request, sent, old)
     except InvalidError:
@@ -206,7 +207,7 @@ def _update_status(request: ApiRequest, sent: Object, old: Object) -> Object:
 
 
 async def _comparable(request: ApiRequest, old: Object, new: Object, current: Current) -> Object:
-    """Return the stored object in the form that `new` has, so that only real changes count.
+    """Normalise the stored object as `new` is, so that only real changes count.
 
     Another release may have stored `hostNetwork: false`, or a field that the schema does not have. What
     equals `new` has today's form, so only the fields that differ are looked at.
@@ -229,7 +230,7 @@ async def _comparable(request: ApiRequest, old: Object, new: Object, current: Cu
 
 
 def _is_conformed(resource: Resource, name: str, old: Any, new: Any) -> bool:
-    """Tell whether a field of the stored object has today's form where it differs from the new one."""
+    """Tell whether a stored field is already normalised wherever it differs from the new one."""
     if old == new:
         return True
     if name != "spec" or old is None or new is None:

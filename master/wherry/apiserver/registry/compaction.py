@@ -31,7 +31,7 @@ _KEY = b"compact_rev_key"
 
 
 class Compacted:
-    """Knows up to which revision all API servers have forgotten: a `Follower` of the key.
+    """Follows the key that holds the revision up to which the store is compacted.
 
     Caches hold objects of revisions that the store has compacted. They must not answer for them:
     whoever lists in pages has to learn that the list it began is gone, as from kube-apiserver.

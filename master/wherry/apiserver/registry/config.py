@@ -8,7 +8,7 @@ from wherry.apiserver.admission.config import AdmissionConfig
 
 @dataclass(frozen=True, slots=True)
 class RegistryConfig:
-    """Limits and ranges.
+    """The registry's settings: address and port ranges, tokens, and time limits.
 
     `dns_ip` and the kubernetes Service (first address of `service_cidr`) are never handed
     out to anybody else.
@@ -20,9 +20,11 @@ class RegistryConfig:
     tokens: TokenConfig = field(default_factory=TokenConfig)
     admission: AdmissionConfig = field(default_factory=AdmissionConfig)
     root_ca: str = ""
-    """The cluster's authority, PEM, that a new namespace is given; "" for none."""
+    """The cluster's CA certificate, as PEM, for each new namespace's `kube-root-ca.crt`; "" for
+    none."""
     namespace_content: bool = True
-    """A namespace is created with its ServiceAccount `default` and that authority."""
+    """Create each namespace together with its ServiceAccount `default` and ConfigMap
+    `kube-root-ca.crt`."""
     authors: bool = False
     """Each write stores its time and user, for the history."""
     event_ttl_s: int = 3600

@@ -32,7 +32,7 @@ from wherry.system.name import generate_name, new_uid
 Object = dict[str, Any]
 _WEBHOOKS = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]
 _NAME_ATTEMPTS = 8
-"""How often a generated name may be taken (kube-apiserver's number)."""
+"""How many names are tried for `generateName`, as in kube-apiserver."""
 
 
 async def create(parts: Parts, request: ApiRequest, obj: Object) -> Written:

@@ -23,7 +23,7 @@ _FINALIZER_OF = {"Orphan": ORPHAN, "Foreground": FOREGROUND}
 _PROPAGATIONS = ("", "Background", "Foreground", "Orphan")
 DEFAULT_GRACE_S = 30
 _ORPHANING = (kinds.REPLICATION_CONTROLLER, kinds.JOB)
-"""Kinds whose dependents stay where a client names no propagation policy, as ever in their `v1`.
+"""Kinds whose deletion orphans their dependents by default, as their `v1` always has.
 
 Source: `DefaultGarbageCollectionPolicy` in kubernetes `pkg/registry/*/*/strategy.go`.
 """
@@ -38,14 +38,15 @@ _PENDING = {
     "message": "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
 }
 _LAST_GENERATION = 2**63 - 1
-"""A client chooses the generation of a kind that does not count, and Go reads no larger number."""
+"""The largest generation that Go can read; a client may have set it, and deletion must not
+increment it."""
 
 Object = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """Store `object` instead; it is the old one itself where nothing is to be done."""
+    """Keep the object and store `object`, marked for deletion; it may be the unchanged old one."""
 
     object: Object
 
@@ -121,7 +122,7 @@ def set_deadline(meta: Object, grace_s: int, now: float) -> None:
 
 
 def warnings(kind: Kind, options: DeleteOptions) -> tuple[str, ...]:
-    """Return what a client may not expect of a deletion."""
+    """Warn that deleting a Job without a propagation policy orphans its pods."""
     return (_ORPHANS_PODS,) if kind == kinds.JOB and not options.propagation else ()
 
 
@@ -157,7 +158,7 @@ def may_run(kind: Kind, old: Object) -> bool:
 
 
 def held(kind: Kind, obj: Object) -> bool:
-    """Tell whether finalizers still have to agree."""
+    """Tell whether an object still has finalizers, including a Namespace's `spec.finalizers`."""
     if obj["metadata"].get("finalizers"):
         return True
     return kind == kinds.NAMESPACE and bool(obj.get("spec", {}).get("finalizers"))

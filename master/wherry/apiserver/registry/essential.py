@@ -12,12 +12,16 @@ from wherry.apiserver.verbs import ApiRequest
 
 _LEASES: Final = (kinds.LEASE, kinds.SUBNET_LEASE)
 _KEPT_CURRENT: Final = (kinds.NODE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
-"""With a taint that cannot be removed, a healthy node would lose pods that nothing can replace."""
+"""Kinds that may be updated while the store is full: a healthy node with a stuck taint would
+lose its pods."""
 _STATUS_GROWTH_BYTES: Final = 4096
 
 
 def is_essential(request: ApiRequest, old: bytes, new: bytes | None) -> bool:
-    """Tell whether a write goes on; `old` is empty for a new object, `new` None for a removal."""
+    """Tell whether a write is allowed while the store is full.
+
+    `old` is empty for a new object, and `new` is None for a removal.
+    """
     kind = request.resource.kind
     if new is None or kind in _LEASES:
         return True

@@ -1,4 +1,6 @@
-"""What a write asks for: the object with its defaults, before its kind's strategy prepares it. No I/O.
+"""Finds the fields that a writer owns: what it sent, with defaults, but not what the server adds.
+
+No I/O.
 
 A writer owns its fields and their defaults, but not what the server chooses: a Job's selector, a
 Namespace's finalizer, a Service's IP families. The registry prepares an object in place, so this
@@ -17,12 +19,12 @@ from wherry.kinds.workload import Templated
 
 Object = dict[str, Any]
 _ALLOCATED: Final = ("clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy")
-"""Our defaults of a Service fill these in; upstream's allocator does."""
+"""Service fields that Kubernetes' allocator fills in, so the writer does not own their defaults."""
 _APP_ARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
 
 
 def of_create(resource: Resource, obj: Object, *, generated: bool) -> Object | None:
-    """Copy a new object that is not prepared yet; None if the prepared one will do."""
+    """Copy a new object as it was sent, for `managedFields`; None if the prepared one will do."""
     if not _is_rewritten(resource, obj, "prepare_create"):
         return None
     asked = _copy(obj)
@@ -34,12 +36,12 @@ def of_create(resource: Resource, obj: Object, *, generated: bool) -> Object | N
 
 
 def of_update(resource: Resource, new: Object) -> Object | None:
-    """As `of_create`, for an update."""
+    """Copy an updated object as it was sent, for `managedFields`; None if the prepared one will do."""
     return _copy(new) if _is_rewritten(resource, new, "prepare_update") else None
 
 
 def of_status(resource: Resource, sent: Object) -> Object | None:
-    """Return the fields of a status that is not prepared yet; a custom kind's strategy drops none."""
+    """Copy a status as it was sent, for `managedFields`; None for a custom kind, which drops none."""
     return None if resource.custom else dict(sent.get("status", ()))
 
 

@@ -116,7 +116,7 @@ def on_change(
 
 
 def of_review(kind: Kind, review: Object, manager: str, *, now: float) -> Object:
-    """Return a review with its sender as the manager of its spec, if the answer repeats the question."""
+    """Add `managedFields` to a review whose response repeats the sender's spec."""
     if kind.kind in ("SelfSubjectReview", "SelfSubjectRulesReview"):
         return review
     tracker = Tracker((kind.group, kind.version, kind.kind), manager, format_time(now))
@@ -205,12 +205,12 @@ def _check_kind(patch: Object, kind: Kind) -> None:
 
 
 def _go_address(api_version: str, kind: str) -> str:
-    """Write a kind's address as Go does: the core group, which has no name, leaves its slash."""
+    """Format apiVersion and kind as Go does: `apps/v1, Kind=Deployment`, `/v1, Kind=Pod`."""
     return f"{api_version if '/' in api_version else f'/{api_version}'}, Kind={kind}"
 
 
 def _member(patch: Object, name: str) -> Object:
-    """Return an object inside a configuration; the schema has not been held to it yet."""
+    """Return a member of an unchecked configuration if it is an object, else {}."""
     value = patch.get(name) or {}
     return value if isinstance(value, dict) else {}
 

@@ -27,7 +27,7 @@ from wherry.store.kv import Store
 
 T = TypeVar("T")
 _REUSE_PART = 0.05
-"""A lease serves new Events for this part of the TTL, and lives that much longer."""
+"""New Events share a lease for this fraction of their TTL, and the lease lives that much longer."""
 
 
 class EventLease:
@@ -49,7 +49,7 @@ class EventLease:
         return self._lease
 
     def forget(self) -> None:
-        """Use another lease next time: this one is gone."""
+        """Drop the current lease, which has expired, so that the next Event gets a new one."""
         self._lease = 0
 
 

@@ -83,7 +83,7 @@ def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) 
 
 
 def _drop_repeated_owners(request: ApiRequest, meta: Object, *, patched: bool) -> None:
-    """Leave out owners that stand there twice, and warn of them."""
+    """Remove duplicate `ownerReferences`, and warn of them."""
     kept: dict[object, Object] = {}
     repeated = [
         owner.get("uid", "")
@@ -299,7 +299,7 @@ def finish_update(request: ApiRequest, new: Object, old: Object) -> None:
 def update_containers(
     request: ApiRequest, old: Object, spec: Object, causes: Callable[[Object], list[Cause]]
 ) -> Object:
-    """Return `old` with another spec, which a subresource of pods has made.
+    """Return the pod with the spec that `resize` or `ephemeralcontainers` made, validated.
 
     Args:
         request: Names the pod.
@@ -350,7 +350,7 @@ def with_status(request: ApiRequest, new: Object, old: Object) -> Object:
 def check_status(
     request: ApiRequest, out: Object, old: Object, validate: Callable[[Object, Object], list[Cause]]
 ) -> None:
-    """Refuse a step of the status.
+    """Validate a status update, and the metadata that changes with it.
 
     Raises:
         InvalidError: with every cause there is.

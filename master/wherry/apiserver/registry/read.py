@@ -69,7 +69,7 @@ _REVISION_TOO_OLD = "The resourceVersion for the provided list is too old."
 _LONGEST_REVISION = 20  # digits; Python reads no number of thousands
 _BASE64 = re.compile(r"[-_A-Za-z0-9]*")
 _NOW = -1
-"""The revision of a token that goes on with what is there when it is used."""
+"""The revision of a continue token that goes on with the current state instead of a snapshot."""
 
 
 class _Token(msgspec.Struct):
@@ -108,7 +108,7 @@ def decode_token(text: str) -> tuple[int, bytes]:
 
 
 class Reader:
-    """See the module."""
+    """Serves gets, lists and watches, from the watch caches where they are current."""
 
     def __init__(
         self,
@@ -143,7 +143,7 @@ class Reader:
         return answer.kvs[0] if answer.kvs else None
 
     async def get(self, resource: Resource, namespace: str, name: str, revision: str = "") -> bytes:
-        """Return one object as it is now: the cache's bytes if they are not older than the question.
+        """Return an object's current bytes, from the cache if it is known to be up to date.
 
         The feed is not waited for, which may be behind or broken off; the store is asked then.
         With a `revision` the cache answers, once it has reached that.

@@ -20,14 +20,14 @@ from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, Page,
 
 Object = dict[str, Any]
 _DELETES_AT_ONCE = 64
-"""The store syncs its log once for all that arrive together. Each deletion is a revision of its own:
-a watcher that comes back resumes behind a revision, and would miss the rest of it."""
+"""How many objects of a collection are deleted concurrently, so that the store syncs once for
+all. Each deletion has its own revision: a resuming watcher would miss the rest of a shared one."""
 
 
 async def delete(
     parts: Parts, request: ApiRequest, options: DeleteOptions, *, listed: str = ""
 ) -> Written:
-    """See `Verbs.delete`; with the uid `listed`, another object of that name counts as not found."""
+    """Delete an object; with the uid `listed`, another object of that name counts as not found."""
     told = deletion.warnings(request.resource.kind, options)
     request.warnings += [warning for warning in told if warning not in request.warnings]
 
@@ -82,7 +82,7 @@ def plan_deletion(
     current: Current,
     options: DeleteOptions,
 ) -> Plan:
-    """Plan the deletion of `old`, which is stored as `last` where it stays for a while."""
+    """Plan the deletion of `old`; if it only gets marked, `last` is what is stored."""
     check_delete_preconditions(request, old, options)
     resource = request.resource
     decision = deletion.decide(resource.kind, last, options, now=parts.clock.now())
@@ -94,7 +94,7 @@ def plan_deletion(
 async def delete_collection(
     parts: Parts, request: ApiRequest, selection: ListOptions, options: DeleteOptions
 ) -> Page:
-    """See `Verbs.delete_collection`; an object that vanishes meanwhile counts as deleted.
+    """Delete the selected objects; one that vanishes meanwhile counts as deleted.
 
     An object that is created under a listed name meanwhile was not selected, and stays.
     """

@@ -64,7 +64,7 @@ def check_delete_preconditions(request: ApiRequest, old: Object, options: Delete
 def _precondition(
     request: ApiRequest, what: str, asked: str, actual: str, guess: str
 ) -> ConflictError:
-    """Say why not to delete, as upstream's `BeforeDelete`: by the kind, where others say the resource."""
+    """Return the Conflict for a failed delete precondition, in Kubernetes' words."""
     kind = request.resource.kind
     if kind in (NAMESPACE, CUSTOM_RESOURCE_DEFINITION):  # their storage checks before it
         why = (

@@ -21,7 +21,7 @@ _Told = int | UnavailableError | None
 
 
 class RevisionReader:
-    """See the module."""
+    """Reads the store's current revision; concurrent callers share one request."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -72,7 +72,7 @@ class RevisionReader:
             self._pass_on()
 
     def _pass_on(self) -> None:
-        """Let the next one ask, if anybody waits."""
+        """Wake the next waiting reader, if there is one, to send the next request."""
         self._waiting = [waiter for waiter in self._waiting if not waiter.done()]
         self._asking = bool(self._waiting)
         if self._waiting:

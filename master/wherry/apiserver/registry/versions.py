@@ -43,7 +43,8 @@ from wherry.kinds.resource import Conversion
 
 Object = dict[str, Any]
 _ATTEMPTS = 8
-"""How often another write may come between the read and the write of one."""
+"""How often a write through another API version is tried, if other writes come between its read
+and write."""
 
 
 class Versions:

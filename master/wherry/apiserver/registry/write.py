@@ -45,7 +45,8 @@ from wherry.store.kv import (
 from wherry.store.quota.space import ESSENTIAL
 
 _ATTEMPTS = 100
-"""Each lost race means that another write succeeded, so this ends long before."""
+"""The most attempts of a write that keeps losing races; each loss means that another write
+succeeded."""
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -194,7 +195,7 @@ class Writer:
         return await self._store.txn(compares, success, failure)
 
     async def _settle(self, key: bytes, plan: Plan) -> Outcome | None:
-        """Look whether a write went through whose answer was lost.
+        """Find out whether a write succeeded after the store's response was lost.
 
         A stored object is recognised by its bytes, which contain the uid. A deletion is not
         recognised: another client's would look the same, and the caller reads again anyway.

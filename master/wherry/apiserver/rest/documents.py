@@ -38,7 +38,8 @@ VERSION: Final = {
 """The Kubernetes version whose API this is. Clients choose what they send by it, and where
 Google's SDK is installed even which kubectl runs."""
 VERSION_HEADER: Final = "Wherry-Version"
-"""Of a verbose health check. `wherry status` knows an earlier release by the lack of it."""
+"""The header of a verbose health check that names Wherry's version. `wherry status` knows an
+earlier release by its absence."""
 HEALTH: Final = frozenset({"healthz", "livez", "readyz"})
 PUBLIC: Final = frozenset((name,) for name in (*HEALTH, "version"))
 """Segments of the paths that need no identity (`system:public-info-viewer`); a single check needs one."""

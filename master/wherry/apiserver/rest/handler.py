@@ -294,7 +294,7 @@ class RestHandler:
         return answer
 
     def _review_row(self, parts: Sequence[str]) -> Resource | None:
-        """Return the review that a path asks: `/apis/G/V/[namespaces/NS/]PLURAL`."""
+        """Return the review kind, such as TokenReview, at `/apis/G/V/[namespaces/NS/]PLURAL`."""
         namespaced = len(parts) == 6 and parts[3] == "namespaces"
         if parts[0] != "apis" or not (namespaced or len(parts) == 4):
             return None

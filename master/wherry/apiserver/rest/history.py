@@ -46,22 +46,22 @@ _NO_QUERY: Final = Query("")
 
 
 class Target(NamedTuple):
-    """A path of these routes: the path in it, and the question for authorization."""
+    """A parsed history or Raft route: the API path inside it, and the attributes to authorize."""
 
     inner: Sequence[str]
     asked: Attributes
     open: bool = False
-    """Every authenticated user may ask."""
+    """Every authenticated user may use this route."""
 
 
 def without_time(target: str) -> str:
-    """Return today's target for one of discovery in the past, and any other as it is."""
+    """Strip the history prefix from a discovery URL; return any other URL unchanged."""
     found = _DISCOVERY.match(target)
     return target[found.end() :] if found else target
 
 
 def target_of(method: str, parts: Sequence[str], query: Query) -> Target | None:
-    """Return what a request asks, None if it is for other routes; 403 comes before 404 and 405."""
+    """Parse a request for `/history` or `/raft`; None for other routes."""
     if parts[0] not in _ROOTS:
         return None
     itself = request_info(method, parts, query)

@@ -66,11 +66,11 @@ class Paths:
         self._parsed = lru_cache(_REMEMBERED)(self._parse)
 
     def split(self, path: str) -> tuple[str, ...]:
-        """Split a path; see `split`."""
+        """Split a URL path into decoded segments; short paths are cached."""
         return self._split(path) if len(path) < _SHORT else split(path)
 
     def route(self, path: str, parts: tuple[str, ...]) -> Route | None:
-        """Return the route of a path and its segments; see `parse`."""
+        """Return the resource route of a path's segments, or None; short paths are cached."""
         if self._version != self._catalogue.version:  # routes would keep deleted kinds in memory
             self._version = self._catalogue.version
             self._parsed.cache_clear()

@@ -42,7 +42,7 @@ from wherry.http.message import JSON, NO_CACHE, Query, Reply, Request, Response,
 from wherry.kinds.scale import SCALE_VIEW
 
 _CLIENT_GO = ") kubernetes/"
-"""In client-go's User-Agent. Go programs compare a list's items with objects that name no kind."""
+"""Marks client-go's User-Agent. Go programs expect a list's items without apiVersion and kind."""
 _NO_CACHE_ONLY = (NO_CACHE,)
 _decode_meta = Decoder(Meta)
 

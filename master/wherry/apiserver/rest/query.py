@@ -190,7 +190,7 @@ _DELETE_FIELDS = {
     "preconditions": ("object", "v1.Preconditions"),
     "dryRun": ("array", "[]string"),
 }
-"""The type of each field in JSON, and in Go."""
+"""The JSON type and the Go type of each field of DeleteOptions."""
 _CONDITION_FIELDS = {"uid": ("string", "types.UID"), "resourceVersion": ("string", "string")}
 
 

@@ -110,14 +110,14 @@ async def collection(
 
 
 def _encoded(value: Any) -> bytes:
-    """Return JSON to be kept: what orjson returns occupies a kilobyte at least."""
+    """Encode JSON into an exactly sized buffer: orjson's own takes at least a kilobyte."""
     return bytes(memoryview(orjson.dumps(value)))
 
 
 async def _each(
     render: Callable[[bytes], bytes], items: Sequence[bytes], *, copies: bool = False
 ) -> list[bytes]:
-    """Render in steps, which are larger if `render` only `copies` and decodes nothing."""
+    """Render items in batches, yielding to the event loop; `copies` allows larger batches."""
     rendered: list[bytes] = []
     for portion in portions(items, *_COPY_STEP) if copies else portions(items):
         if rendered:
@@ -197,7 +197,7 @@ def pieces(batch: Sequence[WatchEvent]) -> Iterator[Sequence[WatchEvent]]:
 
 
 class WatchRenderer:
-    """Events to lines of one watch; a table's columns are told in its first event only."""
+    """Renders one watch's events as lines; only a table's first event has the columns."""
 
     def __init__(self, resource: Resource, form: Form, *, include: str) -> None:
         self._resource = resource
@@ -242,14 +242,14 @@ class WatchRenderer:
 
 
 class LiveLines:
-    """The newest batch as lines, rendered once for all watchers that are given it."""
+    """Caches the rendered lines of the newest batch of events, which all its watchers share."""
 
     def __init__(self) -> None:
         self._batch: Sequence[WatchEvent] = ()
         self._rendered = b""
 
     def lines(self, batch: Sequence[WatchEvent]) -> bytes:
-        """Render a batch that nobody changes any more, unless it is the one of the last call."""
+        """Return a batch's lines, reusing those of the last call if it is the same batch."""
         if batch is not self._batch:
             self._batch, self._rendered = batch, _lines(batch)
         return self._rendered

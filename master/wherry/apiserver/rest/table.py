@@ -6,7 +6,7 @@ from typing import Any
 from wherry.kinds.resource import Resource
 
 META = "meta.k8s.io/v1"
-"""The group of what is shown instead of objects; also v1beta1 is served."""
+"""The apiVersion of Table and PartialObjectMetadata; v1beta1 is served too."""
 
 
 def table(

@@ -24,7 +24,7 @@ from wherry.system.text import read_text
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccessFlags:
-    """Named as kube-apiserver's."""
+    """The flags for authentication, named as kube-apiserver's."""
 
     token_auth_file: Annotated[Path | None, FILE, 'CSV: token,user,uid,"group1,group2".'] = None
     oidc_issuer_url: Annotated[

@@ -66,7 +66,7 @@ Object = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class BootstrapConfig:
-    """What the first objects say.
+    """The settings from which a new cluster's first objects are made.
 
     Attributes:
         advertise_address: Where pods reach this API server; a loopback address is not published.
@@ -146,7 +146,7 @@ def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
 
 
 def cluster_info(config: BootstrapConfig) -> Object:
-    """Return the ConfigMap that tells anybody whom to trust, if they know the authority's hash.
+    """Return the public ConfigMap `cluster-info`, from which a joining machine gets the CA.
 
     As kubeadm's: a kubeconfig without a user. The gRPC listener's port stands in an annotation.
     """
@@ -189,12 +189,12 @@ class Master:
 
     @property
     def key(self) -> bytes:
-        """Return the key that says it is there."""
+        """Return the store's key that announces this API server."""
         return MASTER_PREFIX + f"{self.address}:{self.port}".encode()
 
 
 def parse_master(key: bytes) -> Master | None:
-    """Read a master's key; None where somebody else wrote it."""
+    """Parse an API server's address from its key in the store; None if the key is malformed."""
     address, colon, port = key[len(MASTER_PREFIX) :].decode(errors="replace").rpartition(":")
     return Master(address, int(port)) if colon and port.isdigit() else None
 
@@ -331,7 +331,7 @@ class Bootstrap:
     # -- the masters ------------------------------------------------------------------------
 
     async def reconcile(self) -> None:
-        """Renew this master's key, and write down who is there."""
+        """Renew this master's key, and publish all masters as endpoints of the `kubernetes` Service."""
         if self._published:
             await self._renew()
         await self._write(await self._masters())
@@ -384,7 +384,7 @@ class Bootstrap:
             await self._create(kind, "default", obj)
 
     async def _leave(self) -> None:
-        """Give up the key now, so that nobody is sent here; without a store it ends by itself."""
+        """Revoke this master's lease so that clients stop coming; without a store it just expires."""
         if not self._lease:
             return
         try:

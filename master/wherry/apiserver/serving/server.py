@@ -263,7 +263,7 @@ class ApiServer:
 
     @property
     def ready(self) -> bool:
-        """Tell whether requests make sense here."""
+        """Tell whether all readiness checks pass."""
         return not any(self.checks().values())
 
     async def run(self, *, listen: bool = True) -> None:
@@ -310,7 +310,7 @@ class ApiServer:
             self._metrics.keep_only({(kind.group, kind.version, kind.plural) for kind in kinds})
 
     async def _probe(self, rpc: "GrpcServer | None") -> None:
-        """Ask the store again and again; tell by gRPC health when we are ready."""
+        """Probe the store regularly, and report readiness through gRPC health."""
         serving: bool | None = None
         while True:
             try:
@@ -335,7 +335,7 @@ class ApiServer:
 def _flow_control(
     config: ServerConfig, registry: Registry, clock: Clock
 ) -> tuple[FlowControl | None, Limits]:
-    """Return flow control, and the limits left to the HTTP server. No limit cannot be shared."""
+    """Return flow control and the HTTP server's limits; no flow control if a limit is off."""
     limits = config.limits
     if not (config.fairness and limits.in_flight and limits.mutating_in_flight):
         return None, limits

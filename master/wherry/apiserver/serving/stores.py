@@ -25,12 +25,12 @@ _LOOPBACK = ("127.0.0.1", "localhost", "[::1]")
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A store, and what has to run beside it where our certificate for it may be renewed."""
+    """An opened store, with the task that reloads its client certificate, if there is one."""
 
     store: Store
     reload: CertificateReload | None = None
     survey: Survey | None = None
-    """Of the members, if the store is Wherry's."""
+    """Asks the store's members for their state; None unless the store is Wherry's own."""
 
     async def prepare(self) -> None:
         """Move a store in memory past revision 1, before the caches are filled.
@@ -91,7 +91,7 @@ def open_store(
 
 
 def _pin(first: str, cluster: str) -> ClusterPin:
-    """Return the pin of a client whose preferred store is `first`.
+    """Return how the store's cluster id is pinned: by `--store-cluster-id`, or by a local store.
 
     Raises:
         ConfigError: `cluster` is no id, or this machine's own store defines the id.

@@ -38,7 +38,7 @@ class Dialer(Protocol):
     """Opens connections to agents."""
 
     async def dial(self, address: AgentAddress) -> Connection:
-        """Connect.
+        """Open a connection to a node's agent.
 
         Raises:
             BadGatewayError: the agent does not answer, or another server does.
@@ -50,7 +50,6 @@ class TcpDialer:
     """Connects by TCP without TLS, for targets that are no agents."""
 
     async def dial(self, address: AgentAddress) -> Connection:
-        """Connect."""
         return await _connect(address, None)
 
 

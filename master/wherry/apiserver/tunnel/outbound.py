@@ -31,7 +31,7 @@ Headers = Sequence[tuple[str, str]]
 API_SERVER: Final = User("system:apiserver", ("system:masters",))
 _MAX_BYTES: Final = 64 << 20
 _MAX_IDLE: Final = 25
-"""Connections to one endpoint, as in client-go."""
+"""The most idle connections that are kept to one endpoint, as in client-go."""
 _IDLE_S: Final = 60.0
 _PEM: Final = re.compile(
     r"-----BEGIN CERTIFICATE-----[\t\r\n A-Za-z0-9+/=]+-----END CERTIFICATE-----"

@@ -21,7 +21,8 @@ _WEBSOCKET = (
     "base64.channel.k8s.io",
     "channel.k8s.io",
 )
-"""What containerd 1.6 speaks. Not v5 and not SPDY inside WebSocket: kubectl, refused, takes SPDY."""
+"""The WebSocket subprotocols of containerd 1.6. A kubectl that offers only newer ones falls back
+to SPDY."""
 _LEAST = {"tailLines": 0, "limitBytes": 1, "sinceSeconds": 1}
 
 
@@ -32,7 +33,7 @@ class Named(View, frozen=True):
 
 
 class StreamPodSpec(View, frozen=True):
-    """Which containers there are, and where."""
+    """The part of a pod's spec that streams need: its node and its containers' names."""
 
     node_name: str = ""
     containers: tuple[Named, ...] = ()
@@ -41,7 +42,7 @@ class StreamPodSpec(View, frozen=True):
 
 
 class StreamPod(View, frozen=True):
-    """A pod, for streams."""
+    """The fields of a pod that logs, exec, attach and port-forward need."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: StreamPodSpec = StreamPodSpec()
@@ -67,7 +68,7 @@ class StreamNodeStatus(View, frozen=True):
 
 
 class StreamNode(View, frozen=True):
-    """A node, for streams."""
+    """The fields of a Node that say how to reach its agent."""
 
     metadata: ObjectMeta = ObjectMeta()
     status: StreamNodeStatus = StreamNodeStatus()

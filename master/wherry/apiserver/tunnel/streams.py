@@ -232,7 +232,7 @@ class PodStreams:
 
 
 def _network_target(request: ApiRequest, query: Query) -> str:
-    """Return the agent's path for a question of `wherry.api.objects.pod_network`, "" for any other request."""
+    """Return the agent's path for a request about a pod's sockets or connections, else ""."""
     pod = f"{quote(request.namespace, safe='')}/{quote(request.name, safe='')}"
     if request.subresource == "portforward" and query.flag(SOCKETS):
         return f"/sockets/{pod}"

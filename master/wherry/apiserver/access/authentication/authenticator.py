@@ -294,7 +294,7 @@ class Authenticator:
 
 
 def _user_of(who: Identity) -> User:
-    """Return the user that a ServiceAccount is."""
+    """Return the user of a ServiceAccount token, with its pod and node as extra fields."""
     extra = {CREDENTIAL: [f"JTI={who.token_id}"]} if who.token_id else {}
     pod = who.bound if who.bound is not None and who.bound.kind == "Pod" else None
     for name, of in (("node", who.node), ("pod", pod)):

@@ -50,7 +50,7 @@ class Certificates:
         self._given: WeakSet[Certified] = WeakSet()
 
     def trust(self, authorities: Authorities) -> None:
-        """Believe these authorities from now on, and no others."""
+        """Replace the trusted authorities; cached certificates are verified again."""
         self._authorities = authorities
         for certified in self._given:
             certified.until_s = float("-inf")

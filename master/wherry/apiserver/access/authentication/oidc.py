@@ -32,7 +32,8 @@ Fetch = Callable[[str], Awaitable[bytes]]
 """Returns the document at a URL; raises WherryError, OSError or ValueError."""
 _FETCH_S: Final = 5.0
 _PAUSE_S: Final = 10.0
-"""Between two fetches: anybody can send tokens that no key verifies."""
+"""The least time between two fetches of the provider's keys: anybody can send tokens that no key
+verifies."""
 _KEYS_S: Final = 3600.0
 _LEEWAY_S: Final = 300.0
 """How far the provider's clock may be ahead."""

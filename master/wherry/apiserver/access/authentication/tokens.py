@@ -49,7 +49,7 @@ class TokenConfig:
 
 @dataclass(frozen=True, slots=True)
 class BoundObject:
-    """A pod, secret or node that a token dies with."""
+    """A pod, Secret or Node whose deletion invalidates a token."""
 
     kind: str
     name: str
@@ -74,7 +74,7 @@ class Identity:
 
 
 class InvalidTokenError(Exception):
-    """The token is not ours, was changed, or its time is over; the message may be logged."""
+    """A token is foreign, tampered with or expired; the message is safe to log."""
 
 
 class TokenIssuer:

@@ -67,7 +67,7 @@ _SUBJECTS: Final[dict[str, list[Object]]] = {
     ],
     "system::leader-locking-kube-scheduler": [_SCHEDULER, _account("kube-scheduler")],
 }
-"""By the name of a role, whose binding has the same name."""
+"""The subjects of each default role's binding, by the role's name."""
 
 _OTHER_BINDINGS: Final = (
     (
@@ -192,7 +192,7 @@ _OWN_ROLES: Final = {
         [_rule("create", "configmaps"), _rule("create", "secrets")],
     ),
 }
-"""Subjects and rules, by `name` or `namespace/name`."""
+"""The subjects and rules of Wherry's own default roles, by `name` or `namespace/name`."""
 
 _METRICS_READER: Final = {
     "metadata": {

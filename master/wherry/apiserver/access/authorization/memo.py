@@ -19,7 +19,7 @@ class Memo(Generic[T]):
         self.clear = self._answers.clear
 
     def get(self, user: User, asked: Attributes) -> T:
-        """Return the answer."""
+        """Return the cached result for this user and request, computing it at first use."""
         question = (
             user.name,
             user.groups,

@@ -26,7 +26,7 @@ _REGISTRIES: Final = ("secrets", "kube-system", "wherry-registries")
 """The registries.yaml of all nodes."""
 
 _Verbs = dict[tuple[str, str, str], tuple[str, ...]]
-"""By group, resource and subresource."""
+"""The verbs that a node may use, by group, resource and subresource."""
 _ON_ANY: Final[_Verbs] = {
     ("", "endpoints", ""): ("get",),
     ("", "events", ""): ("create", *_CHANGE),
@@ -75,7 +75,7 @@ def node_of(user: User) -> str:
 
 
 def decide(node: str, asked: Attributes, related: Related) -> Decision:
-    """Tell whether the agent of `node` may."""
+    """Decide whether the agent of `node` may make the request."""
     what = (asked.group, asked.resource, asked.subresource)
     if asked.verb in _ON_ANY.get(what, ()):
         return ALLOWED

@@ -39,7 +39,7 @@ class Rbac:
     def __init__(self) -> None:
         self._roles: dict[_Key, tuple[Rule, ...]] = {}
         self._grants: dict[_Subject, dict[str, _Grant]] = {}
-        """By subject, then by the name of the binding."""
+        """The granted roles, by subject and then by the name of the binding."""
         self._answers = Memo(self._answer)
 
     def add(self, obj: Object) -> None:

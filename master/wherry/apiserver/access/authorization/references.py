@@ -45,7 +45,7 @@ _USED_AT: Final = {
     "podcertificates": ("spec.volumes.projected.sources.podCertificate",),
     "resourceclaims": ("spec.resourceClaims",),
 }
-"""Further fields that need an object of the API, without giving a node a right to it by name."""
+"""Pod fields that refer to API objects but, unlike `_NAMED_AT`, give the node no access to them."""
 _VOLUME_SECRETS: Final = (
     "spec.*.secretRef",
     "spec.csi.nodePublishSecretRef",

@@ -18,7 +18,7 @@ class CertificateRequests(Plugin):
     """Records the requester. Approvers rely on that, so the plugin runs after mutating webhooks."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select new requests."""
+        """Apply to new requests."""
         return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
@@ -43,7 +43,7 @@ class CertificateSubjectRestriction(Plugin):
     """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select new requests."""
+        """Apply to new requests."""
         return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
@@ -62,11 +62,11 @@ class CertificateApproval(Plugin):
     """Requires the verb `approve` on the request's signer."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select approvals and denials."""
+        """Apply to approvals and denials."""
         return (operation, kind, subresource) == (Operation.UPDATE, CSR, "approval")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Ask the authorizer."""
+        """Require the verb `approve` on the request's signer."""
         _require("approve", attempt, view)
 
 
@@ -74,20 +74,20 @@ class CertificateSigning(Plugin):
     """Requires the verb `sign` on the request's signer."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select writes of the status."""
+        """Apply to writes of the status."""
         return (operation, kind, subresource) == (Operation.UPDATE, CSR, "status")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Ask the authorizer if the certificate or a condition changes."""
+        """Require the verb `sign` on the signer if the status changes."""
         if attempt.object.get("status", {}) != (attempt.old or {}).get("status", {}):
             _require("sign", attempt, view)
 
 
 class PodCertificateSigning(CertificateSigning):
-    """The same for PodCertificateRequests."""
+    """Requires the verb `sign` on the signer of a PodCertificateRequest."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select writes of the status."""
+        """Apply to writes of the status."""
         wanted = (Operation.UPDATE, POD_CERTIFICATE_REQUEST, "status")
         return (operation, kind, subresource) == wanted
 
@@ -96,11 +96,11 @@ class ClusterTrustBundleAttest(Plugin):
     """Requires the verb `attest` on a bundle's signer."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select creations and updates."""
+        """Apply to creations and updates."""
         return kind == CLUSTER_TRUST_BUNDLE and operation is not Operation.DELETE
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Ask the authorizer, unless only the garbage collector's fields change."""
+        """Require the verb `attest` on the signer, unless only the garbage collector's fields change."""
         new, old = attempt.object, attempt.old
         if new["spec"].get("signerName") and (old is None or _attested(old) != _attested(new)):
             _require("attest", attempt, view)

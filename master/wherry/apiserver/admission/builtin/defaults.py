@@ -22,7 +22,7 @@ class DefaultTolerationSeconds(Plugin):
     seconds = 300
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select updates too, which may set the list without the added tolerations."""
+        """Apply to pod updates too, which may replace the list without the default tolerations."""
         writes = operation in (Operation.CREATE, Operation.UPDATE)
         return writes and (kind, subresource) == (kinds.POD, "")
 
@@ -56,7 +56,7 @@ class TaintNodesByCondition(Plugin):
     """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select new Nodes."""
+        """Apply to new Nodes."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.NODE, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
@@ -72,7 +72,7 @@ class DefaultIngressClass(Plugin):
     """An Ingress that names no class gets the default one; of several, the newest."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select new Ingresses."""
+        """Apply to new Ingresses."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.INGRESS, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:

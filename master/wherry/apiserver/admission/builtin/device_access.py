@@ -35,7 +35,7 @@ class DeviceAdminAccess(Plugin):
     """Refuses claims with `adminAccess` in a namespace without the label."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Select claims and their templates."""
+        """Apply to claims and their templates."""
         return kind in (kinds.RESOURCE_CLAIM, kinds.RESOURCE_CLAIM_TEMPLATE)
 
     async def validate(self, attempt: Attempt, view: View) -> None:

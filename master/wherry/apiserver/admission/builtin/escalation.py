@@ -29,7 +29,7 @@ class PrivilegeEscalation(Plugin):
     """Refuses roles and bindings that grant more than their writer holds."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Select writes of roles and bindings."""
+        """Apply to writes of roles and bindings."""
         return kind in RBAC_KINDS and operation is not Operation.DELETE
 
     async def validate(self, attempt: Attempt, view: View) -> None:

@@ -85,7 +85,7 @@ class EventRateLimit(Plugin):
         self._clock = clock
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select writes of Events."""
+        """Apply to writes of Events."""
         return kind == kinds.EVENT and operation is not Operation.DELETE
 
     async def validate(self, attempt: Attempt, view: View) -> None:

@@ -29,7 +29,7 @@ class LimitRanger(Plugin):
     """New pods and claims keep to the LimitRanges of their namespace."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select new and resized pods, and writes of claims."""
+        """Apply to new and resized pods, and writes of claims."""
         if kind == kinds.PERSISTENT_VOLUME_CLAIM:
             return not subresource and operation is not Operation.DELETE
         created = operation is Operation.CREATE and not subresource

@@ -19,13 +19,13 @@ class NamespaceLifecycle(Plugin):
     """Nothing is created in a namespace that does not exist or is terminating."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select creations in namespaces, and deletions of namespaces."""
+        """Apply to creations in namespaces, and deletions of namespaces."""
         if operation is Operation.DELETE:
             return kind == kinds.NAMESPACE
         return operation is Operation.CREATE and kind.namespaced and not subresource
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Check the namespace of a creation, before anything else is said about the object."""
+        """Refuse a creation in a missing or terminating namespace, before any other check."""
         if attempt.operation is not Operation.CREATE:
             return
         name = attempt.request.namespace

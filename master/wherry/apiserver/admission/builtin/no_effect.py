@@ -94,7 +94,7 @@ class NoEffectWarnings(Plugin):
     """Adds a Warning header for each setting from k3s that has no effect in this cluster."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select writes of the kinds that such settings stand in."""
+        """Apply to creations and updates of the kinds that may carry settings for k3s."""
         concerned = kind in _POD_SPECS or kind in _OTHERS or kind.group in _GROUPS
         return concerned and not subresource and operation in (Operation.CREATE, Operation.UPDATE)
 

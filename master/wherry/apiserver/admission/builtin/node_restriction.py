@@ -57,7 +57,7 @@ class NodeRestriction(Plugin):
     """Refuses a node's writes to objects that are not its own."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Select the kinds of which the Node authorizer lets a node write any object."""
+        """Apply to the kinds of which the Node authorizer lets a node write any object."""
         own = (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
         return kind in (*own, *_OF_DRIVERS, kinds.SUBNET_LEASE, kinds.POD_CERTIFICATE_REQUEST)
 
@@ -183,7 +183,7 @@ def _changed_node(node: str, new: Object, old: Object) -> str:
 
 
 def _reserved(new: Object, before: dict[str, str]) -> list[str]:
-    """Return the changed labels that are an administrator's to set."""
+    """Return the changed Node labels that only an administrator may set."""
     changed = new["metadata"].get("labels", {}).items() ^ before.items()
     return sorted({key for key, _ in changed if _is_reserved(key)})
 

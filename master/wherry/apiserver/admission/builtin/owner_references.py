@@ -16,7 +16,7 @@ class OwnerReferencesPermissionEnforcement(Plugin):
     """Refuses changes of `ownerReferences` that the user has no right to."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Select writes of objects and of their status, which may carry metadata."""
+        """Apply to writes of objects and of their status, which may carry metadata."""
         return operation in (Operation.CREATE, Operation.UPDATE) and subresource in ("", "status")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
@@ -61,6 +61,6 @@ def _owners(obj: Object) -> list[Object]:
 
 
 def _may_finalize_anything(attempt: Attempt, view: View) -> bool:
-    """The garbage collector and administrators may name a kind that is not served."""
+    """Tell whether the user may update all finalizers, as the garbage collector may."""
     anything = Attributes("update", "*", "*", "*", "finalizers", "", "*")
     return view.authorizer.decide(attempt.user, anything).allowed

@@ -24,7 +24,7 @@ class Priority(Plugin):
     """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select writes of pods and classes."""
+        """Apply to writes of pods and classes."""
         writes = operation is not Operation.DELETE and not subresource
         return writes and kind in (kinds.POD, kinds.PRIORITY_CLASS)
 
@@ -72,11 +72,11 @@ class SystemPriorityClasses(Plugin):
     """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select deletions of classes."""
+        """Apply to deletions of classes."""
         return (operation, kind) == (Operation.DELETE, kinds.PRIORITY_CLASS)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Check the name."""
+        """Refuse to delete a system PriorityClass."""
         if attempt.request.name in SYSTEM_CLASSES:
             raise attempt.forbidden("this is a system priority class and cannot be deleted")
 
@@ -107,7 +107,7 @@ def prioritize(spec: Object, chosen: Object | None) -> str:
 
 
 def _keep_priority(spec: Object, old: Object) -> None:
-    """Let an update that says nothing of them leave number and policy as they are."""
+    """Keep a pod's `priority` and `preemptionPolicy` if an update omits them."""
     for field in ("priority", "preemptionPolicy"):
         if spec.get(field) is None and old.get(field) is not None:
             spec[field] = old[field]

@@ -17,11 +17,11 @@ class AlwaysPullImages(Plugin):
     """Sets every pull policy to Always in a pod that is new or gets a new image."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select writes of pods."""
+        """Apply to writes of pods."""
         return kind == kinds.POD and not subresource and operation is not Operation.DELETE
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Set the policies."""
+        """Set every pull policy to Always if the pod has a new image."""
         if _has_new_image(attempt):
             attempt.object["spec"] = copy_json(attempt.object["spec"])
             for _, holder, field in _policies(attempt.object):

@@ -40,7 +40,7 @@ from wherry.store.kv import Compare, Put, Target
 Object = dict[str, Any]
 QUOTA: Final = BUILT_IN[kinds.RESOURCE_QUOTA]
 _MAY_GROW: Final = (kinds.PERSISTENT_VOLUME_CLAIM, kinds.POD, kinds.SERVICE)
-"""Kinds of which an update may take more."""
+"""The kinds whose quota usage can grow by an update."""
 
 
 class ExceededError(Exception):
@@ -50,7 +50,7 @@ class ExceededError(Exception):
 def charged(
     kind: Kind, obj: Object, old: Object | None, quota: Object, now: float
 ) -> Object | None:
-    """Return a quota as it is with an object, None if the object does not concern it.
+    """Return the ResourceQuota with the object's usage added; None if it does not apply.
 
     Raises:
         ExceededError: the quota does not allow it.
@@ -90,7 +90,7 @@ class ResourceQuota(Plugin):
         self._clock = clock
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select the requests that can increase usage."""
+        """Apply to the requests that can increase usage."""
         if not kind.namespaced or subresource not in ("", "resize"):
             return False
         return operation is Operation.CREATE or (
@@ -98,7 +98,7 @@ class ResourceQuota(Plugin):
         )
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse an object that exceeds a quota; else write the quota with the object."""
+        """Refuse an object that exceeds a quota; else charge the quota in the same transaction."""
         if not _takes(attempt):
             return
         if attempt.fresh:  # another writer came first, perhaps to a quota

@@ -23,7 +23,7 @@ class RuntimeClass(Plugin):
     """Applies a pod's RuntimeClass."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select new pods."""
+        """Apply to new pods."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:

@@ -20,7 +20,7 @@ from wherry.system.name import generate_name
 _ACCOUNT = BUILT_IN[kinds.SERVICE_ACCOUNT]
 _ATTEMPTS = 10
 _RETRY_S = (0.1, 0.2)
-"""How often, and how long apart, upstream looks for an account `default` that is not there yet."""
+"""The range of the random pause between looks for a missing ServiceAccount `default`."""
 MOUNT_PATH: Final = "/var/run/secrets/kubernetes.io/serviceaccount"
 VOLUME_PREFIX: Final = "kube-api-access-"
 LIFETIME_S: Final = 3607
@@ -38,7 +38,7 @@ class ServiceAccount(Plugin):
         self._rng = rng
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select new pods."""
+        """Apply to new pods."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
@@ -86,7 +86,7 @@ class ServiceAccount(Plugin):
 
 
 def wants_token(spec: Object, account: Object) -> bool:
-    """Tell whether the pod is given the token; the pod's own word counts before the account's."""
+    """Tell whether to mount the token: the pod's `automountServiceAccountToken`, else the account's."""
     field = "automountServiceAccountToken"
     return bool(spec.get(field, account.get(field, True)))
 

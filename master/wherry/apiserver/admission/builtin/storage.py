@@ -25,7 +25,7 @@ class DefaultStorageClass(Plugin):
     """A claim that names no class gets the default one; the binder does so for older claims."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Select new claims."""
+        """Apply to new claims."""
         return (operation, kind, subresource) == (Operation.CREATE, _CLAIM, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
@@ -39,7 +39,7 @@ class StorageObjectInUseProtection(Plugin):
     """Adds the finalizers that `controllers/volume/protection.py` removes."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Select new claims, volumes and VolumeAttributesClasses."""
+        """Apply to new claims, volumes and VolumeAttributesClasses."""
         return operation is Operation.CREATE and kind in _FINALIZERS and not subresource
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
@@ -53,7 +53,7 @@ class PersistentVolumeClaimResize(Plugin):
     """A claim grows only if its class has `allowVolumeExpansion`."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Select updates of claims."""
+        """Apply to updates of claims."""
         return (operation, kind, subresource) == (Operation.UPDATE, _CLAIM, "")
 
     async def validate(self, attempt: Attempt, view: View) -> None:

@@ -255,7 +255,7 @@ _RESTRICTED: Final = (
 )
 _ROWS: Final = {"privileged": (), "baseline": _BASELINE, "restricted": _RESTRICTED}
 LEVELS: Final = tuple(_ROWS)
-"""The strictest is last."""
+"""The names of the Pod Security levels, the strictest last."""
 
 
 @lru_cache(maxsize=64)

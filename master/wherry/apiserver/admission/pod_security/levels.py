@@ -27,17 +27,17 @@ class Standard(NamedTuple):
 
     @property
     def strictness(self) -> int:
-        """Return 0 for `privileged`, and more for the others."""
+        """Return the level's rank: 0 for `privileged`, higher for stricter levels."""
         return checks.LEVELS.index(self.level)
 
     def violations(self, pod: Object) -> dict[str, str]:
-        """Return reasons and details."""
+        """Return the pod's violations of this standard, as details by reason."""
         minor = sys.maxsize if self.version == "latest" else int(self.version.removeprefix("v1."))
         return checks.violations(pod, self.level, minor)
 
 
 class Policy(NamedTuple):
-    """The standard of each mode."""
+    """A namespace's Pod Security standards for the modes enforce, audit and warn."""
 
     enforce: Standard = Standard()
     audit: Standard = Standard()

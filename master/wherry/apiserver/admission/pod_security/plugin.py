@@ -56,7 +56,7 @@ class PodSecurity(Plugin):
         self._exempt = given.exemptions
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select the writes that can give a pod a container, and those of namespaces."""
+        """Apply to the writes that can give a pod a container, and those of namespaces."""
         return (
             operation in (Operation.CREATE, Operation.UPDATE)
             and (kind in _POD_AT or kind == kinds.NAMESPACE)
@@ -64,7 +64,7 @@ class PodSecurity(Plugin):
         )
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Apply the three modes."""
+        """Enforce, audit and warn by the namespace's Pod Security levels."""
         resource = attempt.request.resource
         if resource is _NAMESPACE:
             await self._check_namespace(attempt, view)

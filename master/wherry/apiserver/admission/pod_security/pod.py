@@ -56,12 +56,12 @@ class Pod:
         self.annotations: dict[str, str] = dig(obj, "metadata", "annotations") or {}
         self.containers = containers_of(obj)
         self.on_windows = minor >= 25 and dig(self.spec, "os", "name") == "windows"
-        """Linux's settings are not asked of it."""
+        """Windows pods are exempt from the checks of Linux settings."""
         self.in_user_namespace = minor >= 35 and self.spec.get("hostUsers") is False
-        """Its root is not the node's."""
+        """With `hostUsers: false`, root in the pod is not root on the node."""
 
     def offenders(self, forbidden: Callable[[Object], Collection[object]]) -> Offenders:
-        """Ask the spec and each container for their forbidden values."""
+        """Collect the forbidden values that the pod's spec and each container set."""
         of_pod = forbidden(self.spec)
         found = [(each["name"], bad) for each in self.containers if (bad := forbidden(each))]
         values = {*of_pod, *(value for _, bad in found for value in bad)}
@@ -78,7 +78,7 @@ class Pod:
         return self.offenders(forbidden)
 
     def lacking(self, field: str, passes: Callable[[Any], object] = bool) -> str:
-        """Name the containers for which neither they nor the pod set a field as required."""
+        """Name the containers for which neither they nor the pod set a `securityContext` field well."""
         if passes(dig(self.spec, "securityContext", field)):
             return ""
         names = [c["name"] for c in self.containers if not passes(dig(c, "securityContext", field))]

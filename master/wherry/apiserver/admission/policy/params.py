@@ -80,7 +80,7 @@ class ParamAccess(Plugin):
     """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select writes of policies and bindings."""
+        """Apply to writes of policies and bindings."""
         return kind in KINDS and operation is not Operation.DELETE and not subresource
 
     async def validate(self, attempt: Attempt, view: View) -> None:

@@ -62,7 +62,7 @@ class ValidatingAdmissionPolicy(PolicyPlugin):
 
 
 def _refusal(attempt: Attempt, denial: Denial) -> StatusError:
-    """Say "is forbidden" whatever the reason and its status code are, as upstream does."""
+    """Return a policy's denial; as in Kubernetes it says "is forbidden" whatever its reason."""
     message = f"ValidatingAdmissionPolicy {denial}"
     error = attempt.forbidden(message)
     error.causes = (Cause("", message),)

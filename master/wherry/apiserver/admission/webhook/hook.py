@@ -37,7 +37,7 @@ _QUIET_S: Final = 600.0
 
 
 class _StaleError(ConflictError):
-    """The old object came from the cache. `Writer.change` repeats such an attempt on a fresh one."""
+    """The old object from the cache was stale; the write is repeated with a fresh one."""
 
 
 class Hook:

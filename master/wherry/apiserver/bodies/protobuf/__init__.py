@@ -74,7 +74,7 @@ class _Field:
     name: str
     decode: Decode
     shape: str
-    """one, list, map, or inline (the decoded message's fields are taken over)."""
+    """How the field appears in JSON: `one` value, a `list`, a `map`, or `inline` in its parent."""
     drop_zero: bool
 
 

@@ -29,7 +29,8 @@ from wherry.kinds.schema.prose import describe
 
 Rows = Sequence[Resource]
 V2_PROTOBUF_TYPE = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
-"""Of the answer, whatever spelling (`v2@v1.0`) the request used: kubectl 1.20 dies of the other."""
+"""The media type of the protobuf response, however the request spelled it: kubectl 1.20 fails on
+`v2@v1.0`."""
 V3_PROTOBUF_TYPE = "application/com.github.proto-openapi.spec.v3.v1.0+protobuf"
 
 
@@ -43,7 +44,7 @@ class OpenApi:
 
     @property
     def _resources(self) -> Rows:
-        """Return what is described here; metrics-server describes its own."""
+        """Return the resources that OpenAPI describes: all but those of metrics.k8s.io."""
         return [row for row in self._catalogue.rows if row.answered_by != "metrics"]
 
     def root(self) -> Document:

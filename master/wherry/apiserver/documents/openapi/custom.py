@@ -12,7 +12,8 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.schema import Definitions
 
 _MODEL = "io.k8s.api.core.v1.ConfigMap"
-"""A kind and its list lend the descriptions of apiVersion, kind and metadata."""
+"""Custom kinds copy the descriptions of apiVersion, kind and metadata from this type and its
+list."""
 
 
 def extended(definitions: Definitions, rows: Sequence[Resource], *, v2: bool) -> Definitions:

@@ -17,7 +17,7 @@ PATCH_TYPES = (
     "application/apply-patch+yaml",
 )
 TEXT = {"type": "string"}
-"""What an answer is described as that is no object: logs, streams, whatever is proxied."""
+"""The schema of a response that is no object: logs, streams and proxied content."""
 PATCH_BODY = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch"
 """Any object: named in the documents, without structure."""
 
@@ -83,7 +83,7 @@ _CODES: dict[str, tuple[tuple[str, str], ...]] = {
     "patch": (OK, CREATED),
     "delete": (OK, ACCEPTED),
 }
-"""What a good answer to an action may have as its code, and the code's name; otherwise 200."""
+"""The success codes and their names for each action; any other action has only 200."""
 _METHODS = ("get", "put", "post", "delete", "options", "head", "patch")
 _ITEM = (("get", "get", "get"), ("update", "put", "put"), ("patch", "patch", "patch"))
 """(verb, HTTP method, x-kubernetes-action) of one object; its DELETE is described apart."""
@@ -203,7 +203,7 @@ def _of_subresource(
 
 
 def _proxied(row: Resource, path: str, gvk: GVK) -> Iterator[Operation]:
-    """Yield every method, for `proxy` itself and for what lies behind it."""
+    """Yield the OpenAPI operations of a `proxy` subresource, with and without a further path."""
     scope = f"{'Namespaced' if row.kind.namespaced else ''}{row.kind.kind}Proxy"
     for where, tail in ((path, ""), (f"{path}/{{path}}", "WithPath")):
         for method in _METHODS:

@@ -36,12 +36,15 @@ _BUILT_IN: Final = frozenset(kind.qualified for kind in BUILT_IN)
 
 
 class Caches(dict[Resource, WatchCache]):
-    """Watch caches by row. Rows of custom kinds are no keys: a request may outlast its row."""
+    """The watch cache of each resource.
+
+    Custom kinds are found by uid: a request may outlast a row.
+    """
 
     def __init__(self, caches: Iterable[WatchCache]) -> None:
         super().__init__((cache.resource, cache) for cache in caches)
         self.custom: dict[str, WatchCache] = {}
-        """By the uid of the definition."""
+        """The caches of custom kinds, by the uid of their definition."""
 
     def __missing__(self, row: Resource) -> WatchCache:
         if row.custom is None or row.custom.uid not in self.custom:
@@ -175,5 +178,5 @@ class Definitions:
 
 
 def _served(crd: Object) -> tuple[object, ...]:
-    """Return all that the rows of a definition follow from."""
+    """Return the parts of a definition whose change requires new catalogue rows."""
     return crd["metadata"]["generation"], crd["status"].get("acceptedNames"), is_established(crd)

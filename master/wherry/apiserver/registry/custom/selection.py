@@ -52,7 +52,10 @@ def _text(value: object) -> str:
 
 
 class SelectedWatch:
-    """Makes ADDED and DELETED of changes into and out of a selection; `selected` is its beginning."""
+    """Filters a watch by field selector; changes into and out of it become ADDED and DELETED.
+
+    `selected` has the objects that match at the start.
+    """
 
     def __init__(self, terms: Sequence[FieldTerm], selected: Iterable[bytes]) -> None:
         self._terms = terms

@@ -48,7 +48,10 @@ class ConvertingReader(Reader):
         return raw
 
     async def list(self, resource: Resource, namespace: str, options: ListOptions) -> Page:
-        """See `Reader.list`; by selectable fields, a page may be short although more follow."""
+        """Return a page.
+
+        With a selector on `selectableFields` it may be short although more follow.
+        """
         if resource.custom is None:
             return await super().list(resource, namespace, options)
         if terms := custom_terms(resource, options.fields):

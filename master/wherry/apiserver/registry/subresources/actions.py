@@ -25,7 +25,7 @@ _SUCCESS = {"metadata": {}, "kind": "Status", "apiVersion": "v1", "status": "Suc
 
 
 async def act(parts: Parts, request: ApiRequest, body: Object) -> Written:
-    """Act on one object.
+    """Perform a POST to the subresource `binding`, `eviction` or `token`.
 
     Raises:
         NotFoundError, MethodNotAllowedError: there is no such subresource, or it cannot be
@@ -73,7 +73,7 @@ async def _bind(parts: Parts, request: ApiRequest, body: Object) -> Written:
 
 
 async def _evict(parts: Parts, request: ApiRequest, body: Object) -> Written:
-    """Delete a pod unless its budget forbids it; pod and budget change together or not."""
+    """Delete a pod if its PodDisruptionBudget allows it, and charge the budget atomically."""
     options, dry_run = eviction_options(request, body)
 
     async def transform(current: Current) -> Plan:

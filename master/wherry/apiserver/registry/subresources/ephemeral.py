@@ -1,4 +1,4 @@
-"""The ephemeralcontainers subresource of pods: `kubectl debug` adds containers, for good. Pure.
+"""The ephemeralcontainers subresource of pods: `kubectl debug` adds containers, which cannot be removed. Pure.
 
 Source: core `ValidatePodEphemeralContainersUpdate`.
 """
@@ -18,7 +18,7 @@ _PATH = "spec.ephemeralContainers"
 
 
 def added(request: ApiRequest, sent: Object, old: Object) -> Object:
-    """Return `old` with the ephemeral containers that were sent, and nothing else of it.
+    """Return the stored pod with the ephemeral containers of `sent`, whose rest is ignored.
 
     Raises:
         InvalidError: one of them is wrong, or one that there was is missing or differs.

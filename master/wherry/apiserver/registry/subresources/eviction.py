@@ -149,7 +149,7 @@ def _ready(pod: Object) -> bool:
 
 
 def _insufficient(status: Object, now: float) -> list[Object]:
-    """Return the conditions, of which DisruptionAllowed is False: this was the last one."""
+    """Return a budget's conditions with DisruptionAllowed False, after its last allowed eviction."""
     before, old = status.get("conditions", []), _disruption_allowed(status)
     condition = {
         "type": "DisruptionAllowed",

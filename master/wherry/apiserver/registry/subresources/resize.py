@@ -22,7 +22,7 @@ _MUTABLE = ("cpu", "memory")
 
 
 def resized(request: ApiRequest, sent: Object, old: Object) -> Object:
-    """Return `old` with the resources that were sent, and nothing else of it.
+    """Return the stored pod with the resources of `sent`, whose rest is ignored.
 
     Raises:
         InvalidError: this cannot be changed while the pod runs.
@@ -46,7 +46,7 @@ def _pairs(left: Object, right: Object) -> Iterator[tuple[Object, Object]]:
 
 
 def _order(new: Object, old: Object) -> list[Cause]:
-    """Refuse other containers than there are."""
+    """Refuse a resize that adds, removes, renames or reorders containers."""
     wrong = []
     for field in _LISTS:
         now, was = new.get(field, ()), old.get(field, ())

@@ -13,7 +13,8 @@ from wherry.kinds.rules import fields
 Object = dict[str, Any]
 _SHOWN = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
 _PATHS = {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}
-"""Of built-in kinds; a CustomResourceDefinition names its own."""
+"""Where built-in kinds have their replica counts; a CustomResourceDefinition names its own
+paths."""
 
 
 def _paths(resource: Resource) -> dict[str, str]:
@@ -68,7 +69,7 @@ def scaled(request: ApiRequest, old: Object, scale: Object) -> Object:
 
 
 def check_uid(request: ApiRequest, scale: Object, old: Object) -> None:
-    """Refuse a patch for another incarnation; a PUT has been refused by the store's precondition.
+    """Refuse a patch of a Scale whose uid is not the scaled object's.
 
     Raises:
         ConflictError: the uid is not that of what is scaled.

@@ -189,7 +189,7 @@ async def _nothing() -> AsyncGenerator[bytes, None]:
 
 @cache
 def _trusting() -> ssl.SSLContext:
-    """Return a context that believes every certificate, as upstream's proxy does."""
+    """Return a TLS context that verifies no certificate, as Kubernetes' proxy does."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

@@ -48,7 +48,7 @@ _ATTRIBUTE = re.compile(
 )
 _TAG = re.compile(rb"""<([A-Za-z][A-Za-z0-9]*+)(?=[\s/>])(?>[^>"']|"[^"]*+"|'[^']*+')*+>""")
 _OTHER = re.compile(rb"<(?![A-Za-z])|<[A-Za-z][A-Za-z0-9]*+(?=[^A-Za-z0-9\s/>])")
-"""What begins no tag that is looked at, however it goes on."""
+"""Matches a `<` that cannot begin a tag of interest, whatever follows it."""
 _BEGUN = re.compile(rb"<(?=[A-Za-z!]|\Z)")
 _COMMENT = b"<!--"
 _END_OF_COMMENT = re.compile(rb"-->")
@@ -56,7 +56,7 @@ _END_OF = {
     name: re.compile(rb"(?i)</%b[\s/>]" % name)
     for name in (b"script", b"style", b"textarea", b"title")
 }
-"""What ends the elements whose text holds no tags."""
+"""The closing tags of the HTML elements whose content is plain text."""
 _LONGEST_END = len("</textarea>")
 _MAX_TAG = 8 * 1024
 _INFLATED = 256 * 1024
@@ -79,7 +79,7 @@ class Page:
     """One page, in pieces: what `feed` and `end` yield is the page with other URLs, inflated."""
 
     def __init__(self, rewrite: Callable[[str], str], *, gzipped: bool = False) -> None:
-        """Build one; `rewrite` gets each URL as it stands there, and returns another or the same."""
+        """`rewrite` gets each URL as the page has it, and returns the one to put there."""
         self._rewrite = rewrite
         self._inflate = zlib.decompressobj(31) if gzipped else None
         self._held = b""
@@ -102,7 +102,7 @@ class Page:
             raise BadGatewayError(f"the answer cannot be read: {error}") from error
 
     def end(self) -> bytes:
-        """Return what was kept."""
+        """Return the rest of the page, which was held back as a possible start of a tag."""
         return self._passed(b"", final=True)
 
     def _passed(self, data: bytes, *, final: bool = False) -> bytes:

@@ -60,7 +60,7 @@ def split_path(path: str, *, namespaced: bool) -> tuple[str, str]:
 
 
 def backend_path(rest: str) -> str:
-    """Return the path to ask for: escapes resolved and made anew, dots and double slashes gone.
+    """Return the normalised path for the backend: re-escaped, without dots and double slashes.
 
     A client that sends `/` as `%2F`, as Python's does, means the same. "" stays so.
     """
@@ -183,7 +183,7 @@ def rewrite_url(url: str, prefix: str, hosts: Sequence[str]) -> str:
 
 
 def rewrite_link(url: str, prefix: str, hosts: Sequence[str]) -> str:
-    """Return a URL of a page as `rewrite_url` does; what is none stays as it is."""
+    """Rewrite a link in a page to lead through the proxy; an invalid URL stays as it is."""
     try:
         return rewrite_url(url, prefix, hosts)
     except InternalError:

@@ -73,7 +73,7 @@ class ProxyPodStatus(View, frozen=True):
 
 
 class ProxyPod(View, frozen=True):
-    """A pod, for the proxy."""
+    """The fields of a pod that the `proxy` subresource needs."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ProxyPodSpec = ProxyPodSpec()
@@ -111,7 +111,7 @@ class EndpointsSubset(View, frozen=True):
 
 
 class ProxyEndpoints(View, frozen=True):
-    """Endpoints, for the proxy."""
+    """The fields of Endpoints that the `proxy` subresource needs."""
 
     subsets: tuple[EndpointsSubset, ...] = ()
 
@@ -231,7 +231,7 @@ def of_slices(
 
 
 def of_endpoints(endpoints: ProxyEndpoints, port: str, namespace: str) -> list[Candidate]:
-    """Return the same of Endpoints, whose addresses are ready."""
+    """Return the ready addresses of Endpoints that are pods and have a port of that name."""
     return [
         Candidate(address.ip, number, pod)
         for subset in endpoints.subsets
@@ -242,7 +242,7 @@ def of_endpoints(endpoints: ProxyEndpoints, port: str, namespace: str) -> list[C
 
 
 def _pod(ref: ObjectReference | None, namespace: str) -> str:
-    """Return the pod that an address is of, "" where it is of no pod in the namespace.
+    """Return the name of an endpoint's pod; "" if it is no pod in this namespace.
 
     Whoever writes endpoints must not reach by them what the API server can reach.
     """
