@@ -34,7 +34,8 @@ _CUSTOM_SYNC_S: Final = 5.0
 """How long controllers wait for custom kinds. A conversion webhook may need them to start, and
 during an upgrade an API server may have no CustomResourceDefinitions yet."""
 _YOUNG_KINDS: Final = (CUSTOM_RESOURCE_DEFINITION, CLUSTER_TRUST_BUNDLE, POD_CERTIFICATE_REQUEST)
-"""An API server of an earlier release does not serve them."""
+"""Kinds that an API server of an earlier release does not serve, so controllers do not wait long
+for them."""
 _DRAIN_S: Final = 30.0
 """How long the informer of a kind that is no longer served waits for the last events."""
 
@@ -46,7 +47,8 @@ class SharedInformers(InformerSet):
         super().__init__(api, rng, VIEWS)
         self._custom: dict[Kind, asyncio.Task[None]] = {}
         self._draining: dict[str, tuple[Kind, asyncio.Task[None]]] = {}
-        """By the name of the definition."""
+        """The informers of kinds that are no longer served, by the definition's name, until
+        their last deletions have arrived."""
         self._custom_listeners: list[Listener[Any]] = []
 
     def want(self, kind: Kind) -> Informer[Any]:

@@ -139,7 +139,7 @@ def _csi(config: Config, _clock: Clock) -> Sequence[Controller]:
 
 
 def _plain(*kinds: Callable[[], Controller]) -> Make:
-    """Return how to make controllers that no flag concerns."""
+    """Return the factory of controllers that need no configuration."""
     return lambda _config, _clock: tuple(kind() for kind in kinds)
 
 

@@ -88,7 +88,7 @@ class AutoscalerFlags:
             raise click.UsageError("--horizontal-pod-autoscaler-sync-period must be more than 0s")
 
     def config(self) -> AutoscalerConfig:
-        """Return them as the controller takes them."""
+        """Return the autoscaler's configuration from these flags."""
         return AutoscalerConfig(
             self.horizontal_pod_autoscaler_sync_period,
             self.horizontal_pod_autoscaler_downscale_stabilization,
@@ -119,7 +119,7 @@ class IpamFlags:
     node_cidr_mask_size_ipv6: Annotated[int, click.IntRange(1, 126), "The same for IPv6."] = 64
 
     def ranges(self) -> tuple[PodRange, ...]:
-        """Return them as the controller takes them."""
+        """Return the ranges from which nodes get podCIDRs; none without `--allocate-node-cidrs`."""
         if not self.allocate_node_cidrs:
             return ()
         sizes = {4: self.node_cidr_mask_size_ipv4, 6: self.node_cidr_mask_size_ipv6}
@@ -134,7 +134,7 @@ class IpamFlags:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says."""
+    """The flags of `wherry controller-manager`."""
 
     client: ClientFlags
     election: ElectionFlags

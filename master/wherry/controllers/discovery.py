@@ -16,7 +16,8 @@ from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, AggregatedKind,
 
 log = logging.getLogger(__name__)
 _PERIOD_S: Final = 30.0
-"""As kube-controller-manager's. After a change of an APIService the pause grows from a second."""
+"""How often discovery is polled, as in kube-controller-manager; after an APIService changes, the
+pause starts at a second."""
 _decode = Decoder(AggregatedApi)
 
 

@@ -54,7 +54,7 @@ _COALESCE_S: Final = 0.01
 
 @dataclass(frozen=True, slots=True)
 class Replicator:
-    """A ReplicaSet or a ReplicationController, as far as the decision goes."""
+    """The fields that ReplicaSet and ReplicationController share, for one decision about both."""
 
     kind: Kind
     meta: ObjectMeta
@@ -136,13 +136,16 @@ def reconcile(
 
 
 def _is_new(owner: Replicator, now: float) -> bool:
-    """Not for long: if creations time out, the Deployment needs a status to roll back."""
+    """Tell whether the owner was created moments ago and has no status yet.
+
+    The time is short: if creations time out, the Deployment needs a status to roll back.
+    """
     created = None if owner.status.observed_generation else owner.meta.creation_timestamp
     return created is not None and abs(now - parse_time(created)) < _NEW_S
 
 
 def _pause_s(old: ReplicaSetStatus, new: ReplicaSetStatus) -> float:
-    """Let pods that become ready one by one share a write of this status, and of the Deployment's.
+    """Return a pause that batches the status writes for pods that become ready one by one.
 
     The pause is shorter than a node needs for the pods that are still starting.
     """

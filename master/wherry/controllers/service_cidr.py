@@ -26,7 +26,8 @@ _IN_USE: Final = (
     "ServiceCIDR",
 )
 _RECHECK_S: Final = 60.0
-"""A Service that only the API server knew may go without ever appearing in the cache."""
+"""How often a ServiceCIDR in use is checked again: a Service may go without ever appearing in
+the cache."""
 
 
 def _terminating(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
@@ -34,7 +35,7 @@ def _terminating(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
 
 
 class ServiceCIDRController:
-    """Looks at each ServiceCIDR."""
+    """Marks ServiceCIDRs as Ready, and keeps their finalizer while Services use them."""
 
     name = "service-cidr-controller"
     indices = ()

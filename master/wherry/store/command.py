@@ -176,7 +176,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 async def _admitted(
     flags: Flags, runtime: Runtime, network: Sockets, others: dict[str, str], address: str
 ) -> tuple[str, Joined]:
-    """Wait, not ready, until a member admits this one; return the cluster and what it was told."""
+    """Ask the other members until one admits this one; return cluster id and membership."""
     runtime.health.add_check("raft", lambda: "no member of the cluster has admitted it yet")
     asked, before = list(others.values()), read_pin(pin_file(flags.socket))
     welcome = await join(network, asked, flags.name, address, runtime.rng, prefer=before)
@@ -184,7 +184,7 @@ async def _admitted(
 
 
 async def _naming(directory: Path, name: str, serving: Awaitable[None]) -> None:
-    """Say which directory a damaged file is in; set aside one that holds another history."""
+    """Run `serving`; add the directory to a corruption error, and set a diverged one aside."""
     damage: BaseException | None = None
     try:
         await serving
@@ -201,7 +201,7 @@ def _first(error: BaseException) -> BaseException:
 
 
 def _written(disk: Directory) -> tuple[str, Joined | None]:
-    """Return the cluster that the data directory belongs to, and what this member was told.
+    """Return the cluster id and the membership that the data directory has recorded.
 
     It wins over the flags: a cluster that was restored or recovered has another identity than
     follows from them, and so has one that this member was added to.

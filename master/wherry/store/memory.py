@@ -77,7 +77,7 @@ class MemoryStore:
             self._applied()
 
     def _arm(self) -> None:
-        """Have the loop call when the next lease ends."""
+        """Set the timer for the next lease expiry."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

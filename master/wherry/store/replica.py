@@ -387,7 +387,7 @@ class Replica:
     # ---- after entries were applied, and from time to time
 
     def _show_revision(self) -> None:
-        """Publish the revision before any answer leaves, which happens in the next turn of the loop."""
+        """Publish the revision in shared memory before any response leaves; 0 unless it is alone."""
         self._publish(self.state.revision if self.node.alone else 0)
 
     def _on_leader(self) -> None:
@@ -487,7 +487,7 @@ class Replica:
             self.propose(encode_command(Compact(NOBODY, revision)), lambda _: None)
 
     def _end_old_alarms(self) -> None:
-        """End the alarms NOSPACE that this leader found when its term began.
+        """Clear the NOSPACE alarms that this leader found when its term began.
 
         Leaders of older releases raise one for lack of space and never end it. If the cause
         lasts, `shortage` refuses writes in its place.

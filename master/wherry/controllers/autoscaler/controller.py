@@ -177,7 +177,7 @@ def reconcile(
 
 
 def _status(current: int, desired: int | None, metrics: Sequence[Json] = ()) -> Json:
-    """Return the patch of the status: null removes a field; without `desired` that field stays."""
+    """Return an autoscaler's status patch; `desiredReplicas` is left alone if `desired` is None."""
     status: Json = {"currentReplicas": current or None, "currentMetrics": list(metrics) or None}
     return status if desired is None else status | {"desiredReplicas": desired}
 
@@ -245,7 +245,7 @@ class _Pass:
 
 @dataclass(frozen=True, slots=True)
 class _Unknown:
-    """The metrics do not say how many replicas there should be."""
+    """The result when the metrics give no replica count: the reason, and the metrics' statuses."""
 
     why: str
     statuses: Sequence[Json] = ()

@@ -28,9 +28,9 @@ from wherry.kinds.schema.scalar import quantity
 
 Json = dict[str, Any]
 Propose = Callable[[ResourceMetric, dict[str, Sample]], Proposal | str]
-"""`replica_calculator.propose` about the pods of the workload."""
+"""`replica_calculator.propose`, bound to the pods of one workload."""
 ProposeTotal = Callable[[MetricTarget, int], Proposal | str]
-"""`replica_calculator.propose_total`, likewise."""
+"""`replica_calculator.propose_total`, bound to the pods of one workload."""
 Answer = tuple[Proposal, str, Json]
 """A proposal, with the metric's name for messages and its entry in `.status.currentMetrics`."""
 

@@ -31,7 +31,7 @@ from wherry.kinds.usage import add, pod_total
 
 _NO_PODS = "no pods returned by selector while calculating replica count"
 Amounts = Mapping[str, int]
-"""By name of the pod, in thousandths of the resource's unit."""
+"""Amounts of a resource by pod name, in thousandths of its unit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Tolerance:
 
 @dataclass(frozen=True, slots=True)
 class StartUp:
-    """When the CPU usage of a pod begins to mean something.
+    """How long after a pod's start its CPU usage is ignored as start-up load.
 
     Attributes:
         cpu_initialization_s: So long after its start a pod counts only while it is ready, and from

@@ -39,7 +39,7 @@ class Change(NamedTuple):
 
 
 class Reason(NamedTuple):
-    """Why, for a condition."""
+    """The `reason` and `message` of an autoscaler's condition."""
 
     reason: str
     message: str

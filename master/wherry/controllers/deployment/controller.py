@@ -276,7 +276,7 @@ def _adopt_revision(this: _Pass) -> None:
 
 
 def _own_revision(d: Deployment, revision: int) -> list[Action]:
-    """Note the revision by way of the status: another annotation is another generation."""
+    """Set the Deployment's revision annotation through `status`, so that its generation stays."""
     if d.metadata.annotations.get(REVISION) == str(revision):
         return []
     meta = d.metadata
@@ -318,7 +318,7 @@ def _finish(
 
 
 def _one_status_write(actions: list[Action]) -> list[Action]:
-    """Let the revision and the status share a patch."""
+    """Merge the last two actions into one if both patch the status."""
     match actions:
         case [*rest, Patch(subresource="status") as one, Patch(subresource="status") as other]:
             return [*rest, dataclasses.replace(other, body=one.body | other.body)]

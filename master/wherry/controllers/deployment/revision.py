@@ -20,7 +20,7 @@ DESIRED_REPLICAS: Final = "deployment.kubernetes.io/desired-replicas"
 MAX_REPLICAS: Final = "deployment.kubernetes.io/max-replicas"
 LAST_COMPLETE: Final = "wherry.io/last-complete"
 ROLLED_BACK: Final = "wherry.io/rolled-back"
-"""Of a ReplicaSet and of a Deployment; see `rollback.py`."""
+"""The annotation that marks an automatic rollback, on the ReplicaSet and the Deployment."""
 
 _NOT_COPIED: Final = frozenset(
     (

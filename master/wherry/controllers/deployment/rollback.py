@@ -87,7 +87,7 @@ def _annotate(
 
 
 def _names(progress: Condition, rs: ReplicaSet) -> bool:
-    """Tell whether the condition is about this ReplicaSet; only its message says so."""
+    """Tell whether the condition Progressing is about this ReplicaSet, going by its message."""
     return f'"{rs.metadata.name}"' in progress.message
 
 

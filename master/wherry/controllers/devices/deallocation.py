@@ -26,7 +26,8 @@ from wherry.control.guarded import delete, patch_status, remove_finalizer
 from wherry.controllers.devices.pod_claims import POD_CLAIM_NAME
 
 _RECHECK_S: Final = 300.0
-"""A consumer may come and go without ever appearing in the cache."""
+"""How often a reserved claim is checked again: a pod may come and go without appearing in the
+cache."""
 
 
 def _has_ended(pod: Pod) -> bool:

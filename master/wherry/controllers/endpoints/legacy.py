@@ -47,7 +47,8 @@ from wherry.controllers.views import Endpoints, EndpointSubset
 
 MAX_ADDRESSES: Final = 1000
 BATCH_S: Final = 0.1
-"""Longer than for slices, which proxies wait for: this object is up to ten times as large."""
+"""Pod changes within this time share one write of Endpoints; longer than for EndpointSlices, as
+the object is up to ten times as large."""
 OVER_CAPACITY: Final = "endpoints.kubernetes.io/over-capacity"
 MANAGED_BY: Final = "endpoints.kubernetes.io/managed-by"
 _MANAGER: Final = "endpoint-controller"
@@ -180,7 +181,7 @@ class EndpointsController:
         self._memos: dict[str, PodMemo[_Entry | None]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module.
+        """Update the Endpoints of the Service `key`.
 
         The Endpoints of a Service that is gone go too, if they are of our making.
         """

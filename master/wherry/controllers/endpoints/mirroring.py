@@ -44,7 +44,7 @@ from wherry.controllers.views import (
 MANAGER: Final = "endpointslicemirroring-controller.k8s.io"
 SKIP: Final = "endpointslice.kubernetes.io/skip-mirror"
 MAX_ADDRESSES: Final = 1000
-"""Mirrored addresses that have their ports in common (`--mirroring-max-endpoints-per-subset`)."""
+"""The most mirrored addresses with the same ports (`--mirroring-max-endpoints-per-subset`)."""
 _LEADER: Final = "control-plane.alpha.kubernetes.io/leader"
 _NOT_COPIED: Final = (
     "endpoints.kubernetes.io/last-change-trigger-time",
@@ -189,7 +189,7 @@ class EndpointSliceMirroringController:
     indices = (Index(ENDPOINT_SLICE, _MIRRORED, _index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module; what is not to be mirrored any more loses its slices."""
+        """Mirror the Endpoints `key` into slices, or delete its slices if it is no longer mirrored."""
         if not env.current:
             return Result()
         slices: Sequence[EndpointSlice] = env.caches[ENDPOINT_SLICE].by_index(_MIRRORED, key)

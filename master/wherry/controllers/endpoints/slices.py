@@ -51,7 +51,7 @@ from wherry.controllers.views import EndpointSlice, SliceEndpoint, to_dict
 from wherry.controllers.workload.nodes import NODE_INDEX, node_name_index, node_ready
 
 MAX_ENDPOINTS: Final = 100
-"""Endpoints a slice (`--max-endpoints-per-slice`)."""
+"""The most endpoints in one EndpointSlice (`--max-endpoints-per-slice`)."""
 MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 MANAGER: Final = "endpointslice-controller.k8s.io"
 HEADLESS: Final = "service.kubernetes.io/headless"
@@ -64,7 +64,7 @@ _Entries = list[tuple[tuple[str, PortSet], Json]]
 """A pod's endpoints without zone and hints, each with its family and ports."""
 T = TypeVar("T")
 FEWEST_PODS: Final = 100
-"""A smaller Service is not worth the memory."""
+"""Endpoints are cached per pod only for Services with at least this many pods."""
 
 
 class PodMemo(Generic[T]):
@@ -481,7 +481,7 @@ class EndpointSliceController:
         self._memos: dict[str, PodMemo[_Entries]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module; the slices of a Service that is gone go too."""
+        """Update the EndpointSlices of the Service `key`, or delete them if it is gone."""
         if not env.current:
             return Result()
         memo = self._memos.pop(key, None) or PodMemo()

@@ -127,7 +127,7 @@ def reconcile(
 def _propagation(
     meta: ObjectMeta, owners: Sequence[OwnerState], dependents: Sequence[Dependent]
 ) -> str:
-    """Go on in the foreground where an owner waits; else as the object's finalizers ask."""
+    """Choose the propagation policy: Foreground if an owner waits, else by the object's finalizers."""
     if OwnerState.WAITING in owners and dependents:
         return "Foreground"
     if ORPHAN in meta.finalizers:
@@ -204,7 +204,7 @@ def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -
 
 
 def _is_behind(caches: Caches, cached: Kind, kind: Kind, meta: ObjectMeta) -> bool:
-    """Tell whether a cache may lack an object that is older than this version of another one."""
+    """Tell whether the cache of `cached` may lag behind this version of another object."""
     elsewhere = aggregated_kind(caches, group_kind(kind.api_version, kind.kind)) is not None
     return elsewhere or caches[cached].revision < int(meta.resource_version)
 
@@ -312,7 +312,7 @@ class GarbageCollector:
         return kind, owner.metadata if owner is not None and owner.metadata.uid == ref.uid else None
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module; the key is `pods:namespace/name`."""
+        """Delete or update one object by its owners' states; a key looks like `pods:namespace/name`."""
         found = self._graph.get(env.caches, key)
         if found is None or not env.current:
             return Result()
@@ -403,7 +403,7 @@ class GarbageCollector:
         return state
 
     def _remember(self, place: tuple[Kind, str, str, str], state: OwnerState) -> None:
-        """A uid never comes back, so the other dependents need not ask the server again."""
+        """Remember that an owner is gone; a uid never comes back, so other dependents need not ask."""
         self._absent[place] = state
         if len(self._absent) > _REMEMBERED:
             del self._absent[next(iter(self._absent))]

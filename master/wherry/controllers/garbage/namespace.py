@@ -52,7 +52,8 @@ AGAIN_S: Final = 5.0
 """When to check content that is slow to be deleted again; a deletion wakes the pass sooner."""
 _WAKE_S: Final = 0.05
 _AGGREGATED_PAUSE_S: Final = 0.5
-"""An aggregated server may confirm a deletion and go on listing the object."""
+"""The pause between passes over aggregated objects: their server may confirm a deletion and
+still list the object."""
 _RETRIED: Final = 64
 """Deletions of each kind that are tried after a refusal: a dead webhook would refuse thousands."""
 _FINE: Final = {

@@ -315,7 +315,7 @@ class CronJobController:
         self.indices = (Index(JOB, CONTROLLER_UID, controller_uid_index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See `reconcile` of this module; a Job that seems to be missing is looked for first."""
+        """Run the CronJob `key`; an active Job that the cache lacks is first looked up on the server."""
         cron: CronJob | None = env.caches[CRON_JOB].get(key)
         if cron is None or not env.current:
             return Result()

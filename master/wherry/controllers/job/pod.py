@@ -23,7 +23,8 @@ INDEX_FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
 INDEX_IGNORED: Final = "batch.kubernetes.io/job-index-ignored-failure-count"
 _INDEX_VARIABLE: Final = "JOB_COMPLETION_INDEX"
 _LONGEST_PREFIX: Final = 58
-"""Of a generated name: the API server appends five characters, and a host name has 63."""
+"""The longest `generateName` of a Job's pod: the API server appends five characters, and a host
+name has 63."""
 
 
 def is_tracked(pod: Pod) -> bool:

@@ -46,7 +46,7 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """Where a Job stands.
+    """The count of a Job's succeeded and failed pods, and the pods to release.
 
     Attributes:
         status: The next status, as far as it is counters and uids.

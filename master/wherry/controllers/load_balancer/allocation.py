@@ -37,17 +37,18 @@ HOST_PORTS: Final = {
     "TCP": frozenset({22, *range(2379, 2383), *range(6443, 6446), *range(10248, 10260)}),
     "UDP": frozenset({68, 546, 4789, 8472, 51820, 51821}),
 }
-"""ssh, store, API server, the other processes; DHCP and the overlay."""
+"""The ports that nodes use themselves. TCP: ssh, the store, the API server and other processes.
+UDP: DHCP and the overlay."""
 _ADDRESSES: Final = f"the key addresses of ConfigMap {CONFIG_MAP_KEY}"
 _NODE_PORTS: Final = range(30000, 32768)
 Port = tuple[str, int]
-"""Protocol and number."""
+"""A port's protocol and number."""
 HostPorts = Mapping[Port, Collection[str]]
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """The reason of the condition, with addresses or with the obstacle."""
+    """A Service's load balancer addresses, or why it gets none, with its condition's reason."""
 
     reason: str
     addresses: Sequence[str] = ()

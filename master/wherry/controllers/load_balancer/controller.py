@@ -88,7 +88,7 @@ def _if_metallb(deployment: Deployment) -> tuple[str, ...]:
 
 
 def _on_change(facts: Callable[[Any], object]) -> Keys:
-    """Wake when the facts of an object change; something false stands for none."""
+    """Return a key function that wakes the controller when `facts` of an object change."""
 
     def keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
         before, after = (old and facts(old)) or None, (new and facts(new)) or None
@@ -176,7 +176,7 @@ def _installed_metallb(caches: Caches) -> set[str]:
 
 
 def _class_of(service: Service, settings: Settings, *, metallb: bool = True) -> str:
-    """Return "" for a Service that needs no address, or has one from another controller."""
+    """Return a Service's load balancer class; "" if it needs no address or another controller set one."""
     if service.spec.type != "LoadBalancer" or (addresses_of(service) and not origin_of(service)):
         return ""
     if not metallb and is_metallb_class(service.spec.load_balancer_class or ""):
@@ -188,7 +188,7 @@ def _class_of(service: Service, settings: Settings, *, metallb: bool = True) -> 
 def _misconfigured(
     config: ConfigMap, error: str, services: Iterable[Service], now: float
 ) -> Iterator[Action]:
-    """Report the mistake; no Service loses its address because of it."""
+    """Report an invalid load balancer ConfigMap; Services keep the addresses that they have."""
     decision = Decision("InvalidConfig", obstacle=f"ConfigMap {CONFIG_MAP_KEY}: {error}")
     yield Emit(reference(CONFIG_MAP, config.metadata), "Warning", decision.reason, error)
     for service in services:

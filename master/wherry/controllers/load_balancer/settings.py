@@ -20,7 +20,7 @@ class Settings:
     default_class: str = NODES
     reserved_ports: frozenset[int] = frozenset()
     reserved_addresses: frozenset[str] = frozenset()
-    """Those of the API servers; a flag gives them, not the ConfigMap."""
+    """The API servers' addresses, which no Service may get; they come from a flag."""
 
 
 def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Settings:

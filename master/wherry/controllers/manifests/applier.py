@@ -67,7 +67,7 @@ from wherry.kinds.catalogue import BUILT_IN
 
 log = logging.getLogger(__name__)
 NAME: Final = "deploy"
-"""In events and `managedFields`."""
+"""The controller's name in Events and `managedFields`."""
 NAMESPACE: Final = "kube-system"
 PERIOD_S: Final = 2.0
 RETRY_S: Final = 15.0
@@ -94,7 +94,7 @@ class _File:
     """The reference of the file's record, for Events."""
     done: bool = False
     held: bool = False
-    """It may be older than what another master has applied."""
+    """The file is held back, because it may be older than what another master has applied."""
     retry_s: float = 0.0
     told: set[str] = field(default_factory=set)
 
@@ -133,7 +133,7 @@ class Manifests:
         self._masters = masters
         self._comparison = ALONE
         self._differ_since_s: float | None = None
-        """When the comparison changed; None once an Event has reported it."""
+        """Since when the masters' files differ in this way; None once an Event has reported it."""
         self._custom = custom
         self._directory = directory
         self._api = api

@@ -39,7 +39,10 @@ _RETRY_S: Final = 2.0
 
 
 class MeshOff:
-    """See the module. `manifests` is the master's directory, which has the add-ons' manifests."""
+    """Reports sidecars and policies that remain while the mesh add-on is off.
+
+    `manifests` is the master's directory, which has the add-ons' manifests.
+    """
 
     def __init__(self, manifests: Path, api: Api, clock: Clock) -> None:
         self._manifest, self._api, self._clock = manifests / "wherry-mesh.yaml", api, clock
@@ -50,7 +53,7 @@ class MeshOff:
         return self._problem
 
     async def run(self) -> None:
-        """Look again and again; return if this master has the add-on, or the cluster no trace of it."""
+        """Check regularly for remains of the mesh; return if the add-on is on or nothing remains."""
         with suppress(OSError):
             if mesh.BINDING.encode() in self._manifest.read_bytes():
                 return

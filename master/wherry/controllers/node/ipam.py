@@ -78,7 +78,7 @@ def _came_or_went(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class NodeIpamController:
-    """See the module."""
+    """Assigns a podCIDR to each Node that has none."""
 
     name = "node-ipam-controller"
     sources = (Source(NODE, _came_or_went, delay_s=0.1),)
@@ -88,7 +88,7 @@ class NodeIpamController:
         self._ranges = ranges
 
     async def reconcile(self, key: str, env: Environment) -> Result:  # noqa: ARG002  there is one
-        """Serve all nodes that wait."""
+        """Assign podCIDRs to all nodes that lack one; one key stands for all nodes."""
         if all(node.spec.pod_cidr for node in env.caches[NODE].values()):
             return NOTHING
         nodes = await env.fetch_objects(NODE, "")

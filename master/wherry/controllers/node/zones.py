@@ -1,4 +1,4 @@
-"""How fast nodes that are not ready may lose their pods: the brake for whole zones. Pure.
+"""Limits the rate at which the not-ready nodes of a zone have their pods evicted. Pure.
 
 When many nodes fall silent at once, the fault is probably a network's, and moving all their pods
 would only overload the rest. Each zone has a state and a rate at which its nodes get the NoExecute
@@ -51,7 +51,7 @@ class EvictionRates:
 
 
 class ZoneState(Enum):
-    """How a zone is."""
+    """The health of a zone, which decides its eviction rate."""
 
     NORMAL = "Normal"
     PARTIAL_DISRUPTION = "PartialDisruption"
@@ -85,7 +85,7 @@ def survey(nodes: Iterable[Node]) -> dict[tuple[str, str], Zone]:
 
 
 def state_of(zone: Zone, unhealthy_share: float) -> ZoneState:
-    """Tell how a zone is."""
+    """Classify a zone by how many of its nodes are not ready."""
     lost = zone.nodes - zone.ready
     if lost and not zone.ready:
         return ZoneState.FULL_DISRUPTION

@@ -226,7 +226,7 @@ def _keep_claims(this: _Pass) -> None:
 
 
 def _fill(this: _Pass) -> bool:
-    """Bring the wanted pods about; tell whether the pass may go on."""
+    """Create or repair the pod of each wanted ordinal; tell whether the pass may go on."""
     for ordinal in this.wanted:
         pod = this.pods.get(ordinal)
         if pod is None:

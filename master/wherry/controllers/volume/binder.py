@@ -51,7 +51,7 @@ from wherry.controllers.volume.indices import (
 )
 
 REMIND_S: Final = 600.0
-"""Events expire, so a pending claim repeats its reason."""
+"""How often a pending claim repeats the Event with its reason, because Events expire."""
 _BY_VOLUME: Final = Index(CLAIM, "volume", lambda claim: (claim.spec.volume_name,))
 _BETA_PROVISIONER: Final = "volume.beta.kubernetes.io/storage-provisioner"
 

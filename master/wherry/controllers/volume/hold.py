@@ -1,4 +1,4 @@
-"""Ends what the dead holder of a claim has left; `wherry.api.volumes.claim_hold` has the protocol. Pure."""
+"""Cleans up after a holder of a claim that has died; `wherry.api.volumes.claim_hold` has the protocol. Pure."""
 
 from collections.abc import Callable, Iterable
 from typing import Any, Final
@@ -49,7 +49,7 @@ class HoldExpiry:
         """By claim: the annotation, and when it was first seen."""
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Look at the claim `key`."""
+        """Remove the hold on the claim `key` if its annotation has not changed for too long."""
         claim, now = env.caches[CLAIM].get(key), self._monotonic()
         seen, since = self._seen.pop(key, (None, now))
         if claim is None or (record := record_of(claim.metadata)) is None:
@@ -67,14 +67,14 @@ class HoldExpiry:
 
 
 class SwitchCompletion:
-    """Drops a volume's announced switch when its hold is gone, or follows the volume that went first."""
+    """Completes or drops a volume's announced move to another place after its hold is gone."""
 
     name = f"{NAME}-switch"
     indices = ()
     sources = (Source(VOLUME, _announced), Source(CLAIM, _volume_of_held))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Look at the volume `key`."""
+        """Complete or drop the announced move of the volume `key`."""
         volume = env.caches[VOLUME].get(key)
         if volume is None or (place := next_of(volume.metadata)) is None:
             return NOTHING

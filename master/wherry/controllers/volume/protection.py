@@ -32,7 +32,8 @@ from wherry.control.guarded import patch, remove_finalizer
 from wherry.controllers.volume.indices import PODS_BY_CLAIM, claims_of_pod, pods_of
 
 _RECHECK_S = 60.0
-"""A pod that only the API server knew may go without ever appearing in the cache."""
+"""How often a protected object is checked again: a pod may go without ever appearing in the
+cache."""
 
 
 class _Protection(ABC):

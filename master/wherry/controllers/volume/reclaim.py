@@ -171,7 +171,7 @@ def _recycle(volume: PersistentVolume, caches: Caches) -> list[Action]:
 
 
 def _recycler_name(volume: PersistentVolume) -> str:
-    """Include the claim's uid, so that the pod of an earlier release is not taken for this one's."""
+    """Name the recycler pod with the claim's uid, so that one from an earlier claim is not reused."""
     ref = volume.spec.claim_ref
     return f"recycler-for-{volume.metadata.name[:200].rstrip('.')}-{ref.uid if ref else ''}"
 

@@ -81,7 +81,7 @@ def normalized(template: Mapping[str, Any]) -> Json:
 def of_template(
     template: Mapping[str, Any], among: Iterable[T], template_of: Callable[[T], Mapping[str, Any]]
 ) -> tuple[list[T], bool]:
-    """Return the ReplicaSets or revisions that hold a template, and whether they hold it in its very form.
+    """Return the ReplicaSets or revisions that hold a template, and whether the match is exact.
 
     Earlier releases stored zero values such as `value: ""`, and made a revision for each form. One of the
     very form wins, so the current revision stays current. Without one, any form counts.

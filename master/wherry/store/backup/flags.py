@@ -34,7 +34,7 @@ class SnapshotFlags:
         return Schedule(self.snapshot_interval, self.snapshot_retention)
 
     def arguments(self) -> tuple[str, ...]:
-        """Return the flags again."""
+        """Return these settings as command-line arguments for `wherry store`."""
         directory = self.snapshot_dir
         return (
             *("--snapshot-interval", f"{self.snapshot_interval}s"),

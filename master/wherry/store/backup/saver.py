@@ -141,7 +141,7 @@ class ScheduledSnapshots:
         return path
 
     def _check_space(self) -> None:
-        """Raise `ConfigError` if the member's own log might find no room afterwards."""
+        """Raise `ConfigError` if a snapshot would leave too little disk space for the member's log."""
         replica = self._replica
         size_bytes = replica.state.size_bytes
         needed = size_bytes + size_bytes // 2

@@ -50,7 +50,7 @@ class Schedule:
 
 
 def format_name(saved: Saved) -> str:
-    """Return the name of a file."""
+    """Return a snapshot's file name: `MEMBER-TIME-REVISION.snap`."""
     at = datetime.fromtimestamp(saved.at_s, UTC).strftime(_TIME)
     return f"{saved.member}-{at}-{saved.revision}.snap"
 

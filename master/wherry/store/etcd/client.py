@@ -209,7 +209,7 @@ class EtcdStore:
         return wire.range_result(reply, reply.header.revision)
 
     def known_revision(self) -> int:
-        """See `Store.known_revision`: etcd is always asked."""
+        """Return 0: etcd's revision is never known without asking it."""
         return 0
 
     async def txn(
@@ -227,7 +227,10 @@ class EtcdStore:
     async def watch(
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
-        """See `Store.watch`. Progress repeats the last revision seen, which may be old."""
+        """Watch a range on etcd.
+
+        A progress batch repeats the last revision seen, which may be old.
+        """
         position = revision
         backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
         while True:

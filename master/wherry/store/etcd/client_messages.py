@@ -22,7 +22,7 @@ from wherry.wire.etcd import kv_pb2, rpc_pb2
 
 
 def key_value(message: kv_pb2.KeyValue) -> KeyValue:
-    """Read a key value."""
+    """Convert etcd's KeyValue message to the store's type."""
     return KeyValue(
         message.key,
         message.value,
@@ -34,7 +34,7 @@ def key_value(message: kv_pb2.KeyValue) -> KeyValue:
 
 
 def range_request(request: Range, *, serializable: bool = False) -> rpc_pb2.RangeRequest:
-    """Ask for a read."""
+    """Convert a `Range` to etcd's range request."""
     return rpc_pb2.RangeRequest(
         key=request.key,
         range_end=request.end or b"",

@@ -21,7 +21,7 @@ _ASK_PROGRESS: Final = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgre
 
 
 def open_stream(method: Any, **options: Any) -> Any:
-    """Open a stream to be written by hand, a form that grpc's published types do not know."""
+    """Open a bidirectional gRPC stream for manual writes, which grpc's type stubs do not allow."""
     return method(**options)
 
 
@@ -34,12 +34,12 @@ class WatchStream:
         self._leave_at: float | None = None  # it was asked, and has to answer until then
 
     async def begin(self, request: rpc_pb2.WatchRequest) -> None:
-        """Ask for the watch; raises `TimeoutError` if the member takes nothing."""
+        """Send the watch request; raise `TimeoutError` if the member does not accept it in time."""
         async with asyncio.timeout(_ANSWER_S):
             await self._call.write(request)
 
     async def next(self, most_s: float) -> rpc_pb2.WatchResponse | None:
-        """Return the next response, or None if none came in `most_s`, or in less.
+        """Return the watch's next response, or None after waiting at most `most_s` seconds.
 
         Raises:
             UnavailableError: the stream ended.

@@ -127,7 +127,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
 
 
 def refused(got: MemberError | Lost) -> RefusedError:
-    """Return how etcd tells why members did not change, or the leader did not."""
+    """Return etcd's gRPC error for a failed change of members or of the leader."""
     match got:
         case MemberError(code, message):
             return RefusedError(grpc.StatusCode[code], message)

@@ -40,7 +40,7 @@ class Election(election_pb2_grpc.ElectionServicer):
     async def Proclaim(
         self, request: election_pb2.ProclaimRequest
     ) -> election_pb2.ProclaimResponse:
-        """Say something else as the leader."""
+        """Change the leader's value without a new election."""
         leader = _given(request)
         await self._proclaim(leader.key, leader.rev, leader.lease, request.value)
         return election_pb2.ProclaimResponse(header=self.backend.header())

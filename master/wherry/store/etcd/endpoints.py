@@ -43,7 +43,7 @@ class Endpoint:
 
     @property
     def channel(self) -> grpc.aio.Channel:
-        """The connection."""
+        """The gRPC channel to this member, opened at first use."""
         if self._channel is None:
             self._channel = (
                 grpc.aio.insecure_channel(self.address, _OPTIONS)

@@ -91,7 +91,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
 
     @served
     async def Hash(self, _request: rpc_pb2.HashRequest) -> rpc_pb2.HashResponse:
-        """Hash all of the state: equal where as much was applied."""
+        """Hash the whole state; members that have applied the same entries get the same hash."""
         return rpc_pb2.HashResponse(
             header=self.backend.header(),
             hash=zlib.crc32(self.backend.replica.state.digest().encode()),
@@ -99,7 +99,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
 
     @served
     async def HashKV(self, request: rpc_pb2.HashKVRequest) -> rpc_pb2.HashKVResponse:
-        """Hash keys up to a revision: equal on all members that compacted as far."""
+        """Hash the keys up to a revision; members with the same compact revision get the same hash."""
         state = self.backend.replica.state
         revision = request.revision if request.revision > 0 else state.revision
         if revision > state.revision:

@@ -148,7 +148,7 @@ def check_size(request: rpc_pb2.TxnRequest, most: int = MAX_TXN_OPS) -> None:
 
 
 def op(request: rpc_pb2.RequestOp) -> Op:
-    """Return one operation of a transaction."""
+    """Convert one operation of etcd's transaction request to the store's type."""
     match request.WhichOneof("request"):
         case "request_range":
             return range_op(request.request_range)
@@ -168,7 +168,7 @@ def op(request: rpc_pb2.RequestOp) -> Op:
 
 
 def compare(request: rpc_pb2.Compare) -> Compare:
-    """Return one comparison."""
+    """Convert one comparison of etcd's transaction request to the store's type."""
     _check_key(request.key)
     target, field = TARGETS[request.target]
     return Compare(
@@ -189,7 +189,7 @@ def _check_key(key: bytes) -> None:
 
 
 def kv_message(kv: KeyValue) -> kv_pb2.KeyValue:
-    """Return a key value."""
+    """Convert a `KeyValue` to etcd's message."""
     return kv_pb2.KeyValue(
         key=kv.key,
         value=kv.value,
@@ -219,7 +219,7 @@ def txn_message(request: rpc_pb2.TxnRequest, done: TxnResult) -> rpc_pb2.TxnResp
 
 
 class _Revision:
-    """The revision that each operation of a transaction sees: the next one, from its first write."""
+    """Tracks the revision in a transaction's response headers, which rises at its first write."""
 
     def __init__(self, before: int) -> None:
         self.before = before

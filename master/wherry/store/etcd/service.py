@@ -98,7 +98,7 @@ class Backend:
         self._known: dict[bytes, bool] = {}
 
     def header(self, revision: int | None = None) -> rpc_pb2.ResponseHeader:
-        """Return the header of an answer."""
+        """Return etcd's response header: cluster id, member id, revision and term."""
         return rpc_pb2.ResponseHeader(
             cluster_id=self.replica.cluster_number,
             member_id=self.replica.member_id,

@@ -31,7 +31,7 @@ class WatchSession:
     async def serve(
         self, requests: AsyncIterator[rpc_pb2.WatchRequest]
     ) -> AsyncIterator[rpc_pb2.WatchResponse]:
-        """Yield responses until the client has no more to ask, or goes."""
+        """Yield the responses of one watch stream until the client ends it or disconnects."""
         async with asyncio.TaskGroup() as tasks:
             reader = tasks.create_task(self._read(requests, tasks))
             try:

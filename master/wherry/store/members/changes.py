@@ -76,7 +76,7 @@ class Members:
     def _persistent(
         self, asked: RemoveMember, reply: MembersReply, deadline: float
     ) -> MembersReply:
-        """Return a reply that repeats an unanswered request, because removals are idempotent."""
+        """Wrap `reply` so that a lost member removal, which is idempotent, is retried until `deadline`."""
 
         def answered(got: tuple[MemberInfo, ...] | MemberError | Lost) -> None:
             if isinstance(got, Lost) and self._clock.monotonic() < deadline:
@@ -95,7 +95,7 @@ class Members:
         self._leaving.append(_Leaving(asked, reply, self._deadline(), passed_on=passed_on))
 
     def move_leader(self, member: int, reply: MovedReply) -> None:
-        """Have another member lead; only the leader is asked (as in etcd)."""
+        """Transfer leadership to a member; as in etcd, only the leader accepts this."""
         node = self._node
         target = node.members.find(member)
         if not node.is_leader:
@@ -164,7 +164,7 @@ class Members:
 def _welcome(
     known: Configuration, members: tuple[MemberInfo, ...], name: str, peer: str
 ) -> Joined | str:
-    """Return the answer to a member that was just named, with the leader's list of members."""
+    """Return id and member list for a joining member whose name was just committed."""
     now = msgspec.structs.replace(known, members=members)
     member = place_of(now, name, peer)
     return member if isinstance(member, str) else told(now, member, first=True)

@@ -30,7 +30,7 @@ _AGAIN_S: Final = (0.3, 0.7)
 
 
 def place_of(configuration: Configuration, name: str, peer: str) -> MemberInfo | str:
-    """Return the added member whose place a new process takes, or the reason for a refusal."""
+    """Return the added member with a joining process's peer address, or why it is refused."""
     member = next((one for one in configuration.members if one.peer == peer), None)
     if member is None:
         return (
@@ -43,7 +43,7 @@ def place_of(configuration: Configuration, name: str, peer: str) -> MemberInfo |
 
 
 def told(configuration: Configuration, member: MemberInfo, *, first: bool = False) -> Joined:
-    """Return the answer to a new member; `first`: no other process has got that id."""
+    """Return a joining member's id and the member list; `first` says that the id is still unused."""
     return Joined(member.id if member.learner or first else 0, encode(configuration))
 
 

@@ -78,7 +78,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         return next((one for one in self.members if one.key == name), None)
 
     def replaceable(self, member: MemberInfo) -> bool:
-        """Whether a member may get a new id: a voter, or one that lost its disk a second time."""
+        """Whether a member may get a new id: a voter, or a returning learner that lost its disk again."""
         return not member.learner or member.id in self.returning
 
 
@@ -187,7 +187,7 @@ class Progress:
         return number in self.active and number not in self.unsure and matched >= near
 
     def catching_up(self, now: Configuration) -> tuple[str, ...]:
-        """Return the members that are up, and will vote again when they have everything."""
+        """Return the members that are up but do not count as voters until they have caught up."""
         behind = {one.id for one in now.voters if one.id in self.unsure} | set(now.returning)
         return tuple(sorted(m.key for m in now.members if m.id in behind and m.id in self.active))
 

@@ -6,7 +6,7 @@ from typing import Protocol
 
 @dataclass(frozen=True, slots=True)
 class Compaction:
-    """When the leader compacts: every `interval_s`, or at `burst` revisions; `retain` stay.
+    """When the leader compacts: every `interval_s` or `burst` revisions, keeping `retain` of them.
 
     And when the state has grown by a quarter, but at least by `burst_bytes`, since what was
     compacted is freed: so what memory and snapshots hold besides live data is bounded,

@@ -68,7 +68,7 @@ Interval = tuple[bytes, bytes | None]
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The sender of a command: number `seq` of a session that has all results below `oldest`.
+    """Identifies a command for deduplication: its session, its number, and the oldest unacknowledged.
 
     Session 0 is nobody: applied as often as it is proposed.
     """
@@ -176,7 +176,7 @@ class Registered(msgspec.Struct, frozen=True, array_like=True, tag="registered")
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
-    """A business failure: nothing was changed. `code` is one of the constants below."""
+    """The result of a refused command, which changed nothing; `code` says why."""
 
     code: str
     detail: int = 0

@@ -237,7 +237,7 @@ class Keyspace:
         return (histories[each].at(revision) for each in self._keys.islice(first, last))
 
     def _count_at(self, key: bytes, end: bytes, revision: int) -> int:
-        """Count the keys of an old revision, from the keys or from the changes since: the fewer.
+        """Count a range's keys at an old revision, by its keys or the later changes, whichever are fewer.
 
         Each page of a list counts all keys behind it; walking them would make a list quadratic.
         """
@@ -269,7 +269,7 @@ class Keyspace:
     # ---- what a snapshot is read into
 
     def replay(self, kvs: Sequence[KeyValue], revisions: Sequence[Revision]) -> None:
-        """Take keys as of the compact revision, or events since."""
+        """Load a snapshot's chunk: keys as of the compact revision, or the events after it."""
         for kv in kvs:
             history = self._histories[kv.key] = History()
             history.revisions.append(kv.mod_revision)

@@ -54,7 +54,7 @@ class State(Protocol):
         ...
 
     def header(self) -> Header:
-        """Return everything but keys and events."""
+        """Return the snapshot's header: all of the state except keys and events."""
         ...
 
     def all_keys(self) -> list[bytes]:
@@ -74,11 +74,11 @@ class Replayable(State, Protocol):
     """A state that can be rebuilt from a snapshot, and then replace another state."""
 
     def begin_replay(self, header: Header) -> None:
-        """Start from everything but keys and events."""
+        """Begin a restore with the snapshot's header: all of the state except keys and events."""
         ...
 
     def replay(self, kvs: Sequence[KeyValue], revisions: Sequence[Revision]) -> None:
-        """Take keys as of the compact revision, or events since."""
+        """Load a snapshot's chunk: keys as of the compact revision, or the events after it."""
         ...
 
     def end_replay(self) -> None:

@@ -335,7 +335,7 @@ class MvccState(Keyspace):
     # ---- snapshots
 
     def header(self) -> Header:
-        """Everything but keys and events; the keys of leases follow from the key values."""
+        """Return the snapshot's header: revisions, leases, sessions and alarms."""
         return Header(
             FORMAT,
             self.applied,
@@ -366,7 +366,7 @@ class MvccState(Keyspace):
         restorer.finish()
 
     def begin_replay(self, header: Header) -> None:
-        """Start from everything but keys and events."""
+        """Begin a restore with the snapshot's header: revisions, leases, sessions and alarms."""
         self.applied, self.compact_revision = header.applied, header.compact_revision
         self._next_session = header.next_session
         self._swept = self.revision = max(1, header.compact_revision)

@@ -85,14 +85,14 @@ class Watcher:
         return position, WatchBatch(position, found) if found else None
 
     def when_due(self, due: Callable[[], None]) -> None:
-        """Call `due` once, as soon as there may be something to `poll`, or the hub was closed.
+        """Call `due` once, as soon as `poll` may have events or the hub is closed.
 
         It is called in the very turn in which the change was applied, and must not wait.
         """
         self._due = due
 
     async def next(self, timeout_s: float | None = None) -> WatchBatch:
-        """Wait for changes, at most `timeout_s`; then return an empty batch: progress.
+        """Wait for changes; after `timeout_s` return an empty batch, which reports progress.
 
         Raises:
             CompactedError: too far behind.

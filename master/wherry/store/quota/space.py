@@ -32,7 +32,8 @@ from wherry.store.raft.message import Room
 ESSENTIAL: Final = Compare(b"wherry:essential", Target.VERSION, ">", -1)
 _MIB: Final = 1 << 20
 _MEMORY_PER_BYTE: Final = 5
-"""Store and API server together take 2.5 to 3 times the data; the rest is for all else."""
+"""The default quota is the memory divided by this: store and API server take 2.5 to 3 times the
+data, and the rest is for other processes."""
 _LEAST_QUOTA_BYTES: Final = 64 * _MIB
 _MAX_QUOTA_BYTES: Final = 8192 * _MIB  # etcd's suggested maximum
 
@@ -51,11 +52,11 @@ class Quota:
     backend_bytes: int = 2048 * _MIB
 
     def exceeded(self, size_bytes: int, *, already: bool = False) -> bool:
-        """Whether a state of that size is over the bound."""
+        """Whether this size exceeds the quota; if it `already` did, 99 % of the quota is enough."""
         return self._above(size_bytes, 99 if already else 100)
 
     def near(self, size_bytes: int, *, already: bool = False) -> bool:
-        """Whether a state of that size deserves a warning."""
+        """Whether this size is above 80 % of the quota; if it `already` was, above 78 %."""
         return self._above(size_bytes, 78 if already else 80)
 
     def _above(self, size_bytes: int, percent: int) -> bool:
@@ -174,7 +175,7 @@ def shortage(quota: Quota, space: Space, before: Shortage) -> Shortage:
 
 
 def worth_compacting(quota: Quota, size_bytes: int, history_bytes: int) -> bool:
-    """Whether a store near its quota gives up its history, and with it old continue tokens."""
+    """Whether compacting early frees enough near the quota to justify expiring continue tokens."""
     ends_refusal = quota.exceeded(size_bytes, already=True) and not quota.exceeded(
         size_bytes - history_bytes, already=True
     )

@@ -111,7 +111,7 @@ class Upkeep:
             self._record(self._replica.last_applied)
 
     def _record(self, applied: int) -> None:
-        """Write SERVED; without the newest entry, damage to which counts as a torn write."""
+        """Write the applied index to SERVED, less one: damage to the newest entry is a torn write."""
         if applied <= self._recorded:
             return
         served = Served(applied - 1, self._first_size_bytes)

@@ -110,12 +110,12 @@ class Disk(Reader, Protocol):
         ...
 
     def close(self) -> None:
-        """Let go of the directory."""
+        """Release the directory."""
         ...
 
 
 class _File:
-    """A file that is appended to; its space up to `reserved` bytes is taken.
+    """An append-only file whose space is preallocated up to `reserved` bytes.
 
     Space that is taken and was never written costs fdatasync a transaction of the file
     system's journal, and all members on one disk wait for the same journal: 0.36 ms, where

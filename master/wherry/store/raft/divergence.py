@@ -69,7 +69,7 @@ def checksum(entry: Entry) -> int:
 
 
 def contradicts(log: Sequence[Entry], commit: int, sent: Append) -> int | None:
-    """Return the index at which a leader's log cannot be the continuation of this one, if any.
+    """Return the index at which a leader's entries contradict this log, or None.
 
     A leader has every committed entry, and two entries of one index and term are equal. The second
     rule can break when a member forgot its vote, so that a term had two leaders.

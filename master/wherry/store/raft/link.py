@@ -37,7 +37,7 @@ class Receiver(Protocol):
         ...
 
     def was_replaced(self, member: str, peer: str) -> bool:
-        """Whether a member of that name and address goes on under a new id after losing its disk."""
+        """Whether the member with this name and address got a new id after losing its disk."""
         ...
 
     @property

@@ -13,7 +13,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Lost(Enum):
-    """Why a command or read has no result here."""
+    """Why a command or read got no result from this member, which tells the caller how to retry."""
 
     NOT_LEADER = "not leader"  # not proposed: send it to the leader
     UNKNOWN = "leader changed"  # perhaps applied: repeat it with the same seq

@@ -33,7 +33,7 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class PreVoteGranted(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The member would vote; `fresh`: its disk is new and may lack earlier votes and entries.
+    """Grants a pre-vote; `fresh` means that the voter's disk is new and may lack votes and entries.
 
     `unchecked`: it has just started, and no leader has seen yet whether its disk is an older copy.
     """

@@ -287,7 +287,7 @@ class RaftNode(Generic[R]):
         await failure
 
     async def _tick(self) -> None:
-        """Begin; from then on every round arranges for the next."""
+        """Run the first Raft round; each round then schedules the next."""
         self._flush()
         try:
             await asyncio.get_running_loop().create_future()
@@ -298,7 +298,7 @@ class RaftNode(Generic[R]):
         self._rounds.wake()
 
     def wake_after_sending(self) -> None:
-        """See `core.Owner`: connections write in the next turn of the loop, we go on in the one after."""
+        """Schedule a round for after the loop's next turn, in which connections send what is queued."""
         asyncio.get_running_loop().call_soon(self.wake)
 
     def _due(self) -> float | None:
@@ -428,7 +428,7 @@ class RaftNode(Generic[R]):
             self._fail(error)
 
     def _installed(self, applied: int) -> None:
-        """A snapshot took the place of the state."""
+        """Note that an installed snapshot has replaced the state, and serve the waiting reads."""
         self._applied = applied
         self._on_applied()
         self._serve_waiting()
@@ -478,7 +478,7 @@ class Rounds:
         self._timer, self._timer_at = loop.call_at(at, self._on_timer), at
 
     def end(self) -> None:
-        """Have no more because of the time."""
+        """Cancel the timer of the next round."""
         if self._timer is not None:
             self._timer.cancel()
 

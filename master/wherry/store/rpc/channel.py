@@ -258,7 +258,7 @@ class Endpoints:
         self._dialling: dict[str, asyncio.Lock] = {}
 
     def pick(self, now: float) -> str:
-        """Return the first endpoint that is not barred, or the one whose bar ends first.
+        """Return the first endpoint that is not being skipped, or the one that is usable soonest.
 
         `now` is the event loop's time.
         """

@@ -25,8 +25,9 @@ from wherry.store.rpc.shared_revision import RevisionView, map_revision, revisio
 log = logging.getLogger(__name__)
 
 MAX_FRAME_BYTES: Final = 24 << 20
-"""What a listener accepts. The side that dialled takes any answer: all that one revision deleted
-(`etcdctl del --prefix`, the Events of one lease) reaches a watcher in one frame."""
+"""The largest frame that a listener accepts. The dialling side has no limit: all that one
+revision deleted (`etcdctl del --prefix`, the Events of one lease) reaches a watcher in one
+frame."""
 _HIGH_WATER_BYTES: Final = 1 << 20
 _USER_TIMEOUT_MS: Final = 5000  # unacknowledged for so long: the other machine is gone
 

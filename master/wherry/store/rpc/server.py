@@ -101,7 +101,7 @@ class StoreServer:
         return known[1]
 
     def allowed(self, client: "Client") -> bool:
-        """Whether a connection was let in."""
+        """Whether this client's connection was authorized and is still open."""
         return client in self._connections
 
     async def _watch_leader(self) -> None:
@@ -148,7 +148,7 @@ class Client:
             self._backup.cancel()
 
     def cancel_watches(self) -> None:
-        """Send the watchers elsewhere."""
+        """Fail this client's watches with "no leader", so that it resumes them on another member."""
         watches, self._watches = self._watches, {}
         for number, push in watches.items():
             push.close()
@@ -370,7 +370,7 @@ class Push:
         self._connection.send(self._encoded(self._number, batch))
 
     def _progress(self) -> None:
-        """When nothing was sent for a while, say up to where nothing happened."""
+        """Send an empty batch with the current revision if the watch has been idle for a while."""
         now = self._loop.time()
         if self._waiting is None and now >= self._sent_at + self._progress_s:
             self._send(WatchBatch(self._watcher.position, []))
@@ -379,7 +379,7 @@ class Push:
 
 
 def may_use(identity: Identity) -> bool:
-    """Whether a certificate opens the store."""
+    """Whether a certificate's identity may use the store: API servers, stores and `system:masters`."""
     return (
         identity.user in ("system:apiserver", "system:store") or "system:masters" in identity.groups
     )

@@ -36,7 +36,7 @@ def revision_file(path: str | Path) -> Path:
 
 
 class SharedRevision:
-    """The writer's side; nothing is published at first.
+    """Publishes the store's revision in a memory-mapped file; it starts as 0, unknown.
 
     On a full disk there is no file, and readers ask the store.
 
@@ -66,7 +66,7 @@ class SharedRevision:
         self._words[_REVISION] = revision
 
     def close(self) -> None:
-        """Publish nothing any more."""
+        """Publish 0, so that readers ask the store, and remove the file."""
         self.publish(0)
         self._words.release()
         self._map.close()
@@ -75,7 +75,7 @@ class SharedRevision:
 
 
 class RevisionView:
-    """The reader's side, bound to one connection."""
+    """Reads the revision that a store publishes in shared memory, while its connection lasts."""
 
     def __init__(self, mapped: mmap.mmap, fd: int) -> None:
         self._map = mapped

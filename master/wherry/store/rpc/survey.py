@@ -22,7 +22,7 @@ _Answer = tuple[messages.Member, Sequence[MemberInfo]]
 
 
 class Survey:
-    """`endpoints` and `pin` are those of a `StoreClient`; connections are kept between calls."""
+    """Asks all members of the store for their Raft status; connections are kept between calls."""
 
     def __init__(
         self, endpoints: Sequence[str], network: Network, pin: ClusterPin | None = None
@@ -61,7 +61,7 @@ class Survey:
 
 
 def summary(answers: Sequence[_Answer]) -> Raft:
-    """Combine the answers; the member that has applied most knows best who belongs."""
+    """Combine the members' statuses; the member list is that of the one that has applied most."""
     by_name = {status.name: status for status, _ in answers}
     term = max(status.term for status in by_name.values())
     index = max(status.index for status in by_name.values())

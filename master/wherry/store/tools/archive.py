@@ -30,7 +30,7 @@ _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 
 
 class Status(msgspec.Struct, frozen=True, rename="camel"):
-    """As `etcdctl snapshot status`: `hash` is of the file, `total_key` counts what is kept."""
+    """The output of `snapshot status`, as etcdctl's; `hash` is the file's checksum."""
 
     hash: str
     revision: int

@@ -91,13 +91,13 @@ class _Nowhere:
     """A file that discards writes, for a log that is only inspected."""
 
     def append(self, data: bytes) -> None:
-        """See `DiskFile`."""
+        """Discard the data."""
 
     def sync(self) -> None:
-        """See `DiskFile`."""
+        """Do nothing: nothing was written."""
 
     def close(self) -> None:
-        """See `DiskFile`."""
+        """Do nothing: no file is open."""
 
 
 class _Untouched(ReadOnly):

@@ -22,7 +22,7 @@ from wherry.store.rpc.probe import ANSWER_S, Found, NotFound, probe
 
 FORCE_HELP: Final = "Even if a majority of the old cluster answers."
 Answers = Mapping[str, Found | NotFound]
-"""By endpoint."""
+"""What probing each store found, by endpoint."""
 
 
 def majority_in(answers: Answers, size: int, new: str = "") -> str:
@@ -62,7 +62,7 @@ def refusal(majority: str) -> ConfigError:
 
 
 async def ask(endpoints: Collection[str], certificates: Sequence[TlsFiles]) -> Answers:
-    """Ask each store with one certificate after the other, until it accepts one."""
+    """Probe each store, trying the certificates in turn until it accepts one."""
     networks: list[Network] = []
     for files in certificates:
         try:

@@ -48,7 +48,7 @@ class Founding:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Where the new cluster begins: its state is that after an entry of the old log."""
+    """The state from which a rebuilt cluster starts, and the old log entry that it ends with."""
 
     state: MvccState
     index: int
@@ -56,7 +56,7 @@ class Origin:
 
 
 def first_session(cluster: str) -> int:
-    """Return the number from which a cluster numbers its clients: another for each cluster."""
+    """Return a cluster's first session id, derived from its id so that clusters' sessions differ."""
     return (int(cluster[:8], 16) << _SESSION_BITS) | 1
 
 
@@ -144,7 +144,7 @@ def exchange(building: Path, path: Path, aside: Path) -> None:
 
 
 def require_empty(path: Path) -> None:
-    """Refuse to write over anything.
+    """Require that `path` is absent or an empty directory.
 
     Raises:
         ConfigError: `path` is there and not an empty directory.

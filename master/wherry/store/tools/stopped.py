@@ -73,7 +73,7 @@ class Stopped:
             yield self._disk.read(name, offset, PIECE_BYTES)
 
     def log(self) -> Iterator[bytes]:
-        """Yield the bytes of the second part."""
+        """Yield the commands after the newest snapshot, in the format of a snapshot file."""
         begin = (self._newest.index, self._newest.term) if self._newest else (0, 0)
         later = [entry for entry in self._wal.entries if entry[1] > begin[0]]
         index, term = later[-1][1:] if later else begin
@@ -90,7 +90,7 @@ def _encoded(header: Header, chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def replay(state: MvccState, cluster: str, disk: Reader, name: str) -> Header:
-    """Apply the second part of a copy to the state of the first; return its last entry.
+    """Apply the commands of a copy's log file to its snapshot's state; return the last entry.
 
     Raises:
         CorruptError: it is damaged, or another cluster's.

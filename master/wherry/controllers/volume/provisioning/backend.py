@@ -39,7 +39,7 @@ class Created:
 
 
 class Backend(Protocol):
-    """Calls are idempotent, and raise `BackendError`."""
+    """A system that stores volumes. Its calls are idempotent, and raise `BackendError`."""
 
     @property
     def name(self) -> str:

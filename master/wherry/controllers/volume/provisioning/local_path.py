@@ -116,7 +116,7 @@ class LocalPath:
     async def expand(
         self, volume: PersistentVolume, size_bytes: int, env: Environment
     ) -> tuple[int, bool]:
-        """Accept any size: only its file system bounds a directory."""
+        """Accept any size: a local-path directory is limited only by its file system."""
         return size_bytes, False
 
 
@@ -145,7 +145,7 @@ class RequestCleaner:
 
 
 def _the_class(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake at each start, for which the namespace kube-system stands, and when the class changes."""
+    """Wake when the StorageClass changes, and at each start, which kube-system's appearance signals."""
     return (CLASS_NAME,) if (new or old).metadata.name in ("kube-system", CLASS_NAME) else ()
 
 
