@@ -110,6 +110,12 @@ class RuntimePod:
         """Return the newest sandbox."""
         return self.sandboxes[0] if self.sandboxes else None
 
+    @property
+    def running(self) -> bool:
+        """Tell whether a sandbox is ready, or a container runs."""
+        states = {container.state for container in self.containers}
+        return ContainerState.RUNNING in states or any(sandbox.ready for sandbox in self.sandboxes)
+
     def attempts(self, name: str) -> list[ContainerRecord]:
         """Return the containers of that name, newest first."""
         return [c for c in self.containers if c.name == name]

@@ -43,6 +43,7 @@ _SUBRESOURCES: Final = {
     "metrics": ("metrics",),
     "logs": ("log",),
     "pods": ("pods", "proxy"),
+    "runningpods": ("pods", "proxy"),
     "healthz": ("healthz", "proxy"),
     "configz": ("configz", "proxy"),
 }

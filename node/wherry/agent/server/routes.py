@@ -8,7 +8,7 @@
     POST /images  ?bytes; becomes the upload of an image archive
     POST /volumes/{volume}  ?action; becomes a transfer of a local-path volume's files
     GET  /logs/{path}  files below /var/log
-    GET  /pods /stats/summary /configz /healthz
+    GET  /pods /runningpods /stats/summary /configz /healthz
     GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes
 
 Where one process is several nodes, ?node or X-Node-Name chooses. `access.py` checks each client.
@@ -27,10 +27,12 @@ import orjson
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.resources import NodeResources
 from wherry.agent.pod.lifecycle.restart import will_restart
+from wherry.agent.pod.lifecycle.termination import alive
 from wherry.agent.pod.worker import PodWorker
 from wherry.agent.runtime.interface import (
     ContainerRecord,
     ContainerState,
+    RuntimePod,
     RuntimeRefusedError,
 )
 from wherry.agent.runtime.logs import LogOptions
@@ -154,6 +156,10 @@ class AgentServer:
                 return Response(200, text, _PROMETHEUS)
             case ["pods"]:
                 return _json({"kind": "PodList", "apiVersion": "v1", "items": self._pods(request)})
+            case ["runningpods"]:
+                found = await self._node(request).runtime.list_pods()
+                items = [_as_pod(each) for each in found if each.running]
+                return _json({"kind": "PodList", "apiVersion": "v1", "items": items})
             case ["stats", "summary"]:
                 pages, brief = self._pages(self._node(request)), request.flag("only_cpu_and_memory")
                 return _json(await pages.summary(only_cpu_and_memory=brief))
@@ -320,6 +326,15 @@ def listen(
     """Return the server that answers for `agents`, to be run."""
     handler = AgentServer(agents, api, clock, resources, files).handle
     return HttpServer(handler, host=host, port=port, clock=clock, tls=tls, limits=LIMITS)
+
+
+def _as_pod(found: RuntimePod) -> dict[str, Any]:
+    """Describe a pod by what the runtime knows; the API may no longer have it."""
+    ref = found.pod
+    return {
+        "metadata": {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid},
+        "spec": {"containers": [{"name": c.name, "image": c.image} for c in alive(found)]},
+    }
 
 
 def _no_such_path() -> NotFoundError:

@@ -5,8 +5,10 @@ that no decision is based on a status older than the last one.
 """
 
 from collections.abc import Callable
+from typing import Final
 
 import msgspec
+from prometheus_client import Counter
 
 from wherry.agent.pod.actions import NodeServices
 from wherry.agent.pod.lifecycle.plan import Plan, Snapshot
@@ -16,6 +18,12 @@ from wherry.agent.probe.prober import Prober
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import ContainerState, RuntimePod
 from wherry.agent.spec.views import Pod, PodStatus
+
+_TERMINATED: Final = Counter(
+    "kubelet_terminated_containers_total",
+    "Containers that have ended.",
+    ["container_type", "exit_code", "reason"],
+)
 
 
 class PodReporter:
@@ -30,6 +38,7 @@ class PodReporter:
         self._conflicted = conflicted
         self._own: PodStatus | None = None
         self._messages: dict[str, str] = {}
+        self._began = node.clock.now()
 
     def seen(self, pod: Pod) -> None:
         """Take the pod as the API server has it now."""
@@ -70,10 +79,21 @@ class PodReporter:
         )
 
     async def _read_messages(self, pod: Pod, runtime: RuntimePod) -> None:
-        """Read each container's termination message once."""
+        """Read each container's termination message once, and count its end."""
         for record in runtime.containers:
             if record.state is ContainerState.EXITED and record.id not in self._messages:
                 text = await self._node.host.termination_message(pod, record)
                 self._messages[record.id] = text
+                if record.finished_at >= self._began:  # else an earlier agent has counted it
+                    kind = _container_type(pod, record.name)
+                    _TERMINATED.labels(kind, record.exit_code, record.reason).inc()
         known = {c.id for c in runtime.containers}
         self._messages = {i: m for i, m in self._messages.items() if i in known}
+
+
+def _container_type(pod: Pod, name: str) -> str:
+    if any(each.name == name for each in pod.spec.init_containers):
+        return "init_container"
+    if any(each.name == name for each in pod.spec.ephemeral_containers):
+        return "ephemeral_container"
+    return "container"

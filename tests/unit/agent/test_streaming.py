@@ -1,0 +1,27 @@
+"""The agent's tunnels."""
+
+import asyncio
+import socket
+
+import uvloop
+
+from wherry.agent.server.streaming import _send
+
+
+class Ended:
+    """A client that has nothing more to say."""
+
+    async def read(self):
+        return b""
+
+
+def test_a_client_may_end_after_its_server():
+    async def main():
+        ours, theirs = socket.socketpair()
+        with theirs:
+            _, downstream = await asyncio.open_connection(sock=ours)
+            downstream.close()
+            await downstream.wait_closed()
+            await _send(Ended(), downstream)
+
+    uvloop.run(main())
