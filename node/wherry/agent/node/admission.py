@@ -28,9 +28,7 @@ def admit(
     if any(c.lifecycle.stop_signal for c in (*pod.spec.sidecars, *pod.spec.containers)):
         why = "Pod requires node features that are not available: ContainerStopSignals"
         return Rejection("PodFeatureUnsupported", f"Pod was rejected: {why}")
-    if any(
-        _collide(a, b) for a in _host_ports(pod) for other in active for b in _host_ports(other)
-    ):
+    if any(share_host_port(pod, other) for other in active):
         return _predicate("NodePorts", "didn't have free ports for the requested pod ports")
     return _fits(pod, node) if node is not None else None
 
@@ -50,6 +48,11 @@ def _fits(pod: Pod, node: Node) -> Rejection | None:
 
 def _predicate(name: str, why: str) -> Rejection:
     return Rejection(name, f"Pod was rejected: Predicate {name} failed: node(s) {why}")
+
+
+def share_host_port(pod: Pod, other: Pod) -> bool:
+    """Tell whether two pods want the same port of the node."""
+    return any(_collide(a, b) for a in _host_ports(pod) for b in _host_ports(other))
 
 
 def _host_ports(pod: Pod) -> list[ContainerPort]:

@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol
 from wherry.agent.images.puller import ImagePuller, NodeLogins
 from wherry.agent.node.admission import admit
 from wherry.agent.node.heartbeat import Heartbeat
+from wherry.agent.node.host_ports import HostPorts
 from wherry.agent.node.objects import NodeIdentity, NodeState, runtime_problem
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, Rejection
@@ -134,7 +135,11 @@ class Agent:
         self._node_state: NodeState | None = None
         self._began = clock.monotonic()
         self._isolation = Isolation(api, parts.runtime, config.settings)
-        self.plugins: list[PodPlugin] = [self._isolation, Fit(parts.offer, self._node)]
+        self.plugins: list[PodPlugin] = [
+            self._isolation,
+            Fit(parts.offer, self._node),
+            HostPorts(parts.runtime, self._deleted),
+        ]
         self.started = asyncio.Event()
         self.shutting_down = False
         self.heartbeat = Heartbeat(
@@ -316,6 +321,9 @@ class Agent:
         for plugin in self.plugins:
             rejection = rejection or plugin.admit(pod, others)
         return rejection
+
+    def _deleted(self) -> list[Pod]:
+        return [w.deleted for w in self._workers.values() if w.deleted is not None]
 
     def _promised_but(self, uid: str) -> NodeSize:
         """Return the resources that are reserved by all pods of the node but one."""

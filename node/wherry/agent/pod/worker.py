@@ -100,6 +100,11 @@ class PodWorker:
         return self._pod
 
     @property
+    def deleted(self) -> Pod | None:
+        """Return the pod as it was last, once it is gone from the API."""
+        return self._last_seen if self._pod is None else None
+
+    @property
     def rejection(self) -> Rejection | None:
         """Return why this node has refused the pod, if it has."""
         return self._rejection

@@ -1,0 +1,27 @@
+"""Keeps a host port with its sandbox until that has ended.
+
+Admission counts the pods of the API. A pod that was deleted by force is no longer among them, so its
+successor is admitted, and waits here: it would find the port bound, or forwarded to the old pod.
+"""
+
+from collections.abc import Callable, Iterable
+
+from wherry.agent.node.admission import share_host_port
+from wherry.agent.plugins.interface import PodPlugin, SandboxError
+from wherry.agent.runtime.config import pod_ref
+from wherry.agent.runtime.interface import Runtime
+from wherry.agent.spec.views import Pod
+
+
+class HostPorts(PodPlugin):
+    """`deleted` returns the pods that are gone from the API, and not yet from the node."""
+
+    def __init__(self, runtime: Runtime, deleted: Callable[[], Iterable[Pod]]) -> None:
+        self._runtime = runtime
+        self._deleted = deleted
+
+    async def prepare(self, pod: Pod) -> None:
+        """Refuse a sandbox while a deleted pod has one of its host ports."""
+        for old in self._deleted():
+            if share_host_port(pod, old) and (await self._runtime.pod_status(pod_ref(old))).running:
+                raise SandboxError("a host port is still in use by a pod that was deleted by force")
