@@ -1,5 +1,6 @@
 """The bad paths of CSI, with the example's driver behind an interceptor that fails chosen calls."""
 
+import re
 import runpy
 import shutil
 from contextlib import contextmanager
@@ -18,14 +19,28 @@ from wherry.api.kinds import CSI_DRIVER, CSI_NODE, NODE, POD, STORAGE_CLASS, VOL
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]
 DRIVER, CLASS = yaml.safe_load_all(EXAMPLE.with_suffix(".yaml").read_text())
 Code = grpc.StatusCode
+UPDATE_PERIOD = "nodeAllocatableUpdatePeriodSeconds"
+PENDING = {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}
 
 
 class Faults(grpc.ServerInterceptor):
-    """`failing` has a code for each method that fails; `calls` lists the node's calls about volumes."""
+    """Fails any call of the driver.
+
+    Attributes:
+        failing: A code for each method that fails for good.
+        first: The code with which every method fails at its first call. With DEADLINE_EXCEEDED the
+            call has its effect, and only the answer is lost.
+        seen: The methods that have been called.
+        calls: The node's calls about volumes.
+        limit: The `max_volumes_per_node` that the driver reports.
+    """
 
     def __init__(self):
         self.failing = {}
+        self.first = None
+        self.seen = set()
         self.calls = []
+        self.limit = 0
 
     def intercept_service(self, continuation, details):
         handler, method = continuation(details), details.method.rpartition("/")[2]
@@ -33,9 +48,16 @@ class Faults(grpc.ServerInterceptor):
         def call(request, context):
             if method.startswith("Node") and method.endswith("Volume"):
                 self.calls.append(method[4:-6])
-            if code := self.failing.get(method):
+            code = self.failing.get(method) or (None if method in self.seen else self.first)
+            self.seen.add(method)
+            if code and code != Code.DEADLINE_EXCEEDED:
                 context.abort(code, "planted")
-            return handler.unary_unary(request, context)
+            reply = handler.unary_unary(request, context)
+            if code:
+                context.abort(code, "planted")
+            if method == "NodeGetInfo":
+                reply.max_volumes_per_node = self.limit
+            return reply
 
         return handler._replace(unary_unary=call)
 
@@ -51,13 +73,13 @@ def with_driver(play, containerd, faults):
     example = runpy.run_path(str(EXAMPLE))
     socket = containerd.directory / "agent/plugins_registry/csi.sock"
 
-    def tell(story, *, described=True):
+    def tell(story, *, described=True, **claim):
         async def whole(world, m):
             if described:
                 await m.world.api.create(CSI_DRIVER, orjson.dumps(DRIVER))
             await m.world.api.create(STORAGE_CLASS, orjson.dumps(CLASS))
             await m.until(CSI_NODE, lambda found: found and found[0]["spec"].get("drivers"))
-            await m.create(CLAIM, "v", spec=claim_spec(storageClassName="csi-hostpath"))
+            await m.create(CLAIM, "v", spec=claim_spec(storageClassName="csi-hostpath", **claim))
             await story(world, m)
             await m.none(POD)
             await m.until(NODE, lambda nodes: not nodes[0]["status"].get("volumesInUse"))
@@ -133,6 +155,101 @@ def test_a_waiting_pod_follows_a_csi_driver_that_comes_late(with_driver, faults)
     with_driver(story, described=False)
 
 
+@pytest.mark.release
+@pytest.mark.parametrize("code", [Code.INTERNAL, Code.DEADLINE_EXCEEDED])
+def test_a_volume_lives_its_life_although_every_call_fails_once(with_driver, faults, code):
+    async def story(world, m):
+        await start(m)
+        await running(m)
+        await m.patch(CLAIM, "v", spec=claim_spec("2Gi"))
+        await m.until(CLAIM, lambda found: found[0]["status"]["capacity"] == {"storage": "2Gi"})
+        for _ in range(2):
+            assert (await world.ask("/metrics"))[0] == 200
+        await m.delete(POD, "a")
+
+    faults.first = code
+    with_driver(story)
+    example = EXAMPLE.read_text()
+    assert set(re.findall(r"def ([A-Z]\w+)\(", example)) - faults.seen == {"Probe"}
+
+
+def test_a_failing_unpublish_keeps_an_exclusive_claim_from_the_next_pod(with_driver, faults):
+    async def story(world, m):
+        await start(m)
+        await running(m)
+        faults.failing["NodeUnpublishVolume"] = Code.INTERNAL
+        await m.world.api.delete(POD, "a", "default", grace_s=0)
+        await settled(lambda: "Unpublish" in faults.calls)
+        await start(m)
+        await m.event("already in use by another pod")
+        assert faults.calls.count("Publish") == 1
+        faults.failing.clear()
+        await running(m)
+        m.node_api.lacking.clear()  # a node may not read the claim of a pod that is gone
+        await m.delete(POD, "a")
+
+    with_driver(story, accessModes=["ReadWriteOncePod"])
+
+
+def limit_of(nodes):
+    return nodes[0]["spec"]["drivers"][0].get("allocatable", {}).get("count")
+
+
+async def update_limits(m):
+    await m.patch(CSI_DRIVER, DRIVER["metadata"]["name"], spec={UPDATE_PERIOD: 10})
+
+
+def test_a_pod_fails_on_a_node_that_can_take_no_more_volumes(with_driver, faults):
+    async def story(world, m):
+        faults.failing["ControllerPublishVolume"], faults.limit = Code.RESOURCE_EXHAUSTED, 3
+        await start(m)
+        await m.event("volume is not attached")
+        assert phase((await m.until(POD))[0]) == "Pending", "its successor would come here again"
+        await update_limits(m)
+        [pod] = await m.until(POD, lambda pods: phase(pods[0]) == "Failed")
+        assert pod["status"]["reason"] == "VolumeAttachmentLimitExceeded"
+        await m.until(CSI_NODE, lambda nodes: limit_of(nodes) == 3)
+        await m.delete(POD, "a")
+
+    with_driver(story)
+
+
+@pytest.mark.release
+def test_the_limit_of_volumes_is_read_again_periodically(with_driver, faults):
+    async def story(world, m):
+        await update_limits(m)
+        for faults.limit in (5, 8):
+            await m.until(CSI_NODE, lambda nodes: limit_of(nodes) == faults.limit)
+
+    with_driver(story)
+
+
+def test_a_shared_volume_grows_on_a_node_whose_agent_was_dead_meanwhile(with_driver, faults):
+    async def story(world, m):
+        await start(m)
+        await running(m)
+        await world.kill()
+        await m.patch(CLAIM, "v", spec=claim_spec("2Gi", **shared))
+        await m.until(CLAIM, lambda found: resize_state(found)[0] == "NodeResizePending")
+        done = {
+            "capacity": {"storage": "2Gi"},
+            "allocatedResourceStatuses": None,
+            "conditions": None,
+        }
+        await set_status(m, done)  # as another node does
+        await world.start()
+        await settled(lambda: "Expand" in faults.calls)
+        await m.delete(POD, "a")
+
+    shared = {"accessModes": ["ReadWriteMany"]}
+    with_driver(story, **shared)
+
+
+async def set_status(m, status):
+    patch = orjson.dumps({"status": status})
+    await m.world.api.patch(CLAIM, "v", patch, "default", subresource="status")
+
+
 def resize_state(claims):
     status = claims[0]["status"]
     conditions = {each["type"] for each in status.get("conditions", ())}
@@ -178,26 +295,43 @@ def loop_device(file):
         run("losetup", "--detach", device)
 
 
+async def start_on_local(m, local):
+    terms = [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}]
+    volume = {
+        "local": local,
+        "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
+        "capacity": {"storage": "320Mi"},
+        "accessModes": ["ReadWriteOnce"],
+        "storageClassName": "disks",
+    }
+    await m.create(VOLUME, "disk", spec=volume)
+    await m.create(CLAIM, "v", spec=claim_spec("320Mi", storageClassName="disks"))
+    await start(m)
+    await running(m)
+
+
+def test_a_local_directory_has_the_size_that_its_owner_names(play, tmp_path):
+    async def story(world, m):
+        await start_on_local(m, {"path": str(tmp_path)})
+        await m.patch(VOLUME, "disk", spec={"capacity": {"storage": "640Mi"}})
+        await set_status(m, PENDING)
+        await restart(world, m.node_api)
+        await m.until(CLAIM, lambda found: found[0]["status"]["capacity"] == {"storage": "640Mi"})
+        await m.delete(POD, "a")
+        await m.none(POD)
+        assert not world.agent.storage._expansion._mounted
+
+    with_masters(play, story)
+
+
 @pytest.mark.needs("mkfs.xfs")
 def test_the_file_system_on_a_local_device_grows_once_the_device_has(play, tmp_path):
     async def story(world, m):
-        terms = [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}]
-        volume = {
-            "local": {"path": device, "fsType": "xfs"},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
-            "capacity": {"storage": "320Mi"},
-            "accessModes": ["ReadWriteOnce"],
-            "storageClassName": "disks",
-        }
-        await m.create(VOLUME, "disk", spec=volume)
-        await m.create(CLAIM, "v", spec=claim_spec("320Mi", storageClassName="disks"))
-        await start(m)
-        await running(m)
+        await start_on_local(m, {"path": device, "fsType": "xfs"})
         [mounted] = (world.host.directory / "agent/pods").glob("*/volumes/*local-volume/disk")
 
         await m.patch(VOLUME, "disk", spec={"capacity": {"storage": "640Mi"}})
-        pending = {"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}}
-        await m.world.api.patch(CLAIM, "v", orjson.dumps(pending), "default", subresource="status")
+        await set_status(m, PENDING)
         await restart(world, m.node_api)
         await m.event("grow the device first")
         run("truncate", "--size=640M", tmp_path / "disk")

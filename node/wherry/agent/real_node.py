@@ -20,6 +20,7 @@ from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.node.shutdown.logind import Logind
 from wherry.agent.node.static.mirror import MirrorPods, WithoutMirrors
 from wherry.agent.node.static.pods import StaticPods
+from wherry.agent.plugins.interface import Rejection
 from wherry.agent.plugins.policy_gate import PolicyGate
 from wherry.agent.plugins.sidecar import Masters, Sidecars
 from wherry.agent.pod.checkpoint import DiskCheckpoint
@@ -156,6 +157,7 @@ class NodeAgent:
                 or offer.size.memory_bytes
             ),
             event=self._recorder.event,
+            reject=self._reject,
             clock=clock,
             rng=rng,
         )
@@ -298,6 +300,9 @@ class NodeAgent:
 
     def _warn(self, reason: str, message: str) -> None:
         self.agent.node_event("Warning", reason, message)
+
+    def _reject(self, uid: str, rejection: Rejection) -> None:
+        self.agent.reject(uid, rejection)
 
     def _references_changed(self, uid: str) -> None:
         self.agent.references_changed(uid)

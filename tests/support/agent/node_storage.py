@@ -51,5 +51,5 @@ def node_storage(root: Path, mounter: Any = None, api: Any = None, **more: Any) 
         memory_bytes=lambda _pod: 1 << 30,
         clock=clock,
         rng=rng,
-        **{"event": lambda *_: None, **more},
+        **{"event": lambda *_: None, "reject": lambda *_: None, **more},
     )

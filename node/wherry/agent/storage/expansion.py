@@ -5,6 +5,7 @@
                                 +-> NodeResizeInfeasible; the resizer may take a smaller size now
 
 The first node to grow a ReadWriteMany volume ends the claim's state, so the others go by its capacity.
+A node that restarts compares that with the volume's size at the pod's start, which it has on disk.
 Source: kubernetes `pkg/volume/util/operationexecutor/node_expander.go`.
 """
 
@@ -23,7 +24,13 @@ from wherry.agent.spec.views import Pod
 from wherry.agent.storage.interface import Request
 from wherry.agent.storage.projection import MountError
 from wherry.api.clock import Clock
-from wherry.api.errors import UnavailableError, WherryError
+from wherry.api.errors import (
+    ConflictError,
+    ForbiddenError,
+    NotFoundError,
+    UnavailableError,
+    WherryError,
+)
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import Condition
 from wherry.api.objects.storage import (
@@ -40,6 +47,7 @@ from wherry.client.plugin import PluginError
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 30.0
 _IN_PROGRESS: Final = "NodeResizeInProgress"
+_NOT_REQUIRED: Final = "volume.kubernetes.io/node-expansion-not-required"
 _INFEASIBLE_CODES: Final = ("InvalidArgument", "OutOfRange", "NotFound")
 Grow = Callable[[int], Awaitable[bool]]
 """Grows a file system to so many bytes; returns False if the volume is no longer mounted."""
@@ -50,8 +58,8 @@ class _Mounted:
     request: Request
     grow: Grow
     can_grow: Callable[[], bool]
-    size_bytes: int = 0
-    """What this node last knew the file system to have; 0 before the first look."""
+    size_bytes: int
+    """What the file system has at least, as far as this node knows."""
     failed: bool = False
     """The last attempt has failed for good."""
 
@@ -74,7 +82,8 @@ class Expansion:
     ) -> None:
         """Look after a volume that is mounted, if it has a claim and the pod may write to it."""
         if request.persistent is not None and not request.read_only:
-            self._mounted[request.directory] = _Mounted(request, grow, can_grow)
+            size_bytes = request.persistent.capacity_bytes
+            self._mounted[request.directory] = _Mounted(request, grow, can_grow, size_bytes)
             self._wake.set()
 
     def forget(self, directory: Path) -> None:
@@ -95,6 +104,8 @@ class Expansion:
                     if mounted.can_grow() and await self._expand(mounted):
                         text = f"MountVolume.NodeExpandVolume succeeded {about} {self._node}"
                         self._event(request.pod, "Normal", "FileSystemResizeSuccessful", text)
+                except ConflictError:  # the resizer or another node has written the claim
+                    self._wake.set()
                 except UnavailableError as error:
                     log.debug("expansion: %s", error)
                 except WherryError as error:
@@ -105,14 +116,22 @@ class Expansion:
         """Return whether the file system was grown."""
         meta = mounted.request.pod.metadata
         name = mounted.request.volume.claim_name(meta.name)
-        raw = await self._api.get(PERSISTENT_VOLUME_CLAIM, name, meta.namespace)
+        try:
+            raw = await self._api.get(PERSISTENT_VOLUME_CLAIM, name, meta.namespace)
+        except (ForbiddenError, NotFoundError):  # the pod was deleted by force, and is stopping
+            return False
         claim = msgspec.json.decode(raw, type=PersistentVolumeClaim)
         state = claim.status.allocated_resource_statuses.get("storage", "")
         has_bytes = storage_bytes(claim.status.capacity)
-        mounted.size_bytes = mounted.size_bytes or has_bytes
+        mounted.size_bytes = min(mounted.size_bytes, has_bytes)
         if state in ("NodeResizePending", _IN_PROGRESS) or (not state and claim.waits_for_node):
             return await self._expand_claim(mounted, claim)
-        if has_bytes > mounted.size_bytes and "ReadWriteMany" in claim.spec.access_modes:
+        shared = "ReadWriteMany" in claim.spec.access_modes
+        if (
+            shared
+            and has_bytes > mounted.size_bytes
+            and _NOT_REQUIRED not in claim.metadata.annotations
+        ):
             grown = await mounted.grow(has_bytes)
             mounted.size_bytes = has_bytes
             return grown

@@ -8,7 +8,7 @@ from random import Random
 from typing import Annotated
 
 from wherry.agent.plugins.events import Event, PodEvents
-from wherry.agent.plugins.interface import ContainerEdits, PodPlugin
+from wherry.agent.plugins.interface import ContainerEdits, PodPlugin, Rejection
 from wherry.agent.plugins.watcher import PluginHandler, PluginWatcher
 from wherry.agent.runtime.config import PodRef, pod_ref
 from wherry.agent.spec.views import Container, Pod
@@ -58,6 +58,7 @@ class NodeStorage(PodPlugin):
         tokens: ServiceAccount tokens.
         memory_bytes: Tells how much memory a pod may use.
         event: Records an event.
+        reject: Ends the pod of a uid as Failed.
         clock: The date of conditions.
         rng: Jitter.
         threads: Run the calls on volumes.
@@ -75,6 +76,7 @@ class NodeStorage(PodPlugin):
         tokens: TokenSource,
         memory_bytes: Callable[[Pod], int],
         event: Event,
+        reject: Callable[[str, Rejection], None],
         clock: Clock,
         rng: Random,
         threads: VolumeThreads | None = None,
@@ -88,7 +90,16 @@ class NodeStorage(PodPlugin):
         self._reclaimer = Reclaimer(api, nodes, [node], directories, rng, threads)
         self._expansion = expansion = Expansion(api, node, clock, self._pod_event)
         self._csi = CSIVolumes(
-            api, node, nodes, root, self.kubelet_dir, tokens, threads, expansion, self._pod_event
+            api,
+            node,
+            nodes,
+            root,
+            self.kubelet_dir,
+            tokens,
+            threads,
+            expansion,
+            self._pod_event,
+            reject,
         )
         self.plugin_handlers: dict[str, PluginHandler] = {"CSIPlugin": self._csi.plugins}
         drivers: dict[str, VolumeDriver] = {
@@ -126,3 +137,4 @@ class NodeStorage(PodPlugin):
         async with asyncio.TaskGroup() as tasks:
             for part in (self._reclaimer, self._csi, self._csi.plugins, self._expansion, watcher):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
+            tasks.create_task(keep_running(self._csi.plugins.follow_limits), name="volume limits")

@@ -137,7 +137,7 @@ class Volumes:
             await self._show(request, mounted.path)
 
     def _reserve(self, request: Request) -> None:
-        """Give a ReadWriteOncePod volume to one pod, until that pod's containers have ended.
+        """Give a ReadWriteOncePod volume to one pod, until that pod's containers have ended and it is unmounted.
 
         The scheduler checks this too, but not for a pod with `nodeName`, and not against a pod that
         was deleted by force. The mark is a file, so it outlasts the agent. This method does not
@@ -147,12 +147,14 @@ class Volumes:
         if volume is None or "ReadWriteOncePod" not in volume.spec.access_modes:
             return
         mark = Path(STATE) / f"{volume.metadata.uid}.exclusive"
-        own = self.pod_dir(request.pod.metadata.uid) / mark
-        if not own.exists() and any((self.pod_dir(uid) / mark).exists() for uid in self.pods()):
+        own = self.pod_dir(request.pod.metadata.uid)
+        signs = (mark, request.directory.relative_to(own))
+        users = {uid for uid in self.pods() if any((self.pod_dir(uid) / s).exists() for s in signs)}
+        if users and request.pod.metadata.uid not in users:
             raise MountError(
                 "volume uses the ReadWriteOncePod access mode and is already in use by another pod"
             )
-        own.touch()
+        (own / mark).touch()
 
     async def _show(self, request: Request, path: Path) -> None:
         """Mount the volume below `--kubelet-dir` too; the pod does not depend on that."""
@@ -355,7 +357,8 @@ class Volumes:
         asked = {request.directory: request for request in self._asked.pop(uid, {}).values()}
         failures = []
         base = self.pod_dir(uid)
-        for directory in await self._threads.call(base, self._begin_tear_down, base):
+        found = await self._threads.call(base, self._begin_tear_down, base)
+        for directory in sorted({*found, *asked}):  # a driver need not have made its directory
             request = asked.get(directory)
             operation = "unmap_volume" if request and request.block else "volume_unmount"
             try:
@@ -373,7 +376,7 @@ class Volumes:
         for name in (_SUB_PATHS, STATE):
             if (base / name).exists():
                 discard(base / name, self._mounter)
-        return sorted(p for p in base.glob("volumes/*/*") if p.parent.name in self._drivers)
+        return [p for p in base.glob("volumes/*/*") if p.parent.name in self._drivers]
 
     async def remove(self, uid: str) -> None:
         """Tear down the pod's volumes and delete its directory."""

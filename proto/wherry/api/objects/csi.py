@@ -1,12 +1,16 @@
 """Views of the kinds that describe CSI drivers: CSIDriver, CSINode, capacities and attachments."""
 
 import hashlib
+from typing import Final
 
 import msgspec
 
 from wherry.api.objects.meta import LabelSelector, ObjectMeta
 from wherry.api.objects.storage import CSISource, Quantity
 from wherry.api.objects.view import View
+
+RESOURCE_EXHAUSTED: Final = 8
+"""The gRPC code with which a driver refuses to attach one more volume to a node."""
 
 
 class TokenRequest(View, frozen=True, kw_only=True):
@@ -27,6 +31,7 @@ class CSIDriverSpec(View, frozen=True, kw_only=True):
     token_requests: list[TokenRequest] = []
     service_account_token_in_secrets: bool = False
     requires_republish: bool = False
+    node_allocatable_update_period_seconds: int | None = None
 
 
 class CSIDriver(View, frozen=True, kw_only=True):
@@ -93,9 +98,10 @@ class VolumeAttachmentSpec(View, frozen=True, kw_only=True):
 
 
 class VolumeError(View, frozen=True, kw_only=True):
-    """The last failure of a driver."""
+    """The last failure of a driver; `error_code` is gRPC's."""
 
     message: str = ""
+    error_code: int | None = None
 
 
 class VolumeAttachmentStatus(View, frozen=True, kw_only=True):

@@ -10,7 +10,7 @@ from typing import Final
 from wherry.api.kinds import CSI_NODE
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
 from wherry.api.kinds import VOLUME_ATTACHMENT as ATTACHMENT
-from wherry.api.objects.csi import VolumeAttachment
+from wherry.api.objects.csi import RESOURCE_EXHAUSTED, VolumeAttachment
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.times import format_time
 from wherry.control.framework import (
@@ -23,7 +23,7 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import patch, patch_status, remove_finalizer
-from wherry.controllers.volume.provisioning.backend import BackendError
+from wherry.controllers.volume.provisioning.backend import BackendError, WrongNodeError
 from wherry.controllers.volume.provisioning.csi import BY_VOLUME, CSIBackend, attached_volume
 from wherry.controllers.volume.provisioning.lifecycle import lifecycle
 
@@ -66,7 +66,11 @@ class Attacher:
         try:
             return Result(await step(attachment, env))
         except BackendError as error:
-            failure = {"time": format_time(env.now), "message": str(error)[:_MOST_MESSAGE]}
+            failure = {
+                "time": format_time(env.now),
+                "message": str(error)[:_MOST_MESSAGE],
+                "errorCode": RESOURCE_EXHAUSTED if isinstance(error, WrongNodeError) else None,
+            }
             return Result([patch_status(ATTACHMENT, meta, {field: failure})], RETRY_S, RETRY_S)
 
     async def _attach(self, attachment: VolumeAttachment, env: Environment) -> list[Action]:

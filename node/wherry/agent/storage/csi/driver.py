@@ -22,6 +22,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from wherry.agent.plugins.interface import Rejection
 from wherry.agent.spec.views import Pod
 from wherry.agent.storage.csi.calls import Calls, Can
 from wherry.agent.storage.csi.plugins import CSIPlugins
@@ -33,9 +34,9 @@ from wherry.agent.storage.threads import Locks, VolumeThreads
 from wherry.agent.storage.tokens import TokenSource
 from wherry.agent.storage.tree import file_system_usage, give_to_group, is_mount, remove_tree
 from wherry.api.errors import ForbiddenError, NotFoundError, UnavailableError, WherryError
-from wherry.api.kinds import CSI_DRIVER, VOLUME_ATTACHMENT
+from wherry.api.kinds import VOLUME_ATTACHMENT
 from wherry.api.objects import Node
-from wherry.api.objects.csi import CSIDriver, CSIDriverSpec, VolumeAttachment, attachment_name
+from wherry.api.objects.csi import RESOURCE_EXHAUSTED, VolumeAttachment, attachment_name
 from wherry.api.objects.storage import CSISource
 from wherry.client.api import Api
 from wherry.client.csi import CALL_TIMEOUT_S
@@ -66,6 +67,7 @@ class CSIVolumes:
         threads: Run the file system calls on volumes.
         expansion: Decides when a mounted volume grows.
         event: Records an event about a pod: (pod, type, reason, message).
+        reject: Ends the pod of a uid as Failed.
     """
 
     def __init__(
@@ -79,6 +81,7 @@ class CSIVolumes:
         threads: VolumeThreads,
         expansion: Expansion,
         event: Callable[[Pod, str, str, str], None],
+        reject: Callable[[str, Rejection], None],
     ) -> None:
         self._api = api
         self._node = node
@@ -86,6 +89,7 @@ class CSIVolumes:
         self._tokens = tokens
         self._threads = threads
         self._event = event
+        self._reject = reject
         self._expansion = expansion
         self._staged_dir = root / _STAGED
         self._records = dict(_load(root, f"pods/*/volumes/{PLUGIN}/*"))
@@ -120,11 +124,7 @@ class CSIVolumes:
 
     async def _begin(self, request: Request, source: CSISource) -> Record:
         plugin = await self.plugins.get(source.driver)
-        try:
-            raw = await self._api.get(CSI_DRIVER, source.driver)
-            spec = msgspec.json.decode(raw, type=CSIDriver).spec
-        except NotFoundError:
-            spec = CSIDriverSpec()
+        spec = await self.plugins.spec_of(source.driver)
         stages = Can.STAGE_UNSTAGE_VOLUME in plugin.can
         return new_record(request, spec, self._kubelet_dir, stages=stages)
 
@@ -132,7 +132,7 @@ class CSIVolumes:
         await self._save(request.directory, replace(record, published=False))
         if record.attached:
             await self.plugins.report_use()
-            record = replace(record, publish_context=await self._attachment(record.source))
+            record = replace(record, publish_context=await self._attachment(request.pod, record))
         self.plugins.use_changed()
         before, record = (
             replace(record, published=False),
@@ -166,8 +166,13 @@ class CSIVolumes:
         self._records[directory] = record
         await asyncio.to_thread(_write, directory, record)
 
-    async def _attachment(self, source: CSISource) -> dict[str, str]:
-        """Wait until the volume is attached to this node; return the driver's publish context."""
+    async def _attachment(self, pod: Pod, record: Record) -> dict[str, str]:
+        """Wait until the volume is attached to this node; return the driver's publish context.
+
+        If the node can take no further volume and the driver updates its limit, the pod fails: its
+        successor is scheduled by the new limit.
+        """
+        source = record.source
         name = attachment_name(source, self._node)
         for pause_s in ATTACH_POLLS_S:
             # The Node authorizer forbids an attachment that does not exist yet.
@@ -176,8 +181,15 @@ class CSIVolumes:
                 found = msgspec.json.decode(raw, type=VolumeAttachment)
                 if found.status.attached and not found.metadata.deleting:
                     return found.status.attachment_metadata
-                if found.status.attach_error is not None:
-                    raise MountError(f"volume is not attached: {found.status.attach_error.message}")
+                if (error := found.status.attach_error) is not None:
+                    updates = record.driver.node_allocatable_update_period_seconds
+                    if updates and error.error_code == RESOURCE_EXHAUSTED:
+                        await self.plugins.update_limit(source.driver)
+                        why = f"Pod was rejected: Node has reached its volume attachment limit: {error.message}"
+                        self._reject(
+                            pod.metadata.uid, Rejection("VolumeAttachmentLimitExceeded", why)
+                        )
+                    raise MountError(f"volume is not attached: {error.message}")
             await asyncio.sleep(pause_s)
         raise MountError(
             f"timed out waiting for external-attacher of {source.driver} CSI driver "

@@ -11,12 +11,14 @@ from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import dataclass
 from typing import Any, Final
 
+import msgspec
 import orjson
 
 from wherry.agent.plugins.watcher import Plugin
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError
-from wherry.api.kinds import CSI_NODE, NODE
+from wherry.api.kinds import CSI_DRIVER, CSI_NODE, NODE
 from wherry.api.objects import Node
+from wherry.api.objects.csi import CSIDriver, CSIDriverSpec
 from wherry.client.api import Api
 from wherry.client.csi import CALL_TIMEOUT_S
 from wherry.client.informer import Informer
@@ -28,6 +30,8 @@ log = logging.getLogger(__name__)
 REGISTRATION_S: Final = 5.0
 """How long a mount waits for its driver, which registers anew after each start of the agent."""
 RETRY_S: Final = 5.0
+LEAST_UPDATE_S: Final = 10.0
+"""The least `nodeAllocatableUpdatePeriodSeconds` that the API accepts."""
 NODE_IDS: Final = "csi.volume.kubernetes.io/nodeid"
 
 
@@ -119,6 +123,42 @@ class CSIPlugins:
                 f"driver name {name} not found in the list of registered CSI drivers"
             ) from None
 
+    async def spec_of(self, name: str) -> CSIDriverSpec:
+        """Read a driver's CSIDriver; without one, return the defaults."""
+        try:
+            return msgspec.json.decode(await self._api.get(CSI_DRIVER, name), type=CSIDriver).spec
+        except NotFoundError:
+            return CSIDriverSpec()
+
+    async def update_limit(self, name: str) -> None:
+        """Ask a driver again how many volumes the node can have; after a failure the limit stays."""
+        if (old := self.by_name().get(name)) is None:
+            return
+        try:
+            async with old.service() as node:
+                reply = await node.NodeGetInfo(pb.Empty(), timeout=CALL_TIMEOUT_S)
+        except PluginError as error:
+            log.warning("the volume limit of CSI driver %s is not updated: %s", name, error)
+            return
+        if old.info.max_volumes_per_node != reply.max_volumes_per_node:
+            old.info.max_volumes_per_node = reply.max_volumes_per_node
+            self._drivers_changed()
+
+    async def follow_limits(self) -> None:
+        """Update the limit of each driver with `nodeAllocatableUpdatePeriodSeconds`, until cancelled."""
+        waited_s: dict[str, float] = {}
+        while True:
+            async with self._arrived:
+                await self._arrived.wait_for(self.by_name)
+            await asyncio.sleep(LEAST_UPDATE_S)
+            waited_s = {name: waited_s.get(name, 0) + LEAST_UPDATE_S for name in self.by_name()}
+            for name in waited_s:
+                with contextlib.suppress(UnavailableError, StatusError):
+                    period_s = (await self.spec_of(name)).node_allocatable_update_period_seconds
+                    if period_s and waited_s[name] >= period_s:
+                        waited_s[name] = 0
+                        await self.update_limit(name)
+
     def _drivers_changed(self) -> None:
         self._drivers_outdated = True
         self._outdated.set()
@@ -174,9 +214,9 @@ class CSIPlugins:
         except NotFoundError:
             await self._api.create(CSI_NODE, _csi_node(node, wanted))
             return
-        # An entry is immutable: one that has changed is removed first.
+        # An entry is immutable but for its limit: one that has changed is removed first.
         listed = (stored.get("spec") or {}).get("drivers") or []
-        kept = [entry for entry in listed if {k: v for k, v in entry.items() if v} in wanted]
+        kept = [entry for entry in listed if _identity(entry) in map(_identity, wanted)]
         for entries in (wanted,) if kept == listed else (kept, wanted):
             await self._api.patch(CSI_NODE, self._node, _csi_node(node, entries))
 
@@ -188,6 +228,10 @@ def _entry(name: str, info: pb.NodeGetInfoResponse) -> dict[str, Any]:
     if info.max_volumes_per_node > 0:
         entry["allocatable"] = {"count": min(info.max_volumes_per_node, 2**31 - 1)}
     return entry
+
+
+def _identity(entry: dict[str, Any]) -> dict[str, Any]:
+    return {field: value for field, value in entry.items() if value and field != "allocatable"}
 
 
 def _csi_node(node: Node, drivers: list[dict[str, Any]]) -> bytes:

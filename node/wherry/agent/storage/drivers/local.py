@@ -16,6 +16,7 @@ from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import Locks, VolumeThreads
 from wherry.agent.storage.tree import file_system_usage, give_to_group, is_mount
+from wherry.api import local_path
 
 
 class LocalDriver(BuiltInDriver):
@@ -45,6 +46,7 @@ class LocalDriver(BuiltInDriver):
             await self._threads.call(path, self._provisioned.make, volume)
             mode = (await self._threads.call(path, path.stat)).st_mode
             if stat.S_ISBLK(mode) and request.block:
+                self._expansion.follow(request, _has_grown)
                 return Mounted(path)
             if stat.S_ISBLK(mode):
                 if not request.read_only:
@@ -55,8 +57,11 @@ class LocalDriver(BuiltInDriver):
             elif request.block or not stat.S_ISDIR(mode):
                 wanted = "a block device" if request.block else "a directory or block device"
                 raise MountError(f'path "{path}" is not {wanted}')
-            elif request.mount_options:
-                path = await self._mount(request, str(path), "none", "bind")
+            else:
+                if request.mount_options:
+                    path = await self._mount(request, str(path), "none", "bind")
+                if not local_path.owner(volume.metadata.annotations):
+                    self._expansion.follow(request, _has_grown)
             if warning := await self._threads.call(path, _apply_group, request, path):
                 self._event(request.pod, "Warning", "AlreadyMountedVolume", warning)
         return Mounted(path, relabel=True)
@@ -77,6 +82,11 @@ class LocalDriver(BuiltInDriver):
     async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
         """Return the figures of the file system, which is all that bounds the volume."""
         return None if request.block else await self._threads.call(path, file_system_usage, path)
+
+
+async def _has_grown(_size_bytes: int) -> bool:
+    """A directory or a raw device has no file system that the node could grow; its owner does that."""
+    return True
 
 
 def _size_bytes(device: Path) -> int:
