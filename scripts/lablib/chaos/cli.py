@@ -112,10 +112,15 @@ def database(_layout: Layout) -> Scenario:
 
 
 @_experiment("node", writers=False)
-@click.option("--seconds", type=click.FloatRange(0), default=3600, help="How long; 0: one round.")
+@click.option(
+    "--seconds",
+    type=click.FloatRange(0),
+    default=3600,
+    help="How long; 0: one round of kills alone.",
+)
 @click.option("--seed", type=int, help="Repeats the order of the kills and of the load.")
 def node(_layout: Layout, seconds: float, seed: int | None) -> Scenario:
-    """Kill agents, containerd, shims and pause processes at random while pods come and go."""
+    """Kill agents, containerd, shims and pause processes, delete pods by force, fail CSI calls."""
     chosen = secrets.randbits(24) if seed is None else seed
     return partial(node_soak.soak, seconds=seconds, seed=chosen)
 

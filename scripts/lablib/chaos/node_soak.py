@@ -1,6 +1,10 @@
-"""Agent, containerd, shims and pause processes are killed at random while pods come and go."""
+"""Agent, containerd, shims and pause processes are killed at random while pods come and go.
+
+Meanwhile other pods are deleted by force, and their CSI driver fails: see `forced.py`.
+"""
 
 import asyncio
+import contextlib
 import json
 import signal
 import statistics
@@ -34,7 +38,7 @@ async def soak(experiment: Experiment, seconds: float, seed: int) -> None:
     await _settled(experiment, 3)
     delays_s: list[float] = []
     end_s = CLOCK.monotonic() + seconds
-    async with asyncio.TaskGroup() as group:
+    async with _forced_deletions(experiment, seconds, seed), asyncio.TaskGroup() as group:
         watching = group.create_task(_never_twice(experiment))
         while not delays_s or CLOCK.monotonic() < end_s:
             for victim in rng.sample(VICTIMS, len(VICTIMS)):
@@ -57,6 +61,16 @@ async def soak(experiment: Experiment, seconds: float, seed: int) -> None:
     except LabError as left:  # the verdict still tells of status and traffic
         experiment.verdict.demand(holds=False, otherwise=left.what)
     judge_traffic(experiment.verdict, await traffic(experiment))
+
+
+def _forced_deletions(
+    experiment: Experiment, seconds: float, seed: int
+) -> contextlib.AbstractAsyncContextManager[None]:
+    if not seconds:
+        return contextlib.nullcontext()
+    from lablib.chaos.forced import ForcedDeletions  # gRPC would slow every command of the lab
+
+    return ForcedDeletions(experiment, Random(seed)).running()  # noqa: S311
 
 
 async def _step(experiment: Experiment, victim: str, rng: Random) -> float:

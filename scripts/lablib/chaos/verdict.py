@@ -1,9 +1,9 @@
 """Judges an experiment: lost writes, failed requests, duration of the outage. Pure."""
 
 import statistics
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import pairwise, takewhile
+from itertools import groupby, pairwise, takewhile
 
 from lablib.chaos.clients import Report
 from lablib.chaos.writers import Ack, Ledger
@@ -49,6 +49,39 @@ def judge_writes(verdict: Verdict, ledger: Ledger, kept: Mapping[str, int]) -> N
     verdict.demand(not missing, f"acknowledged objects are gone: {' '.join(missing[:10])}")
     verdict.demand(not older, f"acknowledged changes are gone: {' '.join(older[:10])}")
     verdict.demand(not ledger.refused, f"writes were refused: {ledger.refused[:3]}")
+
+
+def judge_witnesses(
+    verdict: Verdict,
+    started: Mapping[str, Sequence[str]],
+    written: Mapping[str, Sequence[str]],
+    heard: Collection[str],
+) -> None:
+    """Check that no two pods shared a claim, and that none ran without its NetworkPolicy.
+
+    Args:
+        verdict: Gets the result.
+        started: The uids of the pods of each name, in their order; `free` has no policy.
+        written: The uids in each claim, as they were appended; the claim has the name of its pods.
+        heard: The uids whose datagrams have arrived.
+    """
+    shared = 0
+    for name, uids in written.items():
+        turns = [uid for uid, _ in groupby(uids)]
+        twice = sorted({uid for uid in turns if turns.count(uid) > 1})
+        shared += len(twice)
+        verdict.demand(not twice, f"pods wrote to the claim {name} at once: {' '.join(twice[:10])}")
+        verdict.demand(
+            len(turns) > 1, f"no successor wrote to the claim {name}: nothing was tested"
+        )
+    free = set(started["free"])
+    escaped = sorted(set(heard) - free)
+    verdict.demand(not escaped, f"pods ran without their policy: {' '.join(escaped[:10])}")
+    verdict.demand(free <= set(heard), "the pod without a policy was not heard: nothing was tested")
+    deletions = sum(len(uids) - 1 for uids in started.values())
+    verdict.say(
+        f"{deletions} forced deletions; pods that shared a claim: {shared}, that ran without their policy: {len(escaped)}"
+    )
 
 
 def judge_traffic(verdict: Verdict, reports: Sequence[Report], *, allowed: bool = False) -> None:

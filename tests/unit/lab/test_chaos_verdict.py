@@ -13,6 +13,7 @@ from lablib.chaos.verdict import (
     judge_gap,
     judge_resumption,
     judge_traffic,
+    judge_witnesses,
     judge_writes,
     longest_gap,
     resumed_after,
@@ -122,3 +123,19 @@ def test_a_client_pod_is_pinned_to_its_node_and_tolerates_everything() -> None:
         "echo.demo.svc.cluster.local",
     ]
     compile(pod["spec"]["containers"][0]["command"][2], "client", "exec")
+
+
+@pytest.mark.parametrize(
+    ("written", "heard", "broken"),
+    [
+        ("aaabb", "f", []),
+        ("aabab", "f", ["pods wrote to the claim csi at once: a b"]),
+        ("aaabb", "fa", ["pods ran without their policy: a"]),
+        ("aaa", "f", ["no successor wrote to the claim csi: nothing was tested"]),
+        ("aaabb", "", ["the pod without a policy was not heard: nothing was tested"]),
+    ],
+)
+def test_the_witnesses_of_forced_deletions(written: str, heard: str, broken: list[str]) -> None:
+    verdict = Verdict()
+    judge_witnesses(verdict, {"csi": "ab", "free": "f"}, {"csi": written}, set(heard))
+    assert verdict.broken == broken
