@@ -25,7 +25,7 @@ _LABELS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """Details, which only `-v` shows; title and head are single words, and JSON's names."""
+    """A table of details that only `-v` shows; title and headings are single words, as JSON keys."""
 
     title: str
     head: tuple[str, ...]

@@ -108,9 +108,10 @@ _KNOWN: Final[Mapping[Kind, tuple[type[View], Callable[[Any, CachedReader], Answ
 _CALLERS: Final = (INGRESS, HTTP_ROUTE, GRPC_ROUTE, API_SERVICE, *WEBHOOK_KINDS)
 _HAS_OWN_DELETION: Final = (POD, NAMESPACE)
 _HALTED: Final = ("ScaledToZero", "Suspended", "Completed")
-"""Such an object starts no pod, so what it lacks does no harm now."""
+"""Reasons of a workload that starts no pods, so that its missing references do no harm now."""
 MAX_OWNERS: Final = 3
-"""From a CronJob down to a pod; objects may also own each other in a circle."""
+"""How many levels of owned objects are followed: enough from a CronJob down to a pod, and a
+bound for ownership cycles."""
 
 
 def parse_object(words: tuple[str, ...]) -> tuple[str, str]:

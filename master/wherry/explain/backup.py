@@ -19,7 +19,7 @@ _BINDING: Final = "wherry:backup"
 
 
 def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Say nothing while the add-on is off; its annotations stay then."""
+    """Yield what is wrong with a claim's backups; nothing while the add-on is off."""
     claim = msgspec.convert(obj, PersistentVolumeClaim)
     meta = claim.metadata
     if meta.annotations.get(backup.UID) != meta.uid or not _is_on(reader):

@@ -22,7 +22,8 @@ OWN_CAUSES: Final = (
     "Closed",
     "Conflict",
 )
-"""Reasons that count beside those in `because`, such as a crash beside a missing pull secret."""
+"""Reasons that are causes in their own right, beside those in `because`, such as a crash beside
+a missing pull secret."""
 
 
 def with_marks(answer: Answer, reader: CachedReader, above: frozenset[str] = frozenset()) -> Answer:

@@ -25,7 +25,8 @@ from wherry.explain.references import HARMLESS, Json, Reference, references
 
 _NO_CLASS: Final = "StorageClassNotFound"
 _BUILT_IN_BINDINGS: Final = ("system:", "wherry:")
-"""They also name the accounts of controllers that do not run."""
+"""Name prefixes of built-in bindings, which also name the accounts of controllers that do not
+run."""
 _MAX_NAMES: Final = 3
 _REMEDIES: Final = {
     INGRESS_CLASS: "name a class that exists, or create this one with spec.controller: wherry.io/ingress",
@@ -68,7 +69,10 @@ def _field(reference: Reference, reason: str) -> str:
 
 
 def _is_harmless(reference: Reference, obj: Json, reader: CachedReader) -> bool:
-    """A subject is surely wrong if the binding's own namespace has an account of that name."""
+    """Tell whether a missing reference can be ignored.
+
+    A missing subject cannot if the binding's own namespace has a ServiceAccount of that name.
+    """
     if reference.kind == SERVICE_ACCOUNT and reference.effect in HARMLESS:
         here = obj["metadata"].get("namespace")
         return not (here and reader.permitted(SERVICE_ACCOUNT, Meta, reference.name, here))

@@ -94,7 +94,7 @@ def complaints(conditions: Sequence[Condition]) -> list[str]:
 
 
 def _severity(condition: Condition) -> State:
-    """Only the usual conditions say for sure whether True or False is the good status."""
+    """Rate a condition; only for the usual types is it certain whether True or False is good."""
     if condition.status == "Unknown":
         return WAITING
     return BROKEN if condition.type.endswith((*_GOOD_WHEN_TRUE, *_GOOD_WHEN_FALSE)) else HINT

@@ -20,7 +20,7 @@ WORKLOADS: Final = (
 )
 _BY_NAME: Final = {kind.kind: kind for kind in WORKLOADS}
 _MAX_DEPTH: Final = 3
-"""Objects may own each other in a circle."""
+"""The most owners that are followed upwards; objects may own each other in a circle."""
 
 
 def meta_of(ref: Ref, reader: CachedReader) -> ObjectMeta | None:

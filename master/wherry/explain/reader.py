@@ -22,7 +22,7 @@ V = TypeVar("V", bound=View)
 T = TypeVar("T")
 Source = Literal["output", "recent output", "sockets", "change", "connection"]
 MAX_REQUESTS: Final = 100
-"""For each source of evidence, so that a list of thousands of problems ends."""
+"""The most requests to each source of evidence, so that a survey of thousands of problems ends."""
 REQUEST_S: Final = 8.0
 _REFUSALS: Final[Mapping[Source, str]] = {
     "output": "you may not get pods/log",
@@ -103,12 +103,12 @@ class CachedReader:
         return self._requester is not None
 
     def may_ask(self, source: Source) -> bool:
-        """Tell whether a source of evidence is wanted, and below its bound."""
+        """Tell whether a source of evidence is available, enabled, and below its limit of requests."""
         return self.has_evidence and source not in self._without and source not in self.exhausted
 
     @property
     def is_past(self) -> bool:
-        """Tell whether `now` is a time that the reader was given; it then has `is_past` too."""
+        """Tell whether the reader shows the cluster at a past time."""
         return bool(getattr(self._reader, "is_past", False))
 
     @property
@@ -117,7 +117,7 @@ class CachedReader:
         return [source for source, count in self._requests.items() if count > MAX_REQUESTS]
 
     def once(self, key: Hashable, make: Callable[[], T]) -> T:
-        """Return what `make` returned, or raise the refusal that it met, the first time."""
+        """Cache the result of `make` under `key`; a Forbidden or NotFound error is cached too."""
         if key in self._refused:
             raise self._refused[key].with_traceback(None)
         if key not in self._known:

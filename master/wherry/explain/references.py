@@ -62,7 +62,8 @@ _NO_LOGIN: Final = "images are pulled without this login"
 _NO_NAMES: Final = "the pods have no names in DNS"
 _NO_SUBJECT: Final = "the binding has no effect for this subject"
 HARMLESS: Final = (_NO_LOGIN, _NO_NAMES, _NO_SUBJECT)
-"""Effects that matter only if something needs the login, the names or the rights."""
+"""Effects of a missing reference that matter only if something needs the login, the names or the
+rights."""
 
 
 def _below(prefix: str, *rows: _Row) -> list[_Row]:
@@ -168,7 +169,8 @@ _ROWS: Final[Mapping[str, tuple[_Row, ...] | list[_Row]]] = {
         _Row("spec.tls.secretName", k.SECRET, _NO_TLS),
     ),
 }
-"""By the kind's qualified name. A claim's class is `explain_claim`'s: a bound claim needs none."""
+"""The fields that refer to other objects, by the kind's qualified name. A claim's class is left
+to `explain_claim`: a bound claim needs none."""
 _INGRESS_ANNOTATIONS: Final = {
     "cert-manager.io/cluster-issuer": (CLUSTER_ISSUER, _NOT_ISSUED),
     "cert-manager.io/issuer": (ISSUER, _NOT_ISSUED),

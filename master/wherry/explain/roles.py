@@ -10,7 +10,7 @@ from wherry.explain.reader import CachedReader
 
 KINDS: Final = (k.ROLE, k.CLUSTER_ROLE, k.ROLE_BINDING, k.CLUSTER_ROLE_BINDING)
 _GROUPS: Final = {kind.group for kind in k.KINDS} | {"v1", "core", "apps/v1", "extensions"}
-"""Other groups may have resources of the same names."""
+"""The `apiGroups` of rules that are checked; other groups may have resources of the same names."""
 
 
 def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:

@@ -71,7 +71,8 @@ _PHASES: Final = dict.fromkeys(
     ),
     "Failing",
 ) | dict.fromkeys(("Scheduling", "Initializing", "Progressing"), "Starting")
-"""The word in a key, for reasons that follow each other while the cause stays."""
+"""Maps reasons that alternate while the cause stays, such as a crash and a failed probe, to one
+word for the cause's key."""
 _TOKEN_VOLUME: Final = re.compile(rb"kube-api-access-\w+")
 _BRIEF: Final = 3
 

@@ -33,9 +33,9 @@ from wherry.scheduler.framework import (
 )
 
 FEW_NODES: Final = 100
-"""Up to so many nodes all are looked at."""
+"""In a cluster of up to this many nodes, every node is examined for each pod."""
 _FEWEST: Final = 32
-"""Once a node has been rejected, at least so many are looked at together."""
+"""The smallest batch of nodes that is filtered at once, after a node has been rejected."""
 
 
 @dataclass(frozen=True, slots=True)

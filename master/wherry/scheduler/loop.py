@@ -387,7 +387,7 @@ class SchedulingLoop:
         self._reporter.event(info, "Normal", "Scheduled", message)
 
     def _unbind(self, entry: Queued, node: str, error: WherryError) -> None:
-        """Believe the watch: bound after all, gone, or to be tried again."""
+        """Handle a failed binding by what the watch shows: the pod is bound, gone, or tried again."""
         info = entry.info
         log.info("%s: binding to %s failed: %s", info.key, node, error)
         current = self._find(info.key)

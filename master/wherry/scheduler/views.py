@@ -20,7 +20,7 @@ class PodAffinityTerm(View, frozen=True, kw_only=True):
 
 
 class WeightedPodAffinityTerm(View, frozen=True, kw_only=True):
-    """A wish with a weight of 1..100."""
+    """A preferred pod affinity term, with a weight of 1 to 100."""
 
     weight: int = 1
     pod_affinity_term: PodAffinityTerm = PodAffinityTerm()

@@ -55,7 +55,7 @@ class _Delayed:
 
 
 class Beside:
-    """See the module. It is also the API server's `Dialer`.
+    """Runs controllers, scheduler and hollow nodes beside an API server, and dials those nodes.
 
     Args:
         pki: Issues the certificates between API server and nodes, and those that are requested.

@@ -27,7 +27,7 @@ MANAGER: Final = "wherry-test"
 WAIT_S: Final = 60.0
 _OF_THE_SERVER: Final = ("managedFields", "resourceVersion", "uid")
 _POLL_S: Final = (0.005, 0.1)
-"""The first pause between two looks, and the longest."""
+"""The first and the longest pause between two polls of `wait`."""
 
 
 class WaitError(AssertionError):

@@ -506,7 +506,7 @@ def _encoded(rules: "GivenRules") -> str:
 
 
 def _inherited() -> dict[str, str]:
-    """In a pod, as in many CI systems, clients would prefer that pod's cluster."""
+    """Return this process's environment without the variables of an enclosing pod, as in CI."""
     return {k: v for k, v in os.environ.items() if not k.startswith("KUBERNETES_SERVICE_")}
 
 

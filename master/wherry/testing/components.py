@@ -39,11 +39,12 @@ START_S: Final = 60.0
 _STEP_S: Final = 0.05
 _FOR_EVER_S: Final = 1e9
 _LIMITS: Final = Limits(handshake_s=_FOR_EVER_S, goodbye_s=0.01, drain_s=0.1)
-"""asyncio times a handshake by the loop's clock, which skips. A drain only precedes a fork."""
+"""The HTTP server's limits in a test cluster: no handshake timeout, since the loop's clock
+skips, and a short drain, which only precedes a fork."""
 
 
 class Components:
-    """See the module.
+    """Starts API server, scheduler, controllers and hollow nodes in one event loop.
 
     Args:
         loop: The running loop.

@@ -12,7 +12,8 @@ from wherry.testing.loop import REAL
 
 _POLL_S: Final = 0.01
 _REPORT_S: Final = 30.0
-"""A webhook may refuse the pod's status for ever."""
+"""How long `crash` waits for the pod's status to show it; a webhook may refuse that status for
+ever."""
 
 
 def fleet_with(fleet: HollowFleet | None, node: str) -> HollowFleet:

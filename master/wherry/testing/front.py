@@ -1,4 +1,4 @@
-"""What stands between the cluster and its REST clients, who live in real time.
+"""The layer between the cluster's virtual time and its REST clients, which run in real time.
 
 While a request is under way no time is skipped, and a watch lasts as many real seconds as its client
 asked for. The requests of all users but the test's own are kept for the report of a failed test.
@@ -96,7 +96,7 @@ class RealTimeWatches:
     def watch(
         self, request: ApiRequest, options: WatchOptions, _push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """See `Verbs.watch`; every batch is yielded."""
+        """Watch with a timeout in real time; every batch is yielded, and none is pushed."""
         batches = self._verbs.watch(request, replace(options, timeout_s=None))
         deadline = REAL.monotonic() + (options.timeout_s or 365 * 86_400)
         return self._until(deadline, cast("AsyncGenerator[Sequence[WatchEvent], None]", batches))

@@ -47,7 +47,7 @@ CALLS: Final = frozenset(
 )
 _POLL_S: Final = 0.01
 _INSTANT_S: Final = 0.001
-"""A last skip, which comes only when the work of the timers before it is done."""
+"""A tiny extra skip of time, which happens only after the work of all earlier timers is done."""
 
 
 class Inside:
@@ -86,7 +86,7 @@ class Inside:
         return self._tasks.create_task(main)
 
     async def run_components(self) -> None:
-        """Be the parent of all tasks; ends only when one of them fails."""
+        """Run the task group of all components; it ends only when one of them fails."""
         async with self._tasks:
             await asyncio.Event().wait()
 

@@ -27,7 +27,8 @@ T = TypeVar("T")
 REAL: Final = SystemClock()
 _AWAITING_S: Final = 0.02
 _PATIENCE: Final = 100
-"""In settling times: an operator that reconciles in a circle must not hold the clock for ever."""
+"""After this many settling times the clock skips anyway: an operator that reconciles in a loop
+must not hold it for ever."""
 
 
 class _Selector(selectors.PollSelector):
@@ -48,7 +49,7 @@ class _Selector(selectors.PollSelector):
 
 
 class ClusterLoop(asyncio.SelectorEventLoop):
-    """See the module. The loop is also the components' `Clock`.
+    """An event loop with real sockets whose time can be skipped; also the components' `Clock`.
 
     Args:
         behind_s: How far in the past the date begins. A start may skip that much, and no object is
@@ -148,7 +149,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         return max(0.0, self._active_at + self._settle_s - REAL.monotonic())
 
     def skip(self, timer_s: float | None) -> None:
-        """Move the clock to the next timer, or as far as is owed."""
+        """Move the clock to the next timer, or by the rest of the time that was asked for."""
         step_s = self._owed_s if timer_s is None else min(timer_s, self._owed_s)
         self._owed_s -= step_s
         self._skipped_at = REAL.monotonic()
@@ -158,16 +159,16 @@ class ClusterLoop(asyncio.SelectorEventLoop):
                 paid.set_result(None)
 
     def set_date(self, date: float) -> None:
-        """Leave the machine's date for this one; nothing may have read the clock yet."""
+        """Give the cluster a date of its own; call this before anything has read the clock."""
         self._epoch_s = date - self.time()
         self._has_own_date = True
 
     def pause(self) -> None:
-        """Note that the loop rests from now on."""
+        """Note when the loop stops running, for `resume`."""
         self._paused_at = REAL.monotonic()
 
     def resume(self) -> None:
-        """Go on after the start or a rest; timers and date always move together.
+        """Set the clock right after the start or a pause; timers and date move together.
 
         Operators read the machine's clock, so the date becomes today's plus `ahead_s`, and the
         timers on the way are due. A date of the cluster's own has stood still instead.

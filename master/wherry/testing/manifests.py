@@ -15,7 +15,8 @@ Source = str | os.PathLike[str] | Mapping[str, Any] | Iterable[Mapping[str, Any]
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _FIRST: Final = ("Namespace", "CustomResourceDefinition")
 _LAST: Final = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
-"""Their servers do not run yet, and would refuse the objects that come with them."""
+"""The kinds that are applied last: their webhook servers do not run yet, and would refuse the
+objects that come with them."""
 
 
 def read(sources: Iterable[Source]) -> list[Object]:

@@ -40,11 +40,12 @@ class Process:
     ) -> None:
         self.user = user
         self.in_pod: InPod | None = None
-        """What it would find in a pod, if it has a ServiceAccount."""
+        """The files and variables that the process would find in a pod; None without a
+        ServiceAccount."""
         self.wanted = False
-        """It was started, and neither stopped nor killed since."""
+        """Whether the process should run: it was started, and neither stopped nor killed since."""
         self.started_at = 0.0
-        """By the real monotonic clock."""
+        """When the process was last started, by the real monotonic clock."""
         self._argv = argv
         self._env = env
         self._cwd = cwd

@@ -24,14 +24,14 @@ from wherry.kinds.catalogue import BUILT_IN
 Object = dict[str, Any]
 _LINES: Final = 30
 _GO_REASONS: Final = ("panic: ", "fatal error: ")
-"""A Go program says first why it dies, and then prints its stacks."""
+"""Beginnings of the line in which a Go program says why it dies; its long stack traces follow."""
 _EXPLAINED: Final = 10
 _WORKLOADS: Final = (kinds.DEPLOYMENT, kinds.STATEFUL_SET, kinds.REPLICA_SET)
 _LOOKED_AT: Final = (
     *(kinds.NODE, kinds.NAMESPACE, *_WORKLOADS, kinds.DAEMON_SET, kinds.JOB, kinds.POD),
     kinds.PERSISTENT_VOLUME_CLAIM,
 )
-"""Owners before what they own; custom kinds come before all of them."""
+"""The built-in kinds whose readiness a report checks, owners before what they own."""
 
 
 class ReportedOperator(Protocol):

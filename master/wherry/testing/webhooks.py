@@ -27,7 +27,8 @@ from wherry.testing.loop import REAL, ClusterLoop
 
 _RETRY_S: Final = 0.05
 _SHUTDOWN_S: Final = 30.0
-"""A manager that exits on an error drops its connections first; a pod has so long to end."""
+"""How long a failed webhook call waits for an operator that may be exiting: it drops its
+connections first, and a pod gets this long."""
 
 
 class LocalOutbound(Outbound):
@@ -38,7 +39,7 @@ class LocalOutbound(Outbound):
         self._loop = loop
         self._ca = registry.config.root_ca
         self.ports: dict[tuple[str, str], int] = {}
-        """By namespace and name of a Service."""
+        """The local port of each forwarded Service, by namespace and name."""
         self.operators: Operators | None = None
 
     async def locate(self, backend: Backend) -> tuple[Way, ssl.SSLContext]:

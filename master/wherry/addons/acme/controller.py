@@ -127,7 +127,7 @@ class Controller:
                         await self._changed.wait()
 
     async def _pass(self) -> bool:
-        """Return whether something waits that no watch will tell of."""
+        """Decide about all certificates; return whether to look again without waiting for a watch."""
         if not await self._is_synced():
             return True
         running, now_s = frozenset(self._running), self._clock.now()
@@ -187,7 +187,7 @@ class Controller:
         return self._issuers.synced.is_set()
 
     async def _define(self) -> None:
-        """Define ClusterIssuer. As a manifest, the definition would replace cert-manager's."""
+        """Install the ClusterIssuer definition; a manifest would overwrite cert-manager's own."""
         document, _ = decode((files(__package__) / "definition.yaml").read_bytes())
         kind, name = kinds.CUSTOM_RESOURCE_DEFINITION, document["metadata"]["name"]
         with suppress(NotFoundError):
@@ -251,7 +251,7 @@ class Controller:
     async def _answer_challenges(
         self, decisions: Mapping[str, Decision], running: frozenset[str]
     ) -> None:
-        """Tell the ingress the account of each host; of two, that which orders."""
+        """Tell the ingress each host's account for HTTP-01; a running or due order wins a shared host."""
         ranked = sorted(decisions, key=lambda key: (key in running, decisions[key].due, key))
         accounts = {
             host: order.issuer.account.thumbprint
@@ -320,7 +320,7 @@ class Controller:
         self._changed.set()
 
     async def _save(self, namespace: str, name: str, order: Order, data: dict[str, bytes]) -> None:
-        """Write the Secret, with patience: another order would count against the limits."""
+        """Write the issued certificate's Secret, with retries: a new order counts against rate limits."""
         notes = {
             ISSUER_NAME: order.wish.issuer,
             "cert-manager.io/issuer-kind": CLUSTER_ISSUER.kind,

@@ -64,13 +64,13 @@ class Order:
 
     @property
     def digest(self) -> str:
-        """Tells nothing about the credentials, because the account's key is part of it."""
+        """A hash of hosts and issuer; the account's key in it keeps credentials from being guessed."""
         return hashlib.sha256(repr((self.wish.hosts, self.issuer)).encode()).hexdigest()[:16]
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """The record's status; how to order, unless that is refused; and whether to do it now."""
+    """A certificate's new status, its order unless that is refused, and whether the order is due."""
 
     status: Json
     order: Order | None = None
@@ -131,7 +131,7 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
 
 
 def _order(key: str, wish: Wish, old: CertificateStatus, world: World) -> Order | tuple[str, str]:
-    """Return how to order, or else reason and message."""
+    """Return the order for a certificate, or reason and message why it cannot be made."""
     issuer = world.issuers.get(wish.issuer, "it does not exist; create it")
     if isinstance(issuer, str):
         return "IssuerNotReady", f"ClusterIssuer {wish.issuer} cannot be used: {issuer}"
@@ -158,7 +158,7 @@ def _order(key: str, wish: Wish, old: CertificateStatus, world: World) -> Order 
 
 
 def _is_current(leaf: Leaf | None, secret: Secret, order: Order, now_s: float) -> bool:
-    """A certificate that cert-manager got from an issuer of this name counts too."""
+    """Tell whether a Secret's certificate needs no new order, also if cert-manager obtained it."""
     notes, server = secret.metadata.annotations, order.issuer.acme.server
     return (
         leaf is not None

@@ -17,7 +17,7 @@ from wherry.api.gateway import Json, Object
 from wherry.api.objects import View
 
 NAMESPACE: Final = "cert-manager"
-"""Of the Secrets that ClusterIssuers name."""
+"""The namespace of the Secrets that ClusterIssuers refer to."""
 TRUSTED: Final = "wherry.io/trusted-namespaces"
 _RESOLVERS: Final = "wherry.io/dns01-resolvers"
 _AUTHORITATIVE: Final = "wherry.io/dns01-check-authoritative"
@@ -47,7 +47,7 @@ Secrets = Mapping[str, Mapping[str, bytes]]
 
 
 class ClusterIssuer(Object, frozen=True, kw_only=True):
-    """`parse` reads its spec."""
+    """A ClusterIssuer with its spec as raw JSON, which `parse` reads."""
 
     spec: Json = {}
 
@@ -131,7 +131,7 @@ class Issuer:
 
 
 def _specificity(selector: _Selector, host: str) -> int:
-    """Return -1 if the selector is not for the host. A name beats the longest zone."""
+    """Rank a solver's selector for a host: an exact name, then the longest zone; -1 if no match."""
     if host in selector.dns_names:
         return len(host) + 1
     zones = [len(zone) for zone in selector.dns_zones if f".{host}".endswith(f".{zone}")]

@@ -49,7 +49,7 @@ class Leaf:
 
     @property
     def renewal_s(self) -> float:
-        """After two thirds of its life, as with cert-manager."""
+        """When to renew the certificate: after two thirds of its lifetime, as cert-manager does."""
         return self.not_after_s - (self.not_after_s - self.not_before_s) / 3
 
 
@@ -76,7 +76,7 @@ def parse_account(pem: bytes) -> Account | None:
 
 @functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
 def parse_leaf(chain: bytes, key: bytes) -> Leaf | None:
-    """Return None unless these are a certificate and its key."""
+    """Read a certificate's hosts and validity; None if it is unreadable or `key` is not its key."""
     try:
         leaf = x509.load_pem_x509_certificate(chain)
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value

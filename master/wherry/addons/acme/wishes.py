@@ -15,7 +15,8 @@ from wherry.control.framework import Emit
 from wherry.control.guarded import warning
 
 MAX_HOSTS: Final = 500
-"""Of one namespace: the challenge rules of all share one Secret, and HAProxy's files."""
+"""The most hosts with certificates in one namespace: all challenge rules share one Secret and
+HAProxy's files."""
 _LABEL: Final = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _NAME: Final = re.compile(rf"(?=.{{1,253}}\Z){_LABEL}(\.{_LABEL})*")
 _THEIRS: Final = re.compile(r"(acme\.)?cert-manager\.io/.*|kubernetes\.io/tls-acme")
@@ -44,7 +45,7 @@ class Ingress(Object, frozen=True, kw_only=True):
 
 @dataclass(slots=True)
 class Wish:
-    """What a Secret is to hold. The hosts of all objects that name it are merged."""
+    """The certificate that a Secret should hold, with the hosts of all objects that name it."""
 
     issuer: str
     labels: Mapping[str, str]

@@ -24,7 +24,8 @@ from wherry.explain.survey import Problem
 SOURCE: Final = "objects"
 HIDDEN: Final = "(hidden)"
 MIN_SECRET: Final = 4
-"""Characters; a shorter value would be found in ordinary words."""
+"""The shortest value of a Secret that is hidden in messages; a shorter one would match ordinary
+words."""
 _NAMED: Final = 3
 _NOT_READ: Final = "type!=helm.sh/release.v1"
 

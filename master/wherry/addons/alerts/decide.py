@@ -19,7 +19,8 @@ from msgspec.structs import replace
 
 GAP_S: Final = 60.0
 MAX_ALERTS: Final = 200
-"""With `message.MAX_BODY`, the state fits into one Secret."""
+"""The most alerts that are tracked, so that with `message.MAX_BODY` the state fits into one
+Secret."""
 MAX_MESSAGES: Final = 10
 WINDOW_S: Final = 600.0
 """A destination gets at most `MAX_MESSAGES` in this time."""
@@ -67,7 +68,7 @@ def observe(
     now_s: float,
     for_s: float,
 ) -> list[Alert]:
-    """Return the alerts after one look.
+    """Update the alerts with the causes that were just found.
 
     `unread` has the sources that could not be read, and the titles of what a lost node hides.
     """
@@ -114,7 +115,7 @@ def due(alerts: Iterable[Alert], destination: str) -> list[Due]:
 
 
 def next_message(waiting: Sequence[Due], sent_s: Sequence[float], now_s: float) -> Sequence[Due]:
-    """Return what the next message tells: one thing, or all, if it is the last that the rate allows."""
+    """Choose what the next message covers: one alert, or all if the rate limit allows no more."""
     left = MAX_MESSAGES - len(recent(sent_s, now_s))
     if left <= 0:
         return ()

@@ -29,7 +29,7 @@ class Destination:
 
     @property
     def id(self) -> str:
-        """Return what stands for the URL in the recorded state."""
+        """Return a hash of the URL, which names the destination in the stored state."""
         return hashlib.sha256(self.url.encode()).hexdigest()[:10]
 
     def __str__(self) -> str:

@@ -127,7 +127,7 @@ class _Process:
             self._elected = False
 
     async def _lead_while_entitled(self) -> None:
-        """Lead with the Lease; the only master goes on without, since a full disk costs it that."""
+        """Send alerts while holding the Lease; a lone master goes on without it, as on a full disk."""
         while True:
             while not self._elected:  # noqa: ASYNC110
                 await asyncio.sleep(STEP_S)
@@ -173,7 +173,7 @@ class _Process:
         return [*causes, *self._objects.causes], unread | self._objects.hidden
 
     async def _call_heartbeat(self) -> None:
-        """Call while the store takes writes, which the Lease shows, and the objects can be read."""
+        """Call the heartbeat URL regularly, while this master leads and can read the objects."""
         while True:
             current = self._settings
             if not current.heartbeat:

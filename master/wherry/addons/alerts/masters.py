@@ -24,10 +24,10 @@ _CLUSTER_TOPICS: Final = frozenset(
     | {"addon-backup"}
 )
 _SKIPPED_TOPICS: Final = frozenset({"processes", "addon-alerts"})
-"""`processes` is bad only where `wherry up` does not run, as in a lab. The add-on's own problems
-are about messages that cannot be sent."""
+"""Topics of `wherry status` that raise no alert: `processes` is bad only where `wherry up` does
+not run, and the add-on's own problems are about messages that cannot be sent."""
 _KNOWN_TO_WHY: Final = frozenset({"backup-claims", "https"})
-"""Problems that are told with their objects."""
+"""Problems in `wherry status` that already raise an alert through their objects."""
 
 
 class Report(msgspec.Struct, frozen=True):

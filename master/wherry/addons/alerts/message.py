@@ -9,13 +9,13 @@ from wherry.addons.alerts.decide import Due
 from wherry.api.times import format_time
 
 MAX_BODY: Final = 1800
-"""Characters; Discord takes 2,000 with the title."""
+"""The longest body of a message, in bytes; Discord allows 2,000 characters with the title."""
 _LISTED: Final = 15
 _LOOK_ALIKES: Final = str.maketrans(
     "*`[]<>~|#\\", "\u2217\u02cb\uff3b\uff3d\u2039\u203a\u223c\u2223\uff03\u2216"
 )
 _EMPHASIS: Final = re.compile(r"(?<![^\W_])_|_(?![^\W_])")
-"""An underscore inside a word is no markup."""
+"""Matches underscores that Markdown reads as emphasis: those that are not inside a word."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -78,7 +78,7 @@ class Mirror:
 
 
 class MirrorReader(RestReader):
-    """For a thread beside the event loop on which the mirror runs."""
+    """A reader for `wherry why` that lists from the mirror; use it from outside the mirror's thread."""
 
     def __init__(
         self, config: ClientConfig, clock: Clock, mirror: Mirror, loop: asyncio.AbstractEventLoop

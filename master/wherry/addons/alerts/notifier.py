@@ -52,7 +52,7 @@ def parse_state(secret: secrets.Secret) -> State:
 
 
 class Notifier:
-    """One leader's view of the state.
+    """Tracks the alerts and sends their messages, for one term of a leader.
 
     Args:
         api: Where the state is recorded.
@@ -80,7 +80,7 @@ class Notifier:
     async def step(
         self, settings: Settings, causes: Sequence[Cause], unread: Collection[str], test: str
     ) -> None:
-        """Take one look's causes, and send. `test` is the newest request for a test message.
+        """Update the alerts with these causes, and send what is due; `test` asks for a test message.
 
         Raises:
             ConflictError: another leader has written; this object is of no more use.

@@ -42,13 +42,13 @@ class Snapshot(msgspec.Struct, frozen=True):
 
     @property
     def at(self) -> float:
-        """When it was begun."""
+        """When the snapshot was begun, in epoch seconds."""
         return parse_time(self.time)
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """The snapshots of one try. Its time is that of the record, which a master's clock gave."""
+    """The snapshots of one backup of one claim; its time is the record's, from a master's clock."""
 
     files: Snapshot | None
     dumps: tuple[Snapshot, ...]

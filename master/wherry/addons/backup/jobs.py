@@ -15,7 +15,7 @@ JOBS: Final[dict[Job, str]] = {
     "prune": "old backups are not removed",
     "check": "the check of the repositories has failed",
 }
-"""With what their failure means."""
+"""The controller's jobs, each with the message for its failure."""
 BLOCKS: Final[dict[str, tuple[str, ...]]] = {
     "prune": ("Backup", "Restore"),
     "check": ("Backup",),

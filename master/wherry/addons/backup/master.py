@@ -101,12 +101,13 @@ class Controller:
         for informer in (*self.reported, self._volumes, self._nodes, self._tasks):
             informer.add_listener(lambda _old, _new: self._wake.set())
         self._running: dict[str, asyncio.Task[None]] = {}
-        """By the task's uid, until the cache shows that the task has ended."""
+        """The running backups and restores by task uid, kept until the cache shows that the task
+        has ended."""
         self._job: asyncio.Task[str] | None = None
-        """Has the job's name."""
+        """The running job, if any; its asyncio task has the job's name."""
         self._job_lock = asyncio.Lock()
         self._failures: dict[jobs.Job, tuple[int, float]] = {}
-        """Of each job: how many in a row, and when it may run again."""
+        """For each job: its consecutive failures, and when it may run again."""
 
     def _restic(self, secret: str) -> Restic:
         found = self._secrets[secret].values()
@@ -131,7 +132,7 @@ class Controller:
         )
 
     def location_problem(self) -> str | None:
-        """Say why nothing is saved at night."""
+        """Say why the backup location's settings prevent all backups; None if they are usable."""
         try:
             if self._secrets[VOLUMES_SECRET].synced.is_set():
                 self._settings()

@@ -45,7 +45,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The script's exit code, and its word or the end of its log."""
+    """How a backup pod ended: the exit code, and the script's result or the end of its log."""
 
     code: int
     said: str
@@ -107,7 +107,7 @@ class Pods:
         return [pod for pod, meta in metas if LABEL in meta.labels and meta.namespace == NAMESPACE]
 
     async def sweep(self) -> None:
-        """Delete the pods for which nobody waits; on a dead node without waiting for its word."""
+        """Delete the backup pods that no task waits for; on a dead node, without a grace period."""
         for pod in self._all():
             meta, alive = pod.metadata, is_ready(self._nodes.get(pod.spec.node_name))
             if meta.name not in self._awaited and not (alive and meta.deleting):

@@ -23,7 +23,8 @@ from wherry.api.errors import WherryError
 
 FILES: Final = ("ca.crt", "ssh-key", "known_hosts")
 LIST_S: Final = 120.0
-"""restic would retry a server that is away for a quarter of an hour."""
+"""The deadline for listing snapshots: restic would retry an unreachable server for a quarter of
+an hour."""
 _INHERITED: Final = ("PATH", "TMPDIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 _POLL_S: Final = 0.05
 _UNLOCK_S: Final = 5.0

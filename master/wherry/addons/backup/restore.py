@@ -126,7 +126,10 @@ async def _bind(work: Work, node: str) -> PersistentVolumeClaim:
 
 
 class _Copy:
-    """Both ways return where the replaced files are, "" for none, and None if nothing changed."""
+    """Copies a snapshot's files into a claim's volume.
+
+    Both ways of copying return where the replaced files are: "" for none, None if nothing changed.
+    """
 
     def __init__(
         self, work: Work, claim: ObjectMeta, volume: PersistentVolume, node: str, source: Snapshot
@@ -173,7 +176,7 @@ class _Copy:
         return {"present": None, "empty": ""}.get(said, f"{path}/{backup.WORK}/{name}")
 
     async def _replace(self, path: str, name: str) -> str:
-        """Use two pods: one that outlives its leader, and so the hold, must not swap the files."""
+        """Fetch and then swap the files in two pods, so that a pod that outlives the hold cannot swap."""
         if await self._step(path, "fetch", name) == "present":
             return "present"
         await self._work.renew()

@@ -25,12 +25,13 @@ from wherry.client.rest import RestApi
 RECORD: Final = "claim.json"
 _DUMP_S: Final = 6 * 3600.0
 _STOPPED_S: Final = 1800.0
-"""The pods stay stopped for this, and twice the time of the copy before, at most."""
+"""The longest time for which a claim's pods are stopped, plus twice the time of the preceding
+copy."""
 _OF_THE_BINDING: Final = re.compile(r"(pv|volume(\.beta)?)\.kubernetes\.io/|volume\.wherry\.io/")
 
 
 def manifest(claim: dict[str, Any]) -> dict[str, Any]:
-    """Return what makes a claim anew, without its volume and the notes about that."""
+    """Return a manifest that recreates a claim, without its binding and backup annotations."""
     meta, spec = claim["metadata"], claim["spec"]
     notes = (backup.UID, backup.LAST, backup.COPY, backup.PROBLEM)
     annotations = {

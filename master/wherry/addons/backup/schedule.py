@@ -1,4 +1,4 @@
-"""Decides which BackupTasks are made and started, and what claims and volumes are told. Pure.
+"""Decides which BackupTasks are created and started, and how claims are annotated. Pure.
 
 The nightly run is one task for each claim. Its name holds the claim's uid, the night and the number
 of the try, so a new leader neither repeats a task nor forgets a back-off.

@@ -38,7 +38,7 @@ async def set_status(api: Api, task: BackupTask, **status: Any) -> None:
 
 @dataclass(kw_only=True)
 class Work:
-    """One try of one task. A new leader begins a task again, with another `id`.
+    """One attempt at a BackupTask. A new leader starts the task again with another `id`.
 
     Attributes:
         id: Begins like the task's uid; names the run, the hold, the pods and new directories.
@@ -58,12 +58,12 @@ class Work:
 
     @property
     def namespace(self) -> str:
-        """That of the task and its claim."""
+        """The namespace of the task and its claim."""
         return self.task.metadata.namespace
 
     @property
     def holds(self) -> bool:
-        """Whether a block of `holding` is open."""
+        """Whether this attempt currently holds the claim."""
         return self._hold is not None
 
     def hold_annotation(self, reason: str) -> dict[str, str]:
@@ -75,7 +75,7 @@ class Work:
         return run_id[:8] == self.id[:8]
 
     async def tell(self, message: str) -> None:
-        """Say what happens now."""
+        """Write a progress message into the task's status."""
         await set_status(self.api, self.task, phase="Running", message=message)
 
     async def annotate(self, kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | None]) -> None:
@@ -102,7 +102,7 @@ class Work:
         return await self.pods.run(name, step, self.restic, self.renew)
 
     async def renew(self) -> None:
-        """Keep the hold, if there is one."""
+        """Renew the hold on the claim, if there is one."""
         if self._hold is not None:
             await self._hold.renew()
 
@@ -128,7 +128,7 @@ class Work:
                 await hold.release()
 
     async def patiently(self, step: Callable[[], Any]) -> None:
-        """Repeat a step of a hold for as long as that of a dead holder can last."""
+        """Retry a step while the claim is held by another, until a dead holder's hold has expired."""
         until = self.clock.monotonic() + 1.5 * EXPIRES_S
         while self.clock.monotonic() < until:
             with contextlib.suppress(HoldBusyError):

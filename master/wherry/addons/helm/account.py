@@ -38,7 +38,7 @@ class Account:
     api: RestApi
     chart: HelmChart
     address: str
-    """Of the API server."""
+    """The host of the API server."""
     kubeconfig: bytes
 
     async def data(self, kind: Kind, name: str) -> dict[str, bytes] | None:

@@ -26,7 +26,7 @@ from wherry.addons.helm.views import Status
 from wherry.api.times import parse_time
 
 MAX_ROLLBACKS: Final = 3
-"""Without `backOffLimit`. Each attempt that has to be rolled back disturbs a running application."""
+"""The most rollbacks when `backOffLimit` is not set: each one disturbs a running application."""
 _BACK_OFF_LIMIT: Final = 1000
 _READY_PERIOD_S: Final = 30
 _NOT_READY_PERIOD_S: Final = 10
@@ -35,7 +35,7 @@ _SETTLED: Final = ("deployed", "failed", "superseded", "uninstalled")
 
 
 class Step(Enum):
-    """What a pass does."""
+    """The next step for a Helm release."""
 
     DONE = auto()
     INSTALL = auto()

@@ -38,7 +38,7 @@ class Inputs:
     apply: Sequence[str]
     """The flags that say how objects are written, for rollbacks too."""
     failure_policy: str
-    """Empty if the owner has chosen none."""
+    """The `failurePolicy` of the HelmChartConfig or the HelmChart; empty if neither sets one."""
     digest: str
     """Changes when the release has to be upgraded."""
 

@@ -31,7 +31,7 @@ from wherry.system.jail import remove_leftovers
 
 log = logging.getLogger(__name__)
 WORKERS: Final = 6
-"""Each runs one helm, of 60 to 100 MB."""
+"""How many HelmCharts are reconciled at once; each runs one helm process of 60 to 100 MB."""
 
 
 async def lead(api: Api, clock: Clock, rng: Random) -> None:

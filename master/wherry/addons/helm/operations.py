@@ -22,7 +22,10 @@ def deadline_s(spec: Spec) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Operations:
-    """Each method raises `HelmError` if helm fails, and `BlockedError` if it was not run or ended."""
+    """helm's operations on one release.
+
+    Each method raises `HelmError` if helm fails, and `BlockedError` if it was not run or ended.
+    """
 
     helm: Helm
     account: Account
@@ -56,7 +59,7 @@ class Operations:
         await self._deploy("install", given, archive, "--replace", *create)
 
     async def upgrade(self, given: Inputs, archive: str) -> None:
-        """Upgrade."""
+        """Upgrade the release with these values only, after protecting its claims from deletion."""
         await self._protect()
         await self._deploy("upgrade", given, archive, "--reset-values")
 

@@ -50,7 +50,7 @@ FINALIZER: Final = "wherry.io/helm-uninstall"
 UNMANAGED: Final = "helmcharts.helm.cattle.io/unmanaged"
 _MANAGED_BY: Final = "helmcharts.cattle.io/managed-by"
 _FINALIZERS: Final = (FINALIZER, "wrangler.cattle.io/on-helm-chart-remove")
-"""The second is on objects that were exported from k3s."""
+"""The controller's finalizer, and that of k3s, which HelmCharts exported from k3s still have."""
 _NEXT: Final = f"change the HelmChart or its annotation {inputs.RETRY} for another"
 _NAMED_PROBLEMS: Final = 3
 _HOOK_PERIOD_S: Final = 3
@@ -142,7 +142,7 @@ class Pass:
             return 0
 
     def _unfinished(self, records: Sequence[Record], given: Inputs) -> Record | None:
-        """Return the failed attempt whose hooks must be respected; none if helm waits."""
+        """Return the last failed attempt with these inputs, whose hooks may still run; None with `--wait`."""
         if records and not inputs.waits(self._chart):
             last = records[-1].revision
             if (last.status, last.digest) == ("failed", given.digest):

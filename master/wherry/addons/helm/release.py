@@ -34,7 +34,8 @@ _KEPT: Final = {
 """Deleting an object of these kinds loses data."""
 _MAY_BE_KEPT: Final = re.compile(rf"\b({'|'.join(_KEPT)})\b")
 _BULKY: Final = re.compile(r"^kind: (ConfigMap|Secret|CustomResourceDefinition)$", re.MULTILINE)
-"""Most of a large chart's text, and nothing that gets ready."""
+"""Matches the documents that are skipped when readiness is checked: they make up most of a large
+chart, and have no readiness."""
 _SEPARATOR: Final = re.compile(r"^---(?=\s|\Z)", re.MULTILINE)
 _MAX_BYTES: Final = 128 << 20
 

@@ -25,11 +25,12 @@ from wherry.client.rest import RestApi
 _ANSWER_S: Final = 5.0
 _PERIOD_S: Final = 1.0
 _FAILURE_THRESHOLD: Final = 3
-"""Failed probes in a row. One alone may fall into an election of the store."""
+"""How many probes in a row must fail before the API server counts as lost; one alone may fall
+into an election of the store."""
 _BROKEN: Final = r'[^"]*": [^"]*(connection re|broken pipe|EOF|http2: |i/o timeout)'
 """What follows the server's URL in an error of Go's HTTP client."""
 _WITHOUT_STORE: Final = ("the store is away", "the store did not confirm the write")
-"""In the refusals of an API server that has lost its store."""
+"""Phrases in the errors of an API server that has lost its store."""
 _decode = Decoder(Stored)
 
 

@@ -17,7 +17,8 @@ _HEADERS: Final = {
     "x-forwarded-method": "${request_method}",
     "x-scheme": "${scheme}",
 }
-"""Servers decide by these, so none may come from the client."""
+"""The headers that describe the original request to the auth server. It decides by them, so they
+always replace the client's."""
 _SET_HEADER: Final = re.compile(r"""proxy_set_header\s+([\w-]+)\s+(["']?)([^;"'\\]*)\2\s*;""")
 
 
@@ -100,7 +101,7 @@ def _names(text: str) -> tuple[str, ...]:
 
 
 def _returning(signin: str, parameter: str) -> str:
-    """Add the URL to return to, as ingress-nginx does."""
+    """Add the original URL to the sign-in URL as a query parameter, as ingress-nginx does."""
     query = signin.partition("?")[2]
     if not signin or parameter in parse_qs(query):
         return signin

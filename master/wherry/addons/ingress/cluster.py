@@ -17,9 +17,9 @@ from wherry.api.objects import EndpointSlice, Service
 
 NAMESPACE: Final = "kube-system"
 NAME: Final = "wherry-ingress"
-"""Of the controller's Service, ConfigMap and DaemonSet."""
+"""The name of the ingress controller's Service, ConfigMap and DaemonSet."""
 _MAX_ALIASES: Final = 3
-"""ExternalNames that lead to each other."""
+"""The longest chain of ExternalName Services that is followed; they may form a loop."""
 T = TypeVar("T")
 ObjectT = TypeVar("ObjectT", bound=Object)
 
@@ -62,7 +62,7 @@ class Cluster:
 
     @property
     def own_service(self) -> Service:
-        """Return the load balancer in front of the controller; an empty one if it is missing."""
+        """Return the ingress controller's own Service; an empty one if it is missing."""
         return self.services.get(f"{NAMESPACE}/{NAME}") or Service()
 
     def backend(self, namespace: str, name: str, port: int | str, aliases: int = 0) -> Backend:
@@ -84,7 +84,7 @@ class Cluster:
         raise ValueError(f"Service {key!r} has no TCP port {port!r}")
 
     def _external(self, service: Service, port: int | str, aliases: int) -> Backend:
-        """As ingress-nginx: a listed port's numeric `targetPort` counts, and a number need not be listed."""
+        """Resolve an ExternalName Service's port as ingress-nginx does; a number need not be listed."""
         meta = service.metadata
         for each in service.spec.ports:
             if port in (each.port, each.name):

@@ -72,7 +72,7 @@ def _rewrite(given: PathModifier | None, match: Match) -> Rewrite | None:
 
 
 def _redirect(given: UrlModifier, listener: Port) -> Redirect:
-    """Without a port, a redirect goes to that of its scheme; without both, to the listener's."""
+    """Translate a RequestRedirect; its port defaults to the scheme's, or else the listener's."""
     tls = given.scheme == "https" if given.scheme else listener.tls
     port = given.port or (0 if given.scheme else listener.number)
     return Redirect(

@@ -72,7 +72,7 @@ def parse_foreign(annotations: Mapping[str, str]) -> Foreign:
 
 
 def _entry_points(found: Foreign, key: str, names: set[str]) -> None:
-    """An entry point of another name may be one that only the LAN reaches."""
+    """Apply Traefik's entry points; refuse if all are unknown, since they may be for the LAN only."""
     if names and not names & (_PLAIN | _SECURE):
         found.refusals.append(f"{key}: only web and websecure are known")
     elif names:

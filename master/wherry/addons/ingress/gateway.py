@@ -39,7 +39,7 @@ class ListenerState:
 
     @property
     def takes_http_routes(self) -> bool:
-        """Tell whether its protocol and `allowedRoutes.kinds` allow them."""
+        """Tell whether the listener's protocol and `allowedRoutes.kinds` allow HTTPRoutes."""
         kinds = self.spec.allowed_routes.kinds
         allowed = not kinds or any(each.is_a(HTTP_ROUTE) for each in kinds)
         return allowed and self.spec.protocol in ("HTTP", "HTTPS")

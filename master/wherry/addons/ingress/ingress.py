@@ -37,7 +37,8 @@ _AUTH_URL: Final = f"{PREFIX}auth-url"
 _IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
 _CLOSED: Final = Action(status=503)
 _MAX_BYTES: Final = 8 << 20
-"""Of the entries of one Ingress: each path repeats the annotations and its endpoints."""
+"""The size limit of one Ingress' entries in the table; each path repeats the annotations and its
+endpoints."""
 
 
 @dataclass(slots=True)

@@ -29,7 +29,8 @@ from wherry.control.framework import Apply
 from wherry.control.manager import run_controllers
 
 PARTS: Final = 8
-"""As many as `manifests/haproxy.yaml` mounts."""
+"""The number of Secrets that carry HAProxy's configuration; `manifests/haproxy.yaml` mounts as
+many."""
 PART_BYTES: Final = 768 << 10
 
 
@@ -42,7 +43,7 @@ async def lead(api: Api, clock: Clock, rng: Random) -> None:
 
 
 class Pods:
-    """The HAProxy of every node."""
+    """Delivers the routing table to the HAProxy pods on all nodes, through Secrets."""
 
     def __init__(self, api: Api, setup: Setup, part_bytes: int = PART_BYTES) -> None:
         self._api = api

@@ -20,7 +20,7 @@ class Reader:
         """What is wrong with each value for which the default was taken."""
 
     def __call__(self, name: str, parse: Callable[[str], T], default: T) -> T:
-        """Read tuning."""
+        """Parse an annotation that only tunes; an invalid value is noted, and the default is used."""
         try:
             return self.guard(name, parse, default)
         except ValueError as error:
@@ -30,7 +30,7 @@ class Reader:
     def guard(
         self, name: str, parse: Callable[[str], T], default: D, *, needed: bool = False
     ) -> T | D:
-        """Read a protection. An empty value counts as absent unless it is `needed`.
+        """Parse an annotation that protects; an empty value counts as absent unless it is `needed`.
 
         Templates leave a value empty when its variable is not set. An empty list of allowed addresses
         must not allow all of them.

@@ -18,9 +18,9 @@ _USER: Final = re.compile(
     r"([^\s:\x00]{1,255}):(\$(?:apr1|[156])\$[./0-9A-Za-z]{1,16}\$[./0-9A-Za-z]{22,86}"
     r"|\$2[aby]\$0[4-8]\$[./0-9A-Za-z]{53}|\{SHA\}[+/0-9A-Za-z]{27}=)(?::.*)?"
 )
-"""Hashes that are computed fast: HAProxy serves nobody else meanwhile."""
+"""Matches an htpasswd line whose hash is fast to compute: HAProxy serves nobody else meanwhile."""
 _MAX_USERS: Final = 1000
-"""HAProxy computes a hash for each at every start."""
+"""The most users in one password file: HAProxy computes a hash for each at every start."""
 _CURVES: Final = ("secp256r1", "secp384r1", "secp521r1")
 
 

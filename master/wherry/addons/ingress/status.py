@@ -22,7 +22,8 @@ from wherry.control.guarded import patch, patch_status, warning
 
 _PORT_PREFIX: Final = "gateway-"
 _MAX_EVENTS: Final = 10
-"""Of one Ingress, so that those of others are not dropped from the queue."""
+"""The most Events for one Ingress, so that those of other objects are not dropped from the
+queue."""
 _HTTP_ROUTE: Final = {"group": GROUP, "kind": HTTP_ROUTE.kind}
 _TRUE_IF_WRONG: Final = ("Conflicted", "PartiallyInvalid")
 _NO_ADDRESS: Final = Problem("AddressNotAssigned", f"Service {NAMESPACE}/{NAME} has no address")
@@ -173,7 +174,7 @@ class Outcome:
     def _conditions(
         self, of: Object, old: Json, verdicts: Mapping[str, Problem | None], true_anyway: str = ""
     ) -> list[Json]:
-        """Return the conditions of `old` with these; a time changes only with its status."""
+        """Merge verdicts into the old conditions; a condition's time changes only with its status."""
         found = {each["type"]: each for each in old.get("conditions", ())}
         for kind, problem in verdicts.items():
             if problem is None and kind in _TRUE_IF_WRONG:

@@ -17,7 +17,8 @@ HTTPS: Final = 443
 STATUS_PORT: Final = 10254
 MAX_HEADER_BYTES: Final = 256 << 10
 MAX_RULES: Final = 2000
-"""Of one object. Its size would allow millions, which would stall all other objects."""
+"""The most rules of one Ingress or route; its size would allow millions, which would stall all
+others."""
 ALL: Final = 1_000_000
 """Each request draws a number below this, by which requests are split between backends."""
 LONGEST_MS: Final = 2_000_000_000
@@ -255,7 +256,7 @@ def covers(wider: str, host: str) -> bool:
 
 
 def checked_path(path_type: PathType, text: str) -> str:
-    """Return the `path` of a match.
+    """Validate a match's path: as a regular expression, or in its canonical spelling.
 
     Raises:
         ValueError: it cannot be used.

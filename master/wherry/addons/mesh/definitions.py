@@ -205,7 +205,8 @@ def _schema(given: inspect.Type) -> Json:
 
 
 _Visit = Callable[[inspect.Type, str, str], str]
-"""Gets a type, CEL for a value of it, and its path; returns CEL for a list of strings, or ""."""
+"""Takes a type, CEL for a value of it, and the value's path; returns CEL for a list of findings,
+or ""."""
 
 
 def _unknown(of: inspect.Type, value: str, path: str) -> str:
@@ -256,6 +257,6 @@ def _collect(visit: _Visit, given: inspect.Type, value: str, path: str, depth: i
 
 
 def _nested(lists: list[str]) -> str:
-    """Joining lists with + would take the API server several times as long to compile."""
+    """Return CEL that nests these lists; joining them with + compiles several times slower."""
     given = [each for each in lists if each]
     return f"[{', '.join(f'dyn({each})' for each in given)}]" if given[1:] else "".join(given)

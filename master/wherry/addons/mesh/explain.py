@@ -39,7 +39,7 @@ _KINDS: Final = {kind.kind: kind for kind in DECODERS} | {
     "selector": kinds.SERVICE,
     "slices": kinds.ENDPOINT_SLICE,
 }
-"""By the first word of a topic."""
+"""The kind of the objects in a topic, by the topic's first element."""
 _EXCLUDE: Final = "traffic.sidecar.istio.io/excludeOutbound"
 _step = partial(Step, "mesh")
 
@@ -75,7 +75,7 @@ def _view(kind: Kind, obj: Json) -> Any:
 class _Choice:
     steps: list[Step]
     hosts: Sequence[tuple[outbound.Host, float]] = ()
-    """Each with its share of the requests."""
+    """The endpoints that the request may reach, each with its share of the requests."""
 
 
 class Explainer:

@@ -30,7 +30,7 @@ class _Entry:
 
 @dataclass(eq=False, slots=True)
 class Subscriber:
-    """A node: the versions that it has, and the names that may have changed since."""
+    """A node that follows the feed: its resources' versions, and the names changed since."""
 
     node: str
     versions: dict[str, str]

@@ -20,7 +20,8 @@ OUTSIDE: Final = "(other addresses)"
 _PREFIX: Final = "envoy_cluster_upstream_"
 _NAMES: Final = tuple(_PREFIX + each for each in ("rq_xx{", "rq_time_bucket{", "cx_total{"))
 _Key = tuple[str, str, float]
-"""A cluster; `class`, `bucket` or `connections`; the class of statuses or the bound in milliseconds."""
+"""Names a counter: Envoy's cluster; `class`, `bucket` or `connections`; and the status class or
+latency bound in milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)

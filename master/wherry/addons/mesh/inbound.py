@@ -23,7 +23,8 @@ PASSTHROUGH: Final = "passthrough"
 _SILENCE: Final = "2s"
 """How long a client in plain text waits for the greeting of a server that speaks first."""
 _OWN_SOURCE: Final = {4: "127.0.0.6", 6: "::6"}
-"""By these the pod's iptables tell a sidecar's connections to its application from all others."""
+"""The source addresses by which the pod's iptables recognise the sidecar's connections to its
+application."""
 _KEEPALIVE: Final = {"level": 1, "name": 9, "int_value": 1}
 """SO_KEEPALIVE. Nothing else ends the idle TCP connection of a caller whose node has died."""
 _ORIGINAL: Final = extension("original", "filters.listener.original_dst.v3.OriginalDst")
@@ -76,7 +77,10 @@ def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
 def _chains(
     port: int, filters: list[Json], callers: list[Json] | None, *, strict: bool
 ) -> list[Json]:
-    """`port` 0 stands for all others. With `callers`, only these identities get past the handshake."""
+    """Return the inbound filter chains of a port, or with 0 of all other ports.
+
+    With `callers`, only these identities get past the TLS handshake.
+    """
     match = {"destination_port": port} if port else {}
     if callers == []:
         return [{"filter_chain_match": match}]

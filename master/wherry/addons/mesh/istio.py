@@ -23,7 +23,7 @@ _OWNER: Final = "wherry:mesh"
 """A ClusterRole of the manifest. The admission policies end with it, and so with the add-on."""
 _UPSTREAMS: Final = f"{GROUP}/bundle-version"
 _REPEAT_S: Final = 1800.0
-"""Events expire after an hour."""
+"""How often the definitions are checked and Events are repeated; they expire after an hour."""
 
 
 async def real_istio(api: Api) -> bool:
@@ -38,7 +38,7 @@ def _concerning(_caches: object, old: Meta | None, new: Meta | None) -> Iterator
 
 
 async def _is_stored(env: Environment, kind: Kind, body: Json) -> bool:
-    """Each write of a policy has the API server compile its expressions, which takes a second."""
+    """Tell whether an object is stored as wanted already; rewriting a policy costs a second."""
     try:
         return _is_part(body, await env.fetch_object(kind, body["metadata"]["name"], ""))
     except NotFoundError:

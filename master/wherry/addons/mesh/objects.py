@@ -102,7 +102,7 @@ def service_key(host: str, namespace: str) -> str:
 
 
 def reference_key(ref: Reference, namespace: str) -> str:
-    """Return the same for a reference of Gateway API; "" if it is to no Service or ServiceImport."""
+    """Return `namespace/name` of a Gateway API reference to a Service or ServiceImport, else ""."""
     if (ref.group, ref.kind) == _IMPORT:
         return f"{ref.namespace or namespace}/{derived_name(ref.name)}"
     return f"{ref.namespace or namespace}/{ref.name}" if ref.is_a(kinds.SERVICE) else ""
@@ -164,5 +164,5 @@ def _config_topics(config: Config) -> Iterator[Topic]:
 
 
 def _own(kind: Kind, view: Config | HttpRoute, services: list[str]) -> Iterator[Topic]:
-    """A route of one namespace must not redirect the calls to the Services of another."""
+    """Yield a route's topics for Services of its own namespace; it must not redirect others."""
     return ((kind.kind, key) for key in services if key.startswith(f"{view.metadata.namespace}/"))

@@ -23,7 +23,7 @@ from wherry.api.objects.service import Endpoint, ServicePort
 from wherry.xds.resource import ADS, CLUSTER, ENDPOINTS, LISTENER, ROUTES, Json, address, extension
 
 Resources = Iterator[tuple[str, Json]]
-"""The type and the content of each."""
+"""Envoy resources, each as its type and its content."""
 _OUTBOUND: Final = "outbound"
 _MUTUAL: Final = {"mtls": True}
 _BY_CLIENT: Final = {"connection_properties": {"source_ip": True}}
@@ -38,7 +38,7 @@ class Host:
     rank: int
     pod: Workload | None
     identity: str
-    """That the server must show; "" for plain text."""
+    """The identity that the server's certificate must have; "" for plain text."""
 
 
 def of_service(objects: Objects, service: Service) -> Resources:

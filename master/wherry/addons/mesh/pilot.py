@@ -39,11 +39,12 @@ _CHECK_S: Final = 2.0
 _PATIENCE_S: Final = 10.0
 """How long the API may be silent before a Pilot counts as cut off."""
 _UNITS_PER_TURN: Final = 20
-"""The first translation takes seconds, and the process must renew its Lease."""
+"""How many units are translated before yielding: the first translation takes seconds, and the
+process must renew its Lease."""
 
 
 class Pilot:
-    """Also the controller that writes statuses, which only the leading Pilot runs."""
+    """Translates objects for the sidecars, and on the leader also writes the objects' statuses."""
 
     name = settings.NAME
     sources = ()
@@ -101,7 +102,7 @@ class Pilot:
                 await self._changed.wait()
 
     async def _once_defined(self, informer: Informer[Any]) -> None:
-        """At the first start, the leader has yet to define the kinds; that is worth no warning."""
+        """Run an informer once its kind is defined, which at the first start the leader has yet to do."""
         await self._definitions.synced.wait()
         custom = informer.kind.group.endswith((".istio.io", "gateway.networking.k8s.io"))
         while custom and not self._definitions.get(informer.kind.qualified):  # noqa: ASYNC110
@@ -164,7 +165,7 @@ class Pilot:
             await asyncio.sleep(_CHECK_S)
 
     async def _is_fit(self) -> bool:
-        """A read is linearizable, so only an API server on the side of the majority answers."""
+        """Tell whether this Pilot may serve: the store's majority answers, and no Istio is installed."""
         try:
             async with asyncio.timeout(_PATIENCE_S):
                 await self._api.get(kinds.CONFIG_MAP, settings.NAME, settings.NAMESPACE)

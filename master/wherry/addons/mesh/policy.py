@@ -116,7 +116,11 @@ class Authorization:
         return self._reduced(kept)
 
     def _reduced(self, change: Callable[[Json], Json]) -> "Authorization":
-        """Rules are named by their content's order: an index changes when a rule is put before."""
+        """Apply `change` to each rule's permission, and drop the rules that can no longer match.
+
+        Rules are named by the order of their content: an index changes when a rule is put before
+        it.
+        """
         found = Authorization()
         for action, rules in self.rules.items():
             changed = (e | {"permissions": [change(e["permissions"][0])]} for e in rules.values())
@@ -294,7 +298,7 @@ class _Rule:
 
 
 def _all(side: str, parts: list[Json]) -> Json:
-    """`side` is `ids` among Envoy's principals and `rules` among its permissions."""
+    """Join RBAC conditions with AND; `side` is `ids` for principals and `rules` for permissions."""
     parts = [each for each in parts if each != _ANY] or [_ANY]
     return parts[0] if len(parts) == 1 else {f"and_{side}": {side: parts}}
 

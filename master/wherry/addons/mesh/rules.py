@@ -21,11 +21,11 @@ from wherry.addons.mesh.views import (
 from wherry.api.kinds import Kind
 
 KEYS: Final = "{}"
-"""Ends the path of a map's keys."""
+"""The suffix of a path that means a map's keys rather than its values."""
 
 
 class Rule(NamedTuple):
-    """One rule.
+    """A CEL validation of the values at some paths of a route or policy.
 
     Attributes:
         name: Of its variable in the admission policy.
@@ -46,7 +46,7 @@ def quoted(text: str) -> str:
 
 
 def _fits(pattern: str, value: str = "self") -> str:
-    """Each call compiles the pattern, which takes milliseconds with a count such as {1,256}."""
+    """Return CEL that matches a whole value; a count such as {1,256} costs milliseconds a call."""
     return f"{value}.matches({quoted(f'^({pattern})$')})"
 
 
@@ -55,7 +55,7 @@ def _has_any(*fields: str, of: str = "self") -> str:
 
 
 def _compiles(regex: str) -> str:
-    """CEL cannot catch the error of `matches`, so that error is the message for a wrong syntax."""
+    """Return CEL that fails with the error of `matches` if a regular expression is invalid."""
     return f"''.matches({regex}) in [true, false]"
 
 
@@ -176,7 +176,7 @@ WARNINGS: Final = (
         "has a * that matches only itself: a wildcard stands once, at the start or at the end",
     ),
 )
-"""For AuthorizationPolicies, which are stored all the same."""
+"""The rules for AuthorizationPolicies whose violation is only a warning."""
 
 _DNS_LABEL: Final = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _HOST: Final = Rule(
@@ -362,4 +362,4 @@ HTTP_ROUTE: Final = (
         "takes attempts from 0 to 100, codes from 400 to 599, and a backoff such as 25ms",
     ),
 )
-"""For HTTPRoutes with `HAS_SERVICE_PARENT`."""
+"""The rules for HTTPRoutes that have a Service as their parent."""

@@ -169,7 +169,7 @@ def _invalid(config: Config) -> Verdict | None:
 
 
 def _conflict(objects: Objects, config: Config, pods: Sequence[Workload]) -> Verdict | None:
-    """Of the PeerAuthentications of one scope, only one holds for a pod."""
+    """Report a PeerAuthentication that another one of the same scope overrides."""
     kind, meta = config.kind, config.metadata
     if not config.labels:
         first = policy.winner(objects.oldest_first(kind.kind, meta.namespace)).metadata.name
@@ -220,7 +220,7 @@ def _destination_rule(objects: Objects, config: Config) -> Verdict:
 
 
 def _virtual_service(objects: Objects, config: Config) -> list[Verdict]:
-    """It is accepted if it acts on a port of one of its hosts."""
+    """Judge a VirtualService: it is accepted if it acts on a port of one of its hosts."""
     found = [each for host in config.spec.hosts for each in _of_host(objects, config, host)]
     flaw = next((each for each in found if each != _ACCEPTED), None)
     if flaw is None:

@@ -20,7 +20,7 @@ _BASE: Final = ("base",)
 
 @dataclass(slots=True)
 class Output:
-    """What a unit is now. With `node`, only that node may have the resources."""
+    """The Envoy resources and the status report of one unit; with `node`, only that node gets them."""
 
     resources: dict[Key, Json] = field(default_factory=dict)
     node: str = ""

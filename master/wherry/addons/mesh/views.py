@@ -20,7 +20,7 @@ DESTINATION_RULE: Final = mesh.DESTINATION_RULE
 PEER_AUTHENTICATION: Final = mesh.PEER_AUTHENTICATION
 AUTHORIZATION_POLICY: Final = mesh.AUTHORIZATION_POLICY
 ROOT_NAMESPACE: Final = "istio-system"
-"""Its policies hold in the whole mesh."""
+"""The namespace whose policies apply to the whole mesh."""
 
 _LABEL: Final = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 Name = Annotated[str, Meta(pattern=f"^{_LABEL}$", max_length=63)]
@@ -47,7 +47,8 @@ Text = Annotated[str, Meta(pattern=r"^[^\x00\r\n]*$", max_length=4096)]
 Duration = Annotated[str, Meta(pattern=r"^([0-9]{1,6}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$")]
 Value = Annotated[str, Meta(pattern=r"^[^\x00\r\n]+$", max_length=1024)]
 Values = Annotated[list[Value], Meta(min_length=1)] | None
-"""An empty list, which a template leaves when its variable is not set, must not match everybody."""
+"""A list of values that may be absent but not empty: a template with an unset variable must not
+match everybody."""
 Ports = Annotated[list[Annotated[str, Meta(pattern="^[0-9]{1,5}$")]], Meta(min_length=1)] | None
 Paths = (
     Annotated[list[Annotated[str, Meta(pattern=r"^[^{}\x00\r\n]+$")]], Meta(min_length=1)] | None
@@ -167,7 +168,7 @@ class AuthorizationPolicy(Strict, frozen=True, kw_only=True):
 
 
 class StringMatch(Strict, frozen=True, kw_only=True):
-    """One of these; with none, any value matches. Regular expressions are RE2's, of the whole text."""
+    """Matches a string exactly, by prefix, or by a whole-text RE2 expression; if empty, any string."""
 
     exact: Text | None = None
     prefix: Text | None = None
@@ -175,7 +176,7 @@ class StringMatch(Strict, frozen=True, kw_only=True):
 
 
 class HttpMatch(Strict, frozen=True, kw_only=True):
-    """All fields must match."""
+    """Matches an HTTP request; all of its fields must match."""
 
     name: str = ""
     uri: StringMatch = StringMatch()
@@ -359,7 +360,7 @@ class Config(View, frozen=True, kw_only=True):
     spec: Any = None
     problem: str = ""
     labels: dict[str, str] = {}
-    """Of a policy's selector; none if even that cannot be read."""
+    """The labels of a policy's selector; empty if even the selector cannot be read."""
 
     @classmethod
     def decode(cls, kind: Kind, raw: bytes) -> Self:
@@ -389,7 +390,7 @@ class Workload(View, frozen=True, kw_only=True):
     ended: bool
     meshed: bool
     guarded: bool
-    """Its sidecar also gets the connections to it, which that of an ingress does not."""
+    """Whether the pod's sidecar also takes inbound connections; that of an ingress does not."""
     addresses: tuple[str, ...]
     ports: tuple[tuple[int, str], ...]
 
@@ -417,11 +418,11 @@ class Workload(View, frozen=True, kw_only=True):
 
     @property
     def identity(self) -> str:
-        """Return the name in its certificate."""
+        """Return the SPIFFE id in the pod's certificate."""
         return mesh.spiffe_id(self.metadata.namespace, self.account)
 
     def has(self, labels: dict[str, str]) -> bool:
-        """Tell whether it has all these labels."""
+        """Tell whether the pod has all these labels."""
         return labels.items() <= self.metadata.labels.items()
 
 

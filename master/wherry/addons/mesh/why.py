@@ -37,7 +37,7 @@ def _is_off(read: Read) -> bool:
 
 
 def _stale(pod: Json, effect: str) -> Step:
-    """No object tells what configuration the sidecar got last."""
+    """Return the step for a sidecar that keeps an unknown last configuration while the mesh is off."""
     ref = Ref(kinds.POD, pod["metadata"]["name"], pod["metadata"]["namespace"])
     text = (
         f"the add-on mesh is off: the sidecar of {ref} keeps its last configuration, and {effect}"

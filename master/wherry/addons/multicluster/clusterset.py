@@ -32,7 +32,8 @@ from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL
 from wherry.control.framework import Caches, Index, split_key
 
 MAX_BACKENDS: Final = 32
-"""Of one port, for the peer's connections: they all stand in one ClusterLink."""
+"""The most backends of one port that a peer's connections go to; all are listed in one
+ClusterLink."""
 
 
 def service_of(one: EndpointSlice) -> str:
@@ -46,7 +47,7 @@ OFFERED: Final = Index(CLUSTER_LINK, "service", lambda link: {each.key[0] for ea
 
 @dataclass(frozen=True, slots=True)
 class Merged:
-    """`exports` are by cluster, the winner first; `ports` are those of the import."""
+    """One Service across all clusters: its exports by cluster, the winner first, and merged ports."""
 
     exports: Mapping[str, Sequence[Offer]]
     ports: Sequence[Offer]

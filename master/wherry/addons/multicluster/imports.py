@@ -58,7 +58,7 @@ MANAGER: Final = "multicluster.wherry.io"
 _MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 _SOURCE_CLUSTER: Final = "multicluster.kubernetes.io/source-cluster"
 _MAX_PORTS: Final = 100
-"""Of one EndpointSlice."""
+"""The most ports in one EndpointSlice."""
 
 
 def concerned(caches: Caches, old: Any, new: Any) -> Iterable[str]:
@@ -98,7 +98,7 @@ def _owner_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class ImportController:
-    """The key is a Service's `namespace/name`."""
+    """Keeps the ServiceImport and its Service and slices for each exported `namespace/name`."""
 
     name = "multicluster-imports"
     indices = (SLICES, OFFERED)
@@ -227,7 +227,8 @@ def _apply(kind: Kind, namespace: str, name: str, body: Json, by: Kind, owner: O
 
 
 _Slice = tuple[str, str, Json]
-"""The source cluster, what tells the slice from that cluster's others, its ports and endpoints."""
+"""An imported EndpointSlice: its source cluster, a suffix that is unique there, and its ports
+and endpoints."""
 
 
 def _near(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:

@@ -61,7 +61,8 @@ K = TypeVar("K")
 SILENCE_S: Final = 20.0
 _PORTS: Final = range(FIRST_PORT, 65536)
 _ALL: Final = ("links",)
-"""The one key: links that share a gateway share its ports."""
+"""The single key for all links, which are reconciled together because they may share a gateway's
+ports."""
 
 
 def allocate(keys: Iterable[K], before: Mapping[K, int], most: int = len(_PORTS)) -> dict[K, int]:
@@ -115,7 +116,7 @@ def _if_concerned(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class LinkController:
-    """Looks every few seconds while there is a link; `monotonic` measures silence."""
+    """Chooses each ClusterLink's gateway and writes its status, every few seconds."""
 
     name = "multicluster-links"
     indices = (SLICES, OFFERED)
@@ -217,7 +218,7 @@ def _imports(links: Sequence[ClusterLink], caches: Caches) -> dict[str, tuple[Im
 
 
 def _ipv4(text: str) -> str | None:
-    """The Service with the derived name may be a user's headless one, without an address."""
+    """Return the text if it is an IPv4 address; a user's headless Service may have the derived name."""
     return text if text.count(".") == 3 and ":" not in text else None
 
 

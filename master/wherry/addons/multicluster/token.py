@@ -18,7 +18,7 @@ _PREFIX: Final = "wherry-link-1."
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
-    """`public_key` is the inviting cluster's; `expires` is in epoch seconds."""
+    """An invitation to link: `public_key` is the inviting cluster's; `expires` is in epoch seconds."""
 
     id: LinkId
     public_key: Key

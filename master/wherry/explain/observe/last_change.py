@@ -17,14 +17,16 @@ from wherry.explain.references import references
 from wherry.explain.traffic.service import slices_of
 
 _SPANS_S: Final = (3600.0, 86_400.0)
-"""The last hour is read first: a day of status writes may be more than is worth reading."""
+"""The spans of history that are searched, the last hour first: a day of status writes may be too
+much to read."""
 _MAX_CONSUMED: Final = 5
 _SELECTED: Final = {kind.kind: kind for kind in (k.DEPLOYMENT, k.STATEFUL_SET, k.DAEMON_SET, k.POD)}
 _BOUND: Final = (k.PERSISTENT_VOLUME_CLAIM, k.PERSISTENT_VOLUME, k.NODE)
 """Kinds whose spec controllers write as a matter of course."""
 _TEMPLATE: Final = ("spec.template", "spec.jobTemplate")
 _IGNORED: Final = ("spec.nodeName", "spec.taints")
-"""What scheduler and node controller write."""
+"""Fields that the scheduler and the node controller write, which do not count as a user's
+change."""
 
 
 def last_changes(answer: Answer, reader: CachedReader) -> Iterator[Evidence | Unknown]:

@@ -124,7 +124,7 @@ def _reported(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
 
 
 def _suspicious(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
-    """Yield a setting that cannot work, of a program that says nothing about it."""
+    """Yield the settings of a pod that cannot work, although its program reports no error."""
     if not reader.may_ask("recent output"):  # following connections costs as much
         return
     for container in pod.spec.containers[:_MAX_CONTAINERS]:
@@ -256,7 +256,7 @@ def _replaced(ref: Ref, pods: Sequence[Pod], reader: CachedReader) -> Iterator[A
 
 
 def _is_deletion(change: Change) -> bool:
-    """The user who deletes a pod sets its deletionTimestamp; its node removes it at last."""
+    """Tell whether a change is a deletion: a user's `deletionTimestamp`, or the final removal."""
     return change.type == "DELETED" or "metadata.deletionTimestamp" in change.fields
 
 

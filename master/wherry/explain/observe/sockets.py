@@ -90,7 +90,7 @@ def deafness(
 
 
 def _state(pod: Pod, reader: CachedReader) -> State:
-    """A program that has just begun may listen soon, and a pod's own NAT rules need no socket."""
+    """Judge a port without a socket mildly if the program has just started or the pod may use NAT."""
     spec = (reader.json(POD, pod.metadata.name, pod.metadata.namespace) or {}).get("spec", {})
     for container in (*spec.get("containers", ()), *spec.get("initContainers", ())):
         security = container.get("securityContext", {})

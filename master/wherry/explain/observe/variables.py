@@ -11,7 +11,10 @@ from wherry.explain.reader import CachedReader
 
 @dataclass(slots=True)
 class Variables:
-    """All `names`; `values` has none of a Secret. It is `complete` if every source was read."""
+    """A container's variables: all `names`, and the `values` that come from no Secret.
+
+    It is `complete` if every source was read.
+    """
 
     names: list[str] = field(default_factory=list)
     values: dict[str, str] = field(default_factory=dict)

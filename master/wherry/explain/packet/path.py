@@ -62,7 +62,7 @@ from wherry.proxy.policy.isolation import EGRESS, INGRESS
 from wherry.proxy.portal import portals
 
 MAX_BRANCHES: Final = 5
-"""Of more endpoints, those whose steps end alike are shown as one."""
+"""With more endpoints than this, those with the same outcome are shown as one."""
 _WORKLOADS: Final = (DEPLOYMENT, REPLICA_SET, STATEFUL_SET, DAEMON_SET, JOB)
 _ZONE: Final = "topology.kubernetes.io/zone"
 
@@ -133,7 +133,10 @@ def _checked_port(port: int | str) -> int | str:
 
 
 def _with_attempt(path: Path, tried: Step, source: str, target: str) -> Path:
-    """What was observed outranks the steps, unless they say that only some connections fail."""
+    """Add a real connection attempt to a path, whose result outranks the predicted steps.
+
+    A success does not if the steps say that only some connections fail.
+    """
     if tried.state == BROKEN and path.state == BROKEN:
         return replace(path, steps=(*path.steps, replace(tried, helps="", share=0.0)))
     steps = (*path.steps, tried)

@@ -60,7 +60,7 @@ _LOOP_RESTARTS: Final = 3
 _LOOP_LEAST_S: Final = 60.0
 _LOOP_RUN_S: Final = 3600.0
 STARTING_S: Final = 60.0
-"""So long a readiness probe, a mount or a sandbox may fail without a fault."""
+"""For this long after a start, a failing readiness probe, mount or sandbox is not a fault."""
 _PROBED: Final = "the agent on node {} goes on probing it; the pod gets traffic once it is ready"
 LOOK_AT_OUTPUT: Final = "look at its last output"
 
@@ -234,7 +234,7 @@ class Container:
         )
 
     def _end(self, end: Terminated, how_often: str) -> Trouble:
-        """Explain an end by the way that it came."""
+        """Explain a container's termination by its reason and exit code."""
         manifest, limit = self._manifest, self._manifest.memory_limit
         ended = f"{self._name} ends with exit code {end.exit_code}{how_often}"
         found = partial(Trouble, container=self._status.name)

@@ -46,11 +46,11 @@ _NODE_STATES: Final = re.compile(
     r"node\.kubernetes\.io/(unreachable|not-ready|\w+-pressure|network-unavailable)|is cordoned"
 )
 _PATIENCE_S: Final = 60.0
-"""So long a pod may wait for a node without a fault, where the cause cannot be looked up."""
+"""How long a pod may wait for a node before that is a fault, if the cause cannot be looked up."""
 _QUEUE_S: Final = 3600.0
-"""So long a pod may wait for the pods of Jobs to end."""
+"""How long a pod may wait for the pods of Jobs to end before that is a fault."""
 MAX_REASONS: Final = 3
-"""So many reasons are told at once; `-v` shows all."""
+"""The most reasons for an unschedulable pod that are shown without `-v`."""
 
 
 def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
@@ -205,7 +205,7 @@ def _among_nodes(
 def _by_others(
     answer: Answer, pod: Pod, info: PodInfo, cache: Cache, who: Responsible, reader: CachedReader
 ) -> Answer:
-    """Look whether only a node's state is in the way, or pods that go by themselves or should."""
+    """Explain a pending pod by what is in its way: a node's state, or pods that will or should go."""
     placed = reader.once("in the way", lambda: _leaving(reader))
     with _without([p.metadata.uid for p in placed if p.metadata.deleting], cache):
         verdicts = explain(info, cache, who.profile)
@@ -263,7 +263,7 @@ def _old_pods(pod: Pod, reader: CachedReader) -> list[str]:
 
 
 def _own_old_pods(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
-    """With maxUnavailable 0 no old pod goes before a new one is ready; else the rollout goes on."""
+    """Explain a pod that waits for its rollout's old pods, which `maxUnavailable: 0` never removes."""
     deployment = owners(Ref.of(POD, pod.metadata), reader)[-1]
     spec = (reader.json(DEPLOYMENT, deployment.name, deployment.namespace) or {}).get("spec", {})
     limit = spec.get("strategy", {}).get("rollingUpdate", {}).get("maxUnavailable", "25%")

@@ -18,7 +18,7 @@ from wherry.explain.reader import CachedReader
 from wherry.explain.views import Event, Pod
 
 JOB_RETRIES: Final = 3
-"""A Job that has failed fewer times may yet succeed by itself."""
+"""A Job that has failed fewer times than this may yet succeed by itself."""
 _OVERDUE_S: Final = 60.0
 """So long after its grace period an agent may take to report that a pod has ended."""
 
@@ -179,7 +179,7 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
 
 
 def _beside_twin(found: Trouble, pod: Pod, reader: CachedReader) -> Trouble:
-    """If a pod of the same template passes the probe, this one may be a standby, which need not listen."""
+    """Soften a failing readiness probe if a pod of the same template is ready: it may be a standby."""
     owner, meta = pod.metadata.controller, pod.metadata
     if owner is None or "Readiness probe failed" not in found.cause:
         return found

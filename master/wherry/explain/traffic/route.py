@@ -47,7 +47,8 @@ _WARNINGS: Final = {
 }
 """For each warning of Wherry's controller, the worst first: reason, effect and remedy."""
 _MISSING: Final = re.compile(r"not found|has no TCP port")
-"""`missing.py` tells these, with what exists."""
+"""Matches the controller's warnings about missing backends, which `missing.py` reports in more
+detail."""
 _ROUTE_REMEDIES: Final = {
     "NotAllowedByListeners": "let allowedRoutes of the Gateway's listener admit this namespace",
     "NoMatchingListenerHostname": "let a hostname of the route match that of a listener",

@@ -108,7 +108,7 @@ def _with_endpoints(service: Service, ready: int, reader: CachedReader) -> Answe
 
 
 def _port_without_endpoints(service: Service, reader: CachedReader) -> Answer | None:
-    """A port reaches the endpoints only through a port of its name in their EndpointSlice."""
+    """Explain a Service port that no port of its EndpointSlices matches by name."""
     slices = [one for one in slices_of(service, reader) if one.endpoints]
     names = {port.name or "" for one in slices for port in one.ports if port.port}
     lacking = [port for port in service.spec.ports if port.name not in names]

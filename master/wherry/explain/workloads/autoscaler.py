@@ -19,7 +19,7 @@ from wherry.explain.other import condition_table
 from wherry.explain.reader import CachedReader
 
 _METRICS_S: Final = 120.0
-"""So long new pods may have no metrics."""
+"""For this long, missing metrics of new pods are not a fault."""
 _ADAPTER: Final = (
     "install an adapter that serves this metric, or look at its log (kubectl get apiservices)"
 )

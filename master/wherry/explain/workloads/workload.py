@@ -47,10 +47,10 @@ from wherry.explain.views import Pod, Webhooks
 from wherry.explain.workloads.controller import next_step
 
 MAX_CAUSES: Final = 2
-"""So many pods are explained, each with another cause."""
+"""The most pods of a workload that are explained, each with a different cause."""
 _MAX_SORTS: Final = 8
 _FAILED_S: Final = 86_400.0
-"""So long a failed pod is worth a hint; two within an hour are a fault."""
+"""For this long a failed pod is worth a hint; two within an hour are a fault."""
 WEBHOOK_KINDS: Final = (MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION)
 _REVISION: Final = "controller-revision-hash"
 _DEADLINE: Final = "reports a failed rollout {} if nothing changes"
@@ -151,7 +151,7 @@ def answer_for(
     waits_for: str = "",
     later: str = "",
 ) -> Answer:
-    """Put an answer together; without `waits_for` and `later` nothing is to be done."""
+    """Build a workload's answer; its next step is given only with `waits_for` or `later`."""
     events = tuple(reader.events(meta)) if reader.thorough else ()
     return Answer(
         Ref.of(kind, meta),

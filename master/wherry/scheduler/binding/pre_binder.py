@@ -78,7 +78,7 @@ class PreBinder:
                     del self._waiting[each]
 
     async def patch(self, kind: Kind, meta: ObjectMeta, body: bytes, subresource: str) -> bool:
-        """See `Writer.patch`; the body holds the resourceVersion."""
+        """Patch an object at the resourceVersion in the body; return False after a conflict."""
         written = None
         while written is None:
             try:

@@ -26,7 +26,7 @@ class AssumeCache(Generic[T]):
         self.view = view
         self.watched: dict[str, T] = {}
         self._assumed: dict[str, dict[str, T]] = {}
-        """By key, then by the uid of the pod: pods may share a claim."""
+        """The assumed objects by key, and then by the pod's uid: pods may share a claim."""
         self._keys: dict[str, list[str]] = {}
         self._derived: dict[object, Any] = {}
 
@@ -99,7 +99,7 @@ class Claimable:
         return None if claim is None else self.volumes.get(claim.spec.volume_name)
 
     def count_user(self, claim_keys: Iterable[str], sign: int) -> None:
-        """Count a pod in or out."""
+        """Add `sign`, 1 or -1, to the number of pods that use each of these claims."""
         for key in claim_keys:
             self.claim_users[key] += sign
             if not self.claim_users[key]:

@@ -246,7 +246,7 @@ class Cache:
         self._counts.clear()
 
     def _mark(self, info: NodeInfo) -> None:
-        """Know which nodes are special: where none is, plugins have nothing to look at."""
+        """Update the sets of cordoned and tainted nodes, which let plugins skip their work if empty."""
         cordoned = info.node is not None and info.node.spec.unschedulable
         for names, special in (
             (self.cordoned, cordoned),

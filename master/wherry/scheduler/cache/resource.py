@@ -31,7 +31,7 @@ Quantities = Mapping[str, str | int | float]
 
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """Amounts; `pods` is only of nodes."""
+    """Amounts of CPU, memory, storage and extended resources; only a node has `pods`."""
 
     cpu_millicores: int = 0
     memory_bytes: int = 0

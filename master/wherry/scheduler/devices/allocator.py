@@ -35,7 +35,7 @@ TOO_HARD: Final = "timed out trying to allocate devices"
 _NODE_STEPS: Final = 200
 """Devices that the search may try on each node."""
 _SPARE_STEPS: Final = 20_000
-"""Further steps, shared by all nodes."""
+"""Extra search steps beyond each node's own, shared by all nodes."""
 _MAX_REMEMBERED: Final = 64
 
 InUse = Mapping[DeviceId, Sequence[DeviceResult]]
@@ -143,7 +143,7 @@ class Allocator:
         return offer.selected[text]
 
     def _search(self, requests: Sequence[Sequence[_Option]]) -> Picks | None:
-        """Entry n of the stack yields the ways to satisfy the first n requests."""
+        """Search depth-first for devices for all requests; stack entry n covers the first n requests."""
         stack: list[Iterator[Picks]] = [iter([()])]
         while stack:
             picks = next(stack[-1], None)

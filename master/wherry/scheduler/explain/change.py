@@ -184,7 +184,7 @@ def requirement_text(requirement: LabelSelectorRequirement) -> str:
 
 
 def spread_softly(constraint: TopologySpreadConstraint) -> Change:
-    """Let a spread constraint be a wish."""
+    """Propose to make a topology spread constraint `ScheduleAnyway`."""
 
     def change(pod: Pod) -> Pod:
         others = [c for c in pod.spec.topology_spread_constraints if c != constraint]
@@ -195,7 +195,7 @@ def spread_softly(constraint: TopologySpreadConstraint) -> Change:
 
 
 def prefer(field: str) -> Change:
-    """Let podAffinity or podAntiAffinity be a wish."""
+    """Propose to make `podAffinity` or `podAntiAffinity` preferred instead of required."""
 
     def change(pod: Pod) -> Pod:
         affinity = pod.spec.affinity or Affinity()

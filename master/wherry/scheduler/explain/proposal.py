@@ -44,7 +44,7 @@ class Proposal:
 
     @property
     def cost(self) -> tuple[int, float]:
-        """Sort the smallest first."""
+        """Return the sort key of a proposal: the number of changes, then their total cost."""
         return len(self.changes), sum(change.cost for change in self.changes)
 
 

@@ -10,7 +10,7 @@ from wherry.scheduler.framework import MAX_NODE_SCORE, Cluster
 
 LEAST_BYTES: Final = 23 * 1024 * 1024
 MAX_BYTES: Final = 1000 * 1024 * 1024
-"""So much of images for each container, and more, is the best score."""
+"""A node that has this many bytes of the pod's images, per container, gets the best score."""
 
 
 @dataclass(frozen=True, slots=True)

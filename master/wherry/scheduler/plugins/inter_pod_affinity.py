@@ -26,7 +26,7 @@ NOT_APART: Final = "node(s) didn't match pod anti-affinity rules"
 NOT_WANTED: Final = "node(s) didn't satisfy existing pods anti-affinity rules"
 
 Domains = Mapping[str, set[str]]
-"""Values by topology key."""
+"""Topology domains: the label values for each topology key."""
 
 
 @dataclass(frozen=True, slots=True)

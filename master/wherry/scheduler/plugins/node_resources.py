@@ -126,12 +126,12 @@ Strategy = Callable[[int, int], int]
 
 
 def least_allocated(used: int, capacity: int) -> int:
-    """Spread: the free share."""
+    """Score by the resource's free share, which spreads pods."""
     return max(0, capacity - used) * MAX_NODE_SCORE // capacity
 
 
 def most_allocated(used: int, capacity: int) -> int:
-    """Pack: the used share."""
+    """Score by the resource's used share, which packs pods."""
     return min(used, capacity) * MAX_NODE_SCORE // capacity
 
 

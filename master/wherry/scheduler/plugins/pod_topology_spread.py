@@ -263,7 +263,7 @@ def _own(pod: PodInfo, when: str) -> list[Constraint]:
 
 
 def _selecting(constraint: TopologySpreadConstraint) -> Callable[[Group], bool]:
-    """As upstream, an empty selector counts no pods."""
+    """Return a test of which pods a constraint counts; as upstream, an empty selector counts none."""
     if constraint.label_selector is None or not (selector := constraint.label_selector.compiled()):
         return lambda _: False
     return lambda group: not group.deleting and selector.matches(dict(group.labels))

@@ -20,7 +20,7 @@ from typing import Final
 
 _POLL_S: Final = 0.02
 _POLLS: Final = 250
-"""For each signal: five seconds."""
+"""How often processes are polled after each signal; together that takes five seconds."""
 
 
 def marked(mark: str) -> set[int]:

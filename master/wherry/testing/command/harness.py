@@ -27,7 +27,7 @@ from wherry.testing.command.session import Forks
 
 _MANIFESTS: Final = (".yaml", ".yml", ".json")
 _MAX_DIRECTORY_BYTES: Final = 70
-"""The path of a Unix socket has at most 104 bytes."""
+"""The longest temporary directory that is used for sockets, whose paths have at most 104 bytes."""
 _QUIET_S: Final = 0.3
 _START_S: Final = 30.0
 _OPEN_FILES: Final = 10_240
@@ -85,7 +85,7 @@ class Setup:
 
 
 class Harness:
-    """See the module; `harness` makes one."""
+    """Prepares a template cluster, and runs the user's program on forks of it."""
 
     def __init__(
         self, setup: Setup, template: Cluster, programs: Programs, directory: Path
@@ -211,7 +211,7 @@ def _guarded_directory() -> Iterator[Path]:
 
 
 def _allow_open_files() -> None:
-    """Each fork takes about six, and a limit of 1,024, or 256 on macOS, is usual."""
+    """Raise the limit of open files: each fork takes about six, and 1,024 or 256 is usual."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = _OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, _OPEN_FILES)
     if 0 <= soft < wanted:
@@ -233,7 +233,7 @@ def _environment(cluster: Cluster, socket: Path) -> dict[str, str]:
 
 
 def _own_cache(cluster: Cluster) -> dict[str, str]:
-    """In ~/.kube/cache, kubectl would leave a folder for each port, and trust it when that recurs."""
+    """Give kubectl a cache of this cluster's own; its shared cache is by port, and ports recur."""
     return {"KUBECACHEDIR": str(cluster.kubeconfig.with_name("kubectl-cache"))}
 
 

@@ -19,7 +19,7 @@ from wherry.testing.command.protocol import MAX_LINE_BYTES
 from wherry.testing.command.session import Forks, Session
 
 _BACKLOG: Final = 4096
-"""Go does not wait when the backlog of a Unix socket is full: its dial fails."""
+"""The listen backlog; it is large because Go's dial fails when a Unix socket's backlog is full."""
 _RETRY_S: Final = 0.1
 _TOO_LONG: Final = {
     "error": f"a line may have {MAX_LINE_BYTES >> 20} MiB: give apply the path of a file",

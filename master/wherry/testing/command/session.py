@@ -15,7 +15,8 @@ from wherry.testing.faults.controls import Injection
 Json = dict[str, Any]
 Forks = Callable[[], AbstractContextManager[Cluster]]
 _OURS: Final = ("KUBECONFIG", calls.VARIABLE)
-"""A client that passes on its whole environment must not give an operator the test's identity."""
+"""Variables that are not passed on to an operator, because they would give it the test's
+identity."""
 
 
 class Session:

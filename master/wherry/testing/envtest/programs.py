@@ -44,7 +44,7 @@ def write_programs(cache: Path, flags: Sequence[str]) -> Path:
 
 
 def _script(program: str, arguments: Sequence[str]) -> bytes:
-    """The shell answers `--help`, because envtest asks at every start."""
+    """Return a shell script that runs a stand-in; it answers envtest's `--help` without Python."""
     about = f"Wherry {version('wherry')} stands in for {program} under envtest."
     return os.fsencode(
         "#!/bin/sh\n"

@@ -67,7 +67,7 @@ _VERBS: Final = {
     Effect.TIMEOUT: (*WRITES, *READS),
     Effect.LOST_REPLY: (*WRITES, "get", "list"),
 }
-"""The other effects can hit every write."""
+"""The verbs that each effect can hit; an effect that is not listed can hit every write."""
 
 
 class Change(StrEnum):
@@ -78,7 +78,7 @@ class Change(StrEnum):
     UPDATED = "updated"
     DELETED = "deleted"
     FINALIZING = "finalizing"
-    """It has begun the deletion of an object with finalizers."""
+    """The write has begun the deletion of an object that has finalizers."""
 
 
 @dataclass(frozen=True, slots=True)

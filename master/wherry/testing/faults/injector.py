@@ -26,15 +26,18 @@ from wherry.testing.faults.verbs import FaultyVerbs
 Message = dict[str, Any]
 _TICK_S: Final = 0.05
 _RELIST_S: Final = 5.0
-"""client-go pauses for a second or two after a 410. Other watches are never opened again."""
+"""How long expired watches get to come back: client-go pauses for a second or two after a 410,
+and other watches may never reopen."""
 _HOLD: Final = 2
-"""This and the next two are in units of the settling time. A fault lasts until it is so quiet."""
+"""A fault ends when the cluster has been quiet for this many settling times."""
 _LONGEST_HOLD: Final = 20
-"""A busy cluster must not hold a watch for ever."""
+"""A fault ends after this many settling times even if the cluster stays busy."""
 _WARY: Final = 3
-"""The quiet that is needed where a timer may follow: without a fault, and before a retry."""
+"""How many settling times of quiet are needed where an operator's timer may follow: without a
+fault, and before a retry."""
 _COMPUTING: Final = 0.2
-"""What a tick counts for while an operator has work for the CPU: its requests may come late."""
+"""How much of a quiet tick counts while an operator uses the CPU, since its requests may come
+late."""
 _BUSIEST: Final = 3
 
 
@@ -60,7 +63,7 @@ class Injector:
         return self.operators.restarts
 
     def forget(self) -> None:
-        """Forget what the operators have done, which is not a fork's business."""
+        """Clear the record of the operators' requests and processes, which a fork must not inherit."""
         self._schedule.record = Record()
         self.operators.forget()
 
@@ -306,7 +309,7 @@ class Injector:
         }
 
     async def do_travel(self, number: int, timeout_s: float) -> bool:
-        """Restart an operator on an API server that is as far behind as a rule has marked.
+        """Restart an operator with its reads held at the past revision that a rule has marked.
 
         When the operator is done, it must list again. If it got the events in between, a race in its
         work queue would decide which of them it acts on, and a replay might end differently.

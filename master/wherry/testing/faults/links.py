@@ -14,7 +14,8 @@ Values = Mapping[str, str]
 
 _SHORTEST: Final = 6
 _BY_CHANCE: Final = re.compile(r"\d\d:\d\d:\d\d|^[^a-zA-Z]*$")
-"""Two dates or numbers are equal if they were written in the same second."""
+"""Matches values that may be equal by chance: times and numbers that were written in the same
+second."""
 
 
 def broken_links(clean: Sequence[Values], actual: Values) -> list[str]:

@@ -24,12 +24,14 @@ from wherry.testing.loop import REAL, ClusterLoop
 from wherry.testing.processes import Process
 
 _LONGEST_START_S: Final = 45.0
-"""Less than the minute after which clients give a request up."""
+"""The longest wait for an operator to start; less than the minute after which clients give up a
+request."""
 _SILENT_S: Final = 10.0
 _FIRST_WATCH_S: Final = 1.0
-"""From a process's first request to its first watch."""
+"""The time that an operator gets from its first request to its first watch."""
 _OTHER_WATCHES_S: Final = 0.3
-"""From its first watch to its workers' start; client-go looks at its caches every 0.1 s."""
+"""The time that an operator gets from its first watch to the start of its workers; client-go
+polls its caches every 0.1 s."""
 _RESTART_S: Final = 0.5
 _MARKS: Final = 1000
 
@@ -39,7 +41,7 @@ class Host(Protocol):
 
     @property
     def loop(self) -> ClusterLoop:
-        """Its event loop."""
+        """The cluster's event loop."""
         ...
 
     @property
@@ -80,7 +82,7 @@ class _Start:
 
     @property
     def is_behind(self) -> bool:
-        """Whether it has yet to do what an earlier process did."""
+        """Whether a restarted operator has not yet watched or asked as its previous process did."""
         if self.watched_before:
             return not self.watched_at
         return self.asked_before and not self.asked_at
@@ -95,7 +97,7 @@ class _Start:
 
 
 class Operators:
-    """See the module.
+    """Kills and restarts the operators' processes, and tells whether they are at work yet.
 
     Attributes:
         restarts: An operator that exits is started again, as by a kubelet.
@@ -156,7 +158,7 @@ class Operators:
         self.revive()
 
     async def restart_exited(self) -> None:
-        """Be a kubelet, for ever: exiting on an error is right."""
+        """Restart operators that exit, as a kubelet would: exiting on an error is correct behaviour."""
         while True:
             await asyncio.sleep(_RESTART_S)
             for name, process in self._wanted().items():
@@ -201,7 +203,7 @@ class Operators:
         return any(map(self._is_starting, self._wanted().values()))
 
     def are_awaited(self) -> bool:
-        """Tell whether the clock must stand; it does not for ever, for one that fails to start."""
+        """Tell whether the clock must wait for a starting operator; that wait is bounded."""
         now = REAL.monotonic()
         for process in self._wanted().values():
             start = self._start_of(process)

@@ -10,13 +10,14 @@ from wherry.testing.faults.links import Values
 from wherry.testing.faults.state import State
 
 _LINGERING: Final = ("pods", "persistentvolumeclaims", "namespaces")
-"""Their deletion takes time in every real cluster."""
+"""The resources whose deletion takes time in every real cluster, and so gets `slow-delete`."""
 _REBUILT: Final = (
     *("configmaps", "services", "deployments.apps", "statefulsets.apps", "daemonsets.apps"),
     *("cronjobs.batch", "poddisruptionbudgets.policy", "horizontalpodautoscalers.autoscaling"),
     *("ingresses.networking.k8s.io", "networkpolicies.networking.k8s.io"),
 )
-"""They follow from their owner's spec: no data is lost with them, and no work is repeated."""
+"""The resources that `rebuild` deletes: they follow from their owner's spec, so no data is lost
+and no work repeated."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,10 +23,10 @@ from wherry.testing.faults.verdict import complaints, remarks, restlessness
 SETTLE_S: Final = 0.5
 TIMEOUT_S: Final = 30.0
 CLEAN_RUNS: Final = 2
-"""Before the runs with a fault."""
+"""How many runs without a fault come first, as the reference for those with one."""
 _SHOWN_LINES: Final = 10
 _KNOWN_S: Final = 3.0
-"""How long a run waits for differences to go that an earlier run has waited for in vain."""
+"""How long a run waits for differences to vanish that an earlier run has waited for in vain."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +134,7 @@ class Series:
             run.injection = Injection(cluster, "", run.fault, 1)
 
     def finish(self, cluster: Channel, run: Run) -> None:
-        """While the operator still runs, wait for the expected end state or the end of the time."""
+        """Wait, while the operator still runs, for the expected end state or the timeout."""
         timeout_s = self.settings.timeout_s
         before = ask(cluster, "settle", timeout_s=timeout_s)
         outcome = self._outcome(before)

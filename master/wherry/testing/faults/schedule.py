@@ -45,7 +45,7 @@ class Hold:
 
 @dataclass(slots=True)
 class Record:
-    """What the operators have done; see `plan.Outcome`.
+    """The requests that the operators have made, from which a `plan.Outcome` is built.
 
     Attributes:
         sweeping: Unless set, `calls` has only the operators' writes.

@@ -42,7 +42,8 @@ _NO_CHANGE: Final = (
     "* metadata.generation",
     "* metadata.annotations.control-plane.alpha.kubernetes.io/leader",
 )
-"""The last is the leader election of older operators, which has no Lease."""
+"""Fields whose change does not count as activity; the last is the leader election of older
+operators, which use no Lease."""
 _IGNORED: Final = (
     *_NO_CHANGE,
     f"* *{EDIT}",

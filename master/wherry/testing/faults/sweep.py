@@ -31,7 +31,7 @@ _SUMMARY: Final = "wherry_sweep"
 
 @dataclass(slots=True)
 class _Test:
-    """The test that is being swept; `run` is pytest's own unless `rehearsing`."""
+    """The test that is being swept; `rehearsing` is false during the run that pytest reports."""
 
     series: Series
     run: Run = field(default_factory=Run)
@@ -40,7 +40,7 @@ class _Test:
 
 
 class Sweep:
-    """See the module."""
+    """The pytest plugin that runs each test once for every fault, and reports the verdict."""
 
     def __init__(self, config: pytest.Config) -> None:
         try:
@@ -161,7 +161,7 @@ def _replayer(item: pytest.Item) -> Callable[[Fault], str]:
 
 
 def _rehearse(item: pytest.Item, test: _Test, fault: Fault | None) -> None:
-    """Run the test unseen. With its parent as the next item, only its own fixtures are torn down."""
+    """Run the test without reporting it, and tear down only its own fixtures."""
     test.run, test.cluster = Run(fault), None
     properties = list(item.user_properties)
     runtestprotocol(item, log=False, nextitem=item.parent)  # type: ignore[arg-type]

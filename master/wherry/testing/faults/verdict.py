@@ -1,4 +1,4 @@
-"""What a sweep holds against a run with a fault. Pure.
+"""Finds what went wrong in a run with a fault, compared with the clean runs. Pure.
 
 Most bugs leave other objects behind than the clean runs do (`state.py`, `links.py`). Some leave the
 same, and have destroyed something on the way: a claim that was deleted and created again is empty,
@@ -68,7 +68,10 @@ def remarks(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> list[str]
 
 
 def _deleted_too_often(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> Iterator[str]:
-    """Of objects that the clean runs keep; without old data also of those that they delete.
+    """Yield the objects that a run deleted more often than the clean runs did.
+
+    Objects that the clean runs keep always count; those that they delete too count only if the
+    fault gave the operator no old data.
 
     The second kind is work that was done twice, such as a Job. With old data, a right operator may
     create an object once more for an owner that is gone, and delete it again.
@@ -92,7 +95,7 @@ def _times(count: int) -> str:
 
 
 def _replaced(clean: Sequence[Outcome], run: Outcome) -> Iterator[str]:
-    """Of the random values in Secrets which no clean run replaces."""
+    """Yield the random values in Secrets that this run replaced and no clean run does."""
     places = [
         {f"{call.key}: data.{name}" for call in each.writes for name in call.replaced.split()}
         for each in (run, *clean)
@@ -112,7 +115,7 @@ def _rebuilt(clean: Sequence[Outcome]) -> list[str]:
 
 
 def _rebuilt_differently(clean: Sequence[Outcome], run: Outcome) -> Iterator[str]:
-    """A new object shows what the spec asks for. If the old one differs, it has missed a change."""
+    """Yield the fields in which a recreated object differs from the old one: a missed update."""
     for key in _rebuilt(clean):
         if key in run.state:
             old = [_changeable(each.state[key]) for each in clean]

@@ -30,7 +30,7 @@ _FLAGS: Final = {"stdin": "input", "stdout": "output", "stderr": "error", "resiz
 
 @dataclass(frozen=True, slots=True)
 class StandIn:
-    """See `Cluster.stand_in`; `env` and `cwd` are the test's."""
+    """A rule of `Cluster.stand_in`: which pods, their ports and program, and the test's environment."""
 
     match: Match
     ports: dict[int, int]
@@ -40,7 +40,10 @@ class StandIn:
 
 
 class StandIns:
-    """See the module. `given` may grow; `directory` returns the cluster's, which each fork has anew."""
+    """An HTTP handler that answers exec and port-forward for hollow pods with the test's stand-ins.
+
+    `given` may grow later; `directory` returns the cluster's directory, which differs in each fork.
+    """
 
     def __init__(
         self,

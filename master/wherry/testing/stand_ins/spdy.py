@@ -45,7 +45,7 @@ _DICTIONARY: Final = b"".join(len(each).to_bytes(4) + each for each in _WORDS.sp
 
 
 class SpdySession(Session):
-    """See the module."""
+    """The server's side of a SPDY connection for exec or port-forward."""
 
     def __init__(self, tunnel: Tunnel, protocol: str) -> None:
         super().__init__(tunnel, protocol)

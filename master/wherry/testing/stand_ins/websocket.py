@@ -23,7 +23,7 @@ _OF_EXEC: Final = ("stdin", "stdout", "stderr", "error", "resize")
 
 
 class WebSocketSession(Session):
-    """See the module. Without `ports` it is for exec."""
+    """The server's side of a WebSocket for port-forward, or without `ports` for exec."""
 
     def __init__(self, tunnel: Tunnel, protocol: str, key: str, ports: Sequence[int]) -> None:
         super().__init__(tunnel, protocol)
@@ -78,4 +78,4 @@ class WebSocketSession(Session):
 
 
 async def _nothing() -> None:
-    """A channel cannot end by itself."""
+    """Do nothing: a WebSocket channel cannot be closed on its own."""

@@ -24,12 +24,14 @@ AUTH_BACKEND: Final = "x-wherry-auth"
 _HOPS: Final = "x-wherry-hops"
 _MAX_HOPS: Final = 3
 _BURST: Final = 5
-"""A rate is averaged over so many of its periods."""
+"""A rate limit is averaged over this many of its periods, which allows short bursts."""
 _LONGEST_CREDENTIALS: Final = 512
-"""The time that a hash takes grows with the password."""
+"""The longest Authorization header that is checked: hashing takes longer with the password's
+length."""
 _MAX_COOKIES: Final = 4
 _ACME_TOKEN: Final = f"acl acme path -m reg -- {regex(f'^{re.escape(ACME_PATH)}/[A-Za-z0-9_-]+$')}"
-"""Only a token: a backend may read `..;/admin` as another path."""
+"""The ACL for ACME challenges. It matches only a token: a backend may read `..;/admin` as
+another path."""
 _NEEDS_LUA: Final = re.compile(r"\$apr1\$|\{SHA\}")
 _KEPT_ESCAPED: Final = (
     'regsub(%25,%2525,g),regsub(%3f,%253F,gi),regsub(%23,%2523,g),regsub("%(?=[01])",%25,g)'
@@ -58,7 +60,7 @@ def userlist(auth: BasicAuth) -> Iterator[str]:
 
 
 def auth_name(owner: str, forward: ForwardAuth) -> str:
-    """Return a name that outlasts changes of endpoints: an old process asks through the new one."""
+    """Return an auth server's backend name, stable across reloads: old processes use it too."""
     return digest(f"{owner} {forward.host}")
 
 
@@ -122,7 +124,7 @@ def _cors(cors: Cors) -> Iterator[str]:
 
 
 def _basic_auth(auth: BasicAuth, exempt: str) -> Iterator[str]:
-    """`exempt` is the ACL of the requests that need no authentication, or ""."""
+    """Yield HAProxy's lines for basic authentication; requests that match `exempt` need none."""
     others = f" !{exempt}" if exempt else ""
     ask = f"http-request auth realm {word(auth.realm)} if{others}"
     yield f"{ask} {{ req.fhdr(authorization) -m len gt {_LONGEST_CREDENTIALS} }}"

@@ -19,7 +19,7 @@ from wherry.api.errors import ConfigError
 from wherry.process.files import atomic_write
 
 DRAIN_S: Final = 20.0
-"""As in `run.sh`."""
+"""How long HAProxy lets connections finish when it stops; the same value is in `run.sh`."""
 _START_S: Final = 60.0
 
 
@@ -42,7 +42,7 @@ class LocalHaproxy:
 
     @property
     def version(self) -> str:
-        """Return that of the archive which HAProxy serves."""
+        """Return the version of the configuration archive that HAProxy serves."""
         return self._read("serving")
 
     async def run(self) -> None:

@@ -46,7 +46,8 @@ from wherry.addons.ingress.table import (
 CONFIG: Final = "haproxy.cfg"
 _HEADER_BYTES: Final = 64 << 10
 _STEPS_OF_A_HOST: Final = 50_000
-"""The regular expressions of a host share these, as one request may be compared with all of them."""
+"""The regular expressions of one host share this many match steps, since one request may be
+compared with all of them."""
 _MAX_PROXIES: Final = 4
 """Between a client and HAProxy."""
 _GLOBAL: Final = """\
@@ -178,7 +179,7 @@ def _status(setup: Setup) -> Iterator[str]:
 
 
 def _auth(backends: Iterable[tuple[str, Action]]) -> Iterator[str]:
-    """Yield the way of `actions.lua` to the servers of `auth-url`."""
+    """Yield the frontend and backends through which `actions.lua` reaches the `auth-url` servers."""
     yield "frontend auth"
     yield "  bind unix@auth.sock"
     yield f"  use_backend auth_%[req.fhdr({AUTH_BACKEND})]"

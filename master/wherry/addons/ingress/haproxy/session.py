@@ -18,7 +18,8 @@ from wherry.addons.ingress.haproxy.text import literal, word
 from wherry.addons.ingress.table import Session
 
 _NOT_TRACKED: Final = "9" * 13
-"""As the last request, without an idle timeout: the token stays the same, and outlasts a new timeout."""
+"""The time of the last request in a session token without an idle timeout: constant, and far in
+the future."""
 
 
 def valid(session: Session) -> Iterator[str]:

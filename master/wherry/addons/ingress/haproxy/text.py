@@ -52,5 +52,5 @@ def regex(pattern: str, steps: int = MAX_STEPS) -> str:
 
 
 def digest(text: str) -> str:
-    """Return a name that stands for a text."""
+    """Return a short hash of a text, for use as a name in HAProxy's configuration."""
     return hashlib.sha256(text.encode()).hexdigest()[:32]

@@ -42,15 +42,16 @@ _MATCHES: Final[dict[str, Json]] = {
     },
     mesh.INJECTION: {"namespaceSelector": {"matchLabels": {mesh.NAMESPACE_LABEL: "enabled"}}},
 }
-"""By the name of a binding. `mesh.INJECTION` is written last: others take it for the sign of both."""
+"""The pods that each injection binding matches, by its name. `mesh.INJECTION` is written last,
+since others take it as the sign that both exist."""
 _LOOK_S: Final = 30.0
 _REPEAT_S: Final = 1800.0
-"""Events expire after an hour."""
+"""How often a pod's warning is repeated, because Events expire after an hour."""
 _MAX_EVENTS: Final = 50
 
 
 class BindingController:
-    """Keeps the bindings while `stands_back` says no."""
+    """Keeps the bindings of the sidecar injection policy, unless a real Istio is installed."""
 
     name = "mesh-injection"
     indices = ()
@@ -103,7 +104,7 @@ class MissingSidecarController:
 
     def __init__(self) -> None:
         self._told_at: dict[str, dict[str, float]] = {}
-        """By namespace and uid."""
+        """When each pod was last warned, by namespace and then by uid."""
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Look at the pods of one namespace."""

@@ -43,7 +43,7 @@ _FIELDS: Final = {
     "retired": "retired.crt",
 }
 _LOOK_S: Final = 1800.0
-"""Events expire after an hour."""
+"""How often the root is checked and its Events are repeated; they expire after an hour."""
 
 
 class Secret(View, frozen=True, kw_only=True):

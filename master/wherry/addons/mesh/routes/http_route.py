@@ -100,7 +100,7 @@ def _match(given: RouteMatch) -> Json:
 
 
 def _fields(given: Sequence[Value]) -> list[Json]:
-    """Of several with one name, the first counts."""
+    """Translate header or query parameter matches; of several with one name, the first counts."""
     return [
         {
             "name": parts.token(each.name),

@@ -36,13 +36,13 @@ class Target(NamedTuple):
 
     @property
     def label(self) -> str:
-        """Return it in words."""
+        """Return the target for messages: `service/web:80`, or `subset v1 of service/web:80`."""
         service = f"service/{self.service.partition('/')[2]}:{self.port}"
         return f"subset {self.subset} of {service}" if self.subset else service
 
     @classmethod
     def parse(cls, cluster: str) -> "Target | None":
-        """Return None for a cluster of another kind."""
+        """Parse the name of an outbound Envoy cluster; return None for any other cluster."""
         found = re.fullmatch(r"outbound\|([0-9]{1,5})\|([-\w]*)\|([-\w]+/[-\w]+)", cluster)
         return cls(found[3], int(found[1]), found[2]) if found else None
 

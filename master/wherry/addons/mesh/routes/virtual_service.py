@@ -61,7 +61,7 @@ def translate(objects: Objects, config: Config, port: int) -> Translation:
 
 
 def _target(objects: Objects, config: Config, to: Destination, port: int) -> Target:
-    """Without a port: the Service's only one, or else that which the request was sent to."""
+    """Resolve a destination; its port defaults to the Service's only one, else the request's."""
     key = service_key(to.host, config.metadata.namespace)
     service = objects.service(key)
     ports = parts.tcp_ports(service) if service else []
@@ -137,12 +137,12 @@ def _headers(given: Headers) -> Json:
 
 
 def _format(value: str) -> str:
-    """Admission refuses a value that is no such format; a stored one is sent as it is."""
+    """Return a header value as Envoy's format string; an invalid stored one is sent literally."""
     return value if re.fullmatch(FORMAT, value) else parts.literal(value)
 
 
 def _authority(given: Headers) -> Json:
-    """Envoy changes the header Host only by a rewrite; `set` comes before `add`."""
+    """Turn a change of the Host header into the host rewrite that Envoy needs; `set` wins."""
     changes = (*given.request.set.items(), *given.request.add.items())
     host = next((value for name, value in changes if name.lower() in AUTHORITY), "")
     return {"host_rewrite_literal": parts.line(host)} if host else {}
