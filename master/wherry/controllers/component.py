@@ -103,6 +103,7 @@ class ControllerManager:
             lease_s=config.lease_s,
             renew_s=config.renew_s,
             retry_s=config.retry_s,
+            masters=config.masters,
         )
         await self._elector.run(self._lead)
 

@@ -24,6 +24,7 @@ class ControllerManagerConfig:
         lease_s: Silence after which others take over.
         renew_s: How long a leader tries to renew before it stops.
         retry_s: Pause between attempts.
+        masters: File with the names of all masters; a lone one renews its Lease less often.
         manifests: Directory whose files are applied, None for none.
         manifests_masters: File with the names of the masters that have such a directory, this one
             first; None if their files are not compared.
@@ -49,6 +50,7 @@ class ControllerManagerConfig:
     lease_s: float = 15.0
     renew_s: float = 10.0
     retry_s: float = 2.0
+    masters: Path | None = None
     manifests: Path | None = None
     manifests_masters: Path | None = None
     manifests_key: Path | None = None

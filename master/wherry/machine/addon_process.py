@@ -37,6 +37,7 @@ class Flags:
     tls_private_key_file: Annotated[Path | None, FILE, "The key of that certificate."] = None
     master_name: Annotated[str, "The name of this master."] = ""
     data_dir: Annotated[Path, DIRECTORY, "Its data directory."] = Path()
+    masters: Annotated[Path | None, FILE, "The names of all masters, for the election."] = None
     secure_port: Annotated[int, "The REST port of its API server."] = PORTS["secure"]
 
     def rest(self) -> ClientConfig:
@@ -80,7 +81,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     async def main(runtime: Runtime) -> None:
         clock, rng = runtime.clock, runtime.rng
         api = flags.client.connect(rng)
-        elector = LeaderElector(api, clock, rng=rng, name=name, identity=default_identity())
+        elector = LeaderElector(
+            api, clock, rng=rng, name=name, identity=default_identity(), masters=flags.masters
+        )
         try:
             if hasattr(addon, "serve"):
                 master = Master(

@@ -294,13 +294,19 @@ def _deciders(machine: Machine) -> list[Planned]:
         *("--cluster-signing-key-file", machine.pki / "ca.key"),
         *("--cluster-signing-duration", machine.signing_duration),
     ]
+    election = ("--leader-elect-masters", machine.masters_file)
     return [
-        _planned(machine, "scheduler", [*_client(machine, "scheduler"), *machine.scheduler_flags]),
+        _planned(
+            machine,
+            "scheduler",
+            [*_client(machine, "scheduler"), *election, *machine.scheduler_flags],
+        ),
         _planned(
             machine,
             "controller-manager",
             [
                 *_client(machine, "controller-manager"),
+                *election,
                 *("--kube-root-ca-file", machine.pki / "ca.crt"),
                 *("--service-account-private-key-file", machine.pki / "sa.key"),
                 *("--manifests", machine.manifests),
@@ -322,7 +328,7 @@ def _addons(machine: Machine) -> Iterator[Planned]:
         flags = (
             *("--name", addon.name, "--bind-address", machine.host.address),
             *("--master-name", machine.host.name, "--data-dir", machine.directory),
-            *("--secure-port", machine.ports["secure"]),
+            *("--secure-port", machine.ports["secure"], "--masters", machine.masters_file),
             *("--tls-cert-file", machine.pki / "apiserver.crt"),
             *("--tls-private-key-file", machine.pki / "apiserver.key"),
             *(*_client(machine, name), "--health-port", port),

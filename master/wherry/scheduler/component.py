@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from random import Random
 from typing import Any, Final, TypeVar
 
@@ -53,6 +54,7 @@ class SchedulerConfig:
         lease_s: Silence after which others take over.
         renew_s: How long a leader tries to renew before it stops.
         retry_s: Pause between attempts.
+        masters: File with the names of all masters; a lone one renews its Lease less often.
     """
 
     identity: str
@@ -65,6 +67,7 @@ class SchedulerConfig:
     lease_s: float = 15.0
     renew_s: float = 10.0
     retry_s: float = 2.0
+    masters: Path | None = None
 
 
 class Scheduler:
@@ -156,6 +159,7 @@ class Scheduler:
                 lease_s=config.lease_s,
                 renew_s=config.renew_s,
                 retry_s=config.retry_s,
+                masters=config.masters,
                 annotations={PUBLISHED: config.document},
             )
             await elector.run(lead)

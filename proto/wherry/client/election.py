@@ -13,6 +13,10 @@ because renew_s < lease_s, and every pause and attempt is cut at that moment. A 
 write, which may take half of `renew_s`: a server that is merely slow must not cost the Lease.
 Source: client-go `tools/leaderelection`.
 
+Each renewal is a flush of the store's disk. On a lone master nobody waits to take over, so the holder
+adds `REST_S` to all three times. That is safe also beside an unexpected candidate, because
+candidates go by the duration in the Lease.
+
 `decide` is the pure rule; `LeaderElector` performs it.
 """
 
@@ -22,6 +26,7 @@ import math
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from random import Random
 from typing import Any, Final
 
@@ -37,6 +42,7 @@ from wherry.client.api import Api
 log = logging.getLogger(__name__)
 JITTER: Final = 1.2
 """Up to so many retry periods lie between two attempts, as in client-go."""
+REST_S: Final = 10.0
 _decode = Decoder(Lease)
 
 
@@ -76,6 +82,7 @@ class LeaderElector:
         renew_s: How long to go on trying to renew before giving up.
         retry_s: Time from one attempt to the next, of holder and candidates alike.
         annotations: What the holder tells about itself in the Lease; "" removes what another said.
+        masters: A file with the names of all masters, read at each renewal: see `REST_S`.
     """
 
     def __init__(
@@ -91,6 +98,7 @@ class LeaderElector:
         renew_s: float = 10.0,
         retry_s: float = 2.0,
         annotations: Mapping[str, str] | None = None,
+        masters: Path | None = None,
     ) -> None:
         if not retry_s < renew_s < lease_s:
             raise ValueError(f"need retry < renew < lease, got {retry_s}, {renew_s}, {lease_s}")
@@ -104,6 +112,8 @@ class LeaderElector:
         self._renew_s = renew_s
         self._retry_s = retry_s
         self._annotations = dict(annotations or {})
+        self._masters = masters
+        self._rest_s = 0.0  # of the last write that was acknowledged
         self._seen: Observed | None = None
         self.leading = False
 
@@ -149,9 +159,9 @@ class LeaderElector:
 
     async def _renew(self, held_s: float) -> float | None:
         """Renew once; return when the attempt began, None when time is up or another leads."""
-        began_s = held_s
+        began_s = held_s + self._rest_s
         try:
-            async with asyncio.timeout(held_s + self._renew_s - self._clock.monotonic()):
+            async with asyncio.timeout(began_s + self._renew_s - self._clock.monotonic()):
                 while not self._held_by_other():
                     await self._pause(began_s)
                     began_s = self._clock.monotonic()
@@ -189,8 +199,9 @@ class LeaderElector:
             raw = await self._api.get(LEASE, self._name, self._namespace)
         except NotFoundError:
             meta = self._annotated({"name": self._name})
-            body = orjson.dumps({"metadata": meta, "spec": self._spec(None)})
+            body = orjson.dumps({"metadata": meta, "spec": self._spec(None, 0.0)})
             self._observe(await self._api.create(LEASE, body, self._namespace))
+            self._rest_s = 0.0
             return True
         self._observe(raw)
         seen = self._seen
@@ -202,9 +213,17 @@ class LeaderElector:
     async def _write(self, seen: Observed) -> None:
         """Write this candidate into the Lease, unless its resourceVersion has changed."""
         new = orjson.loads(seen.raw)
-        new["spec"] = self._spec(seen.lease)
+        rest_s = REST_S if self._alone() else 0.0
+        new["spec"] = self._spec(seen.lease, rest_s)
         new["metadata"] = self._annotated(new["metadata"])
         self._observe(await self._api.update(LEASE, self._name, orjson.dumps(new), self._namespace))
+        self._rest_s = rest_s
+
+    def _alone(self) -> bool:
+        try:
+            return self._masters is not None and len(self._masters.read_bytes().split()) == 1
+        except OSError:
+            return False
 
     def _annotated(self, meta: dict[str, Any]) -> dict[str, Any]:
         """Return the metadata with this holder's own entries."""
@@ -219,13 +238,13 @@ class LeaderElector:
             since_s = self._seen.since_s
         self._seen = Observed(lease, raw, since_s)
 
-    def _spec(self, old: Lease | None) -> dict[str, object]:
+    def _spec(self, old: Lease | None, rest_s: float) -> dict[str, object]:
         now = format_micro_time(self._clock.now())
         mine = old is not None and old.spec.holder_identity == self._identity
         transitions = (old.spec.lease_transitions or 0) if old else 0
         return {
             "holderIdentity": self._identity,
-            "leaseDurationSeconds": math.ceil(self._lease_s),
+            "leaseDurationSeconds": math.ceil(self._lease_s + rest_s),
             "acquireTime": old.spec.acquire_time if old and mine else now,
             "renewTime": now,
             "leaseTransitions": transitions if mine or old is None else transitions + 1,

@@ -83,6 +83,13 @@ class ElectionFlags:
         "Seconds between attempts.",
         Flag("--leader-elect-retry-period"),
     ] = 2.0
+    masters: Annotated[
+        Path | None,
+        FILE,
+        "The names of all masters, one on each line. While there is one, the three times above "
+        "are 10 s longer, which spares its disk.",
+        Flag("--leader-elect-masters"),
+    ] = None
 
     def __post_init__(self) -> None:
         if not self.retry_s < self.renew_s < self.lease_s:

@@ -1,6 +1,7 @@
 """Leader election: never two, and soon one again."""
 
 import asyncio
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -40,7 +41,12 @@ class Link:
 
 class Candidate:
     def __init__(
-        self, api: FakeApi, name: str, leaders: set[str], durations: Durations = (15, 10, 2)
+        self,
+        api: FakeApi,
+        name: str,
+        leaders: set[str],
+        durations: Durations = (15, 10, 2),
+        **more: Any,
     ) -> None:
         lease_s, renew_s, retry_s = durations
         self.name = name
@@ -55,6 +61,7 @@ class Candidate:
             lease_s=lease_s,
             renew_s=renew_s,
             retry_s=retry_s,
+            **more,
         )
         self.task = asyncio.ensure_future(elector.run(self._lead))
 
@@ -192,5 +199,36 @@ def test_a_slow_server_does_not_cost_the_lease() -> None:
             await asyncio.sleep(0.1)
             assert leaders == {"a"}
         a.task.cancel()
+
+    virtual_loop.run(main())
+
+
+@pytest.mark.parametrize(
+    ("names", "renewals", "takeover_s"), [("a\n", range(9, 12), 30), ("a\nb\n", range(50, 61), 20)]
+)
+def test_only_a_lone_master_renews_less_often(
+    tmp_path: Path, names: str, renewals: range, takeover_s: float
+) -> None:
+    async def main() -> None:
+        leaders: set[str] = set()
+        api, masters = FakeApi(VirtualClock()), tmp_path / "masters"
+        masters.write_text("a\n")
+        first = Candidate(api, "a", leaders, masters=masters)
+        await asyncio.sleep(30)
+        masters.write_text(names)
+        await asyncio.sleep(15)
+        second = Candidate(api, "b", leaders)  # `Candidate` asserts that never two lead
+        seen = set()
+        for _ in range(120):
+            await asyncio.sleep(1)
+            seen.add(api.objects(LEASE)[0]["spec"]["renewTime"])
+            assert leaders == {"a"}
+        assert len(seen) in renewals
+        first.link.up = False
+        await until(lambda: leaders == {"b"}, within_s=takeover_s)
+        assert not first.task.done()
+        for each in (first, second):
+            each.task.cancel()
+        await asyncio.gather(first.task, second.task, return_exceptions=True)
 
     virtual_loop.run(main())

@@ -53,6 +53,28 @@ def test_everything_synced_is_read_back(disk: Disk) -> None:
     again.close()
 
 
+def test_a_lone_voters_commit_index_costs_a_sync_only_at_rest(disk: Disk) -> None:
+    log = wal(disk)
+    log.alone = True
+    before = log.syncs
+    for index in range(1, 6):
+        fill(log, index, index)
+        log.sync()
+        log.commit = index
+        for _second in range(10):
+            log.save_commit()
+            log.sync()
+    assert log.syncs - before == 5
+    for _second in range(60):
+        log.save_commit()
+        log.sync()
+    assert log.syncs - before == 6
+    log.close()
+    again = wal(disk)
+    assert again.commit == 5
+    again.close()
+
+
 def test_segments_roll_and_obsolete_ones_go(disk: Disk) -> None:
     log = wal(disk, segment_bytes=500)
     for index in range(1, 60):

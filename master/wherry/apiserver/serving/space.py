@@ -30,7 +30,8 @@ from wherry.store.quota.space import ESSENTIAL
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
-_PROBE_S: Final = 5.0
+_PROBE_S: Final = 30.0
+"""A probe is a flush of every member's disk. A write that is refused shows the problem at once."""
 _PROBE_REFUSED_S: Final = 1.0
 _NEVER: Final = Compare(ESSENTIAL.key + b"-not", Target.VERSION, "<", 0)
 _ALARM: Final = (

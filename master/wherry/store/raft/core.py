@@ -276,7 +276,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         """
         if math.isinf(self._unchecked_until):
             self._unchecked_until = loop_time() + 2 * self._config.election_max_s
-        if self.is_leader and not self._other_voters:
+        self._wal.alone = self.is_leader and not self._other_voters
+        if self._wal.alone:
             self._append_queued()
         self._wal.sync()
         self._flush_acks()

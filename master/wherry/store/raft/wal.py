@@ -54,6 +54,7 @@ log = logging.getLogger(__name__)
 
 SEGMENT_BYTES: Final = 64 << 20
 _STAMP_MS: Final = 1000
+_LONE_WAITS: Final = 12
 
 
 class Wal:
@@ -87,7 +88,8 @@ class Wal:
         self.term = 0
         self.vote: str | None = None
         self.commit = 1  # a hint: everything up to here was committed when it was written
-        self._written_commit = 0
+        self._written_commit = self._commit_waits = 0
+        self.alone = False  # the only voter: its durable entries are all committed
         self._first = 0  # of the entries that the files hold; memory may begin later
         self.fresh = fresh
         self.member_id = member_id
@@ -264,12 +266,14 @@ class Wal:
         self._buffer += parts(kind, a, b, payload)
 
     def _hard(self) -> None:
-        self._written_commit = self.commit
+        self._written_commit, self._commit_waits = self.commit, 0
         self._record(HARD, self.term, self.commit, (self.vote or "").encode())
 
     def sync(self) -> None:
         """Make everything so far durable. An `OSError` must stop the process."""
         if self._buffer:
+            if self._commit_waits:
+                self._hard()
             if self._news:
                 self._stamp()
             self._write()
@@ -380,9 +384,11 @@ class Wal:
         self.sync()
 
     def save_commit(self) -> None:
-        """Write the commit index, if it has changed; the next sync makes it durable."""
+        """Write a new commit index; called each second. A lone voter waits for its next batch."""
         if self.commit > self._written_commit:
-            self._hard()
+            self._commit_waits += 1
+            if not self.alone or self._commit_waits > _LONE_WAITS:
+                self._hard()
 
     def become_voter(self) -> None:
         """Record that this member has the whole state, so that it may vote."""
