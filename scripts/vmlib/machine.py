@@ -260,6 +260,7 @@ class Machine:
             printf '127.0.0.1\\tlocalhost\\n127.0.1.1\\t{name}\\n' > /etc/hosts
             printf '\\nauto eth1\\niface eth1 inet static\\n  address {address}/{NETWORK.prefixlen}\\n' \
                 >> /etc/network/interfaces
+            printf '[global]\\nno-index = true\\n' > /etc/pip.conf   # none is within reach
             ip link set eth1 address {qemu.mac(self.guest)}
             ifup eth1
             """,

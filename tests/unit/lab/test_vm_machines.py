@@ -57,6 +57,21 @@ def test_every_machine_has_its_own_devices_ports_and_files() -> None:
         assert len(found) >= len(everybody), mark
 
 
+@pytest.mark.parametrize(
+    ("console", "reason"),
+    [
+        ("[ 0.0] Command line: panic=1\r\nmaster login: ", None),
+        ("[33.1] Kernel panic - not syncing: Fatal exc", None),
+        (
+            "[33.1] RIP: 0010:__run_timers\r\n[33.2] Kernel panic - not syncing: Fatal exception\r\n",
+            "Fatal exception",
+        ),
+    ],
+)
+def test_a_panic_is_read_from_the_console(console: str, reason: str | None) -> None:
+    assert qemu.panic(console) == reason
+
+
 def test_names_that_no_machine_has_are_refused() -> None:
     assert guest("node-2") == nodes(2)[1]
     with pytest.raises(LabError, match="node-9"):
