@@ -56,7 +56,7 @@ DIRECTORIES: Final = (
 """Directories that other programs may have too, inner ones first."""
 FILES: Final = (
     *(SETTINGS, CONTAINERD_CONFIG, MIRROR, LAUNCHER, COMMAND),
-    *(UNIT, RUNTIME_UNIT, BACKUP_UNIT, BACKUP_TIMER, MODULES, OLD_SYSCTL),
+    *(UNIT, RUNTIME_UNIT, BACKUP_UNIT, BACKUP_TIMER, MODULES, OLD_SYSCTL, LOGIND_DROP_IN),
 )
 
 SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -77,6 +77,9 @@ def _node(record: Record, installed: Installed) -> Iterator[Step]:
         yield Note(f"keep the cgroups and the network of pods: {installed.other_kubelet} uses them")
     else:
         yield RemoveNetwork(record, node)
+    if paths.LOGIND_DROP_IN in installed.files:
+        yield Remove(paths.LOGIND_DROP_IN)
+        yield Run(("systemctl", "kill", "--signal=HUP", "systemd-logind"), needed=False)
     yield from map(Remove, (paths.CNI_FILE, paths.CNI_ADDRESSES, *([paths.RUN] if own else [])))
 
 
