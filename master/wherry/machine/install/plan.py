@@ -113,7 +113,7 @@ def _wait(
         advice = upgrade.why_no_way_back(installed, replaced, new.release, wanted.data_dir)
     if replaced and not advice:
         old = installed.release_of(replaced)
-        advice = f"to go back to Wherry {old}: sudo wherry install --rollback"
+        advice = f"to go back to Wherry {old} in {replaced}: sudo wherry install --rollback"
         undone.append(f"the upgrade to {new.release} is undone, and Wherry {old} is ready again")
         back += [*_earlier_program(installed, replaced, before), RememberPrevious(record.previous)]
         if str(new.directory) != record.previous:
