@@ -1,0 +1,26 @@
+# Not tried on GitHub: actionlint checks this file, and .ci/run has run only on Debian 12 itself.
+# The runner is Ubuntu, so the job runs in a Debian container. That is privileged, because the tests
+# make network namespaces, cgroups and mounts.
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: debian:12
+      # overlayfs, which containerd uses, cannot lie on the container's own overlayfs.
+      options: --privileged --init --cgroupns=host -v /tmp -v /var/lib/wherry -v /lib/modules:/lib/modules:ro
+    steps:
+      - run: apt-get update && apt-get install -y git curl bzip2 ca-certificates
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0   # tests read earlier releases
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run
