@@ -2,6 +2,7 @@
 
 import signal
 import subprocess
+from contextlib import contextmanager
 
 import pytest
 
@@ -12,25 +13,35 @@ from support.clusters.hollow import DOWN_S, first_port
 pytestmark = pytest.mark.integration
 
 
+@contextmanager
+def running(shell, step, flags):
+    """Type a command that runs until Ctrl-C."""
+    step = shell.localize(step)
+    argv = ["bash", "-c", f"exec {step.command} {flags}"]
+    with subprocess.Popen(argv, cwd=ROOT, env=shell.env, stdout=subprocess.PIPE, text=True) as run:
+        try:
+            assert step.fits("".join(run.stdout.readline() for _ in step.lines))
+            yield
+        finally:
+            run.send_signal(signal.SIGINT)
+            run.wait(DOWN_S)
+    assert run.returncode == 0
+
+
 @pytest.mark.parametrize(
-    ("page", "end"), [("README.md", "A real machine"), ("docs/tutorial.md", "## Real")]
+    ("page", "end"), [("README.md", "## Test an operator"), ("docs/tutorial.md", "## Real")]
 )
 def test_a_hollow_cluster(page, end, tmp_path):
     install, start, *rest = steps((ROOT / page).read_text().partition(end)[0])
-    assert install.command == "./scripts/env runtime"  # this test runs in what it makes
+    assert install.command == "./scripts/env lab"  # this test runs in what it makes
     removal = [step for step in rest if step.command.startswith("rm ")]
+    *typed, dashboard = rest[: len(rest) - len(removal)]
     shell = Shell(tmp_path, debian_build(), {})
-    start = shell.localize(start)
-    argv = ["bash", "-c", f"exec {start.command} --ports-from {first_port()}"]
-    with subprocess.Popen(argv, cwd=ROOT, env=shell.env, stdout=subprocess.PIPE, text=True) as up:
-        try:
-            assert start.fits("".join(up.stdout.readline() for _ in start.lines))
-            for step in rest[: len(rest) - len(removal)]:
-                shell.type(step)
-        finally:
-            up.send_signal(signal.SIGINT)
-            up.wait(DOWN_S)
-    assert up.returncode == 0
+    with running(shell, start, f"--ports-from {first_port()}"):
+        for step in typed:
+            shell.type(step)
+        with running(shell, dashboard, "--no-browser"):
+            pass
     for step in removal:
         shell.type(step)
 

@@ -46,8 +46,8 @@ def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context
     """
     if importlib.util.find_spec("nicegui") is None:
         raise ConfigError(
-            "the dashboard needs the extra 'dashboard': install Wherry again with it, as in "
-            "pip install './wherry[dashboard]' or pip install 'wherry[dashboard] @ git+URL'"
+            "the dashboard needs the extra 'dashboard': in a checkout run ./scripts/env lab, "
+            "or else pip install 'wherry[dashboard] @ git+URL'"
         )
     load(kubeconfig, context)  # a mistake is reported before the slow import
     from wherry.dashboard.server import serve

@@ -15,9 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-_READS = re.compile(r"kubectl (get|logs|exec) |wherry why |curl ")
+_READS = re.compile(r"kubectl (get|logs|exec) |wherry (why|history) |curl ")
 _VARIES = {
-    r"\d{4}-\d\d-\d\dT[\d:]+Z": "DATE",
+    r"\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)": "DATE",
+    r"#key=\S+": "#key=KEY",
     rf"\b(laptop|{re.escape(socket.gethostname().lower())})-\d\b": "NODE",
     r"-[a-z0-9]{8,10}-[a-z0-9]{5}\b": "-HASH",
     r"\d+\.\d+\.\d+\.\d+(:\d+)?": "ADDRESS",
