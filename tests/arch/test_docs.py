@@ -42,6 +42,11 @@ def test_links_lead_somewhere(page):
     assert broken == []
 
 
+def test_the_index_links_to_every_page():
+    linked = set(re.findall(r"\]\(([\w-]+\.md)", (ROOT / "docs/README.md").read_text()))
+    assert {page.name for page in (ROOT / "docs").glob("*.md")} - linked == {"README.md"}
+
+
 def commands(group):
     """Return the names of a click group's commands."""
     return set(group.list_commands(click.Context(group)))

@@ -11,7 +11,7 @@ import pytest
 from support.clusters.hollow import HollowCluster, first_port, until
 from support.fork_server import DEADLINE_S, fork_server
 from support.pki.certificates import TestPki
-from wherry.cli.main import SUBCOMMANDS
+from wherry.cli.commands import SUBCOMMANDS
 from wherry.client.clock import SystemClock
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.layout import Host
@@ -23,6 +23,7 @@ WITH_CONFIG = sorted(
     - {"image", "init", "join", "kubeconfig", "secrets-encrypt", "why", "token"}
     - {"dashboard", "history", "cluster", "rotate", "alerts", "recovery", "sweep", "test", "volume"}
     - {"backup", "restore", "status", "envtest", "install", "uninstall", "logs", "stack"}
+    - {"docs", "version"}
 )
 CLIENTS = {
     "scheduler": [],

@@ -97,8 +97,12 @@ class Flags:
         "Use only stores or etcd members with this cluster id, in hexadecimal.  [default: that of "
         "the store at unix:///PATH, or of the first that answers]",
     ] = ""
-    service_cluster_ip_range: Annotated[str, Flag(metavar="CIDR[,CIDR]")] = "10.96.0.0/12"
-    service_node_port_range: Annotated[str, Flag(metavar="FIRST-LAST")] = "30000-32767"
+    service_cluster_ip_range: Annotated[
+        str, "Cluster IPs of Services.", Flag(metavar="CIDR[,CIDR]")
+    ] = "10.96.0.0/12"
+    service_node_port_range: Annotated[
+        str, "Node ports of Services.", Flag(metavar="FIRST-LAST")
+    ] = "30000-32767"
     cluster_cidr: Annotated[str, "Pod addresses.", Flag(metavar="CIDR[,CIDR]")] = "10.244.0.0/16"
     dns_service: Annotated[
         bool,
@@ -147,7 +151,9 @@ class Flags:
         "that mounts its account's token, as pods do unless told otherwise, never starts on a real "
         "node (FailedMount).",
     ] = None
-    service_account_issuer: str = DEFAULT_ISSUER
+    service_account_issuer: Annotated[str, "The claim iss of ServiceAccount tokens."] = (
+        DEFAULT_ISSUER
+    )
     max_connections: Annotated[
         int,
         click.IntRange(1),

@@ -95,7 +95,9 @@ class Flags:
     role: Annotated[
         tuple[Literal["master", "node"], ...], "What this machine is; repeat for both."
     ] = ("master", "node")
-    runtime: Literal["hollow", "cri"] = "hollow"
+    runtime: Annotated[
+        Literal["hollow", "cri"], "Simulated nodes, or real containers by containerd."
+    ] = "hollow"
     nodes: Annotated[int, click.IntRange(1, 5000), "Hollow nodes to run."] = 1
     hollow: HollowFlags
     ephemeral: Annotated[
@@ -143,7 +145,7 @@ class Flags:
     enable: Annotated[
         tuple[str, ...],
         "Add-ons to run, with commas or repeated; on every master. A start without a name removes "
-        "that add-on.",
+        f"that add-on. There are: {', '.join(addons.installed())}.",
         _names(addons.parse_names),
     ] = ()
     disable: Annotated[

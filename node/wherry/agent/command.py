@@ -53,12 +53,18 @@ class Flags:
     node_ip: Annotated[
         str, "Address that the API server reaches us at; for dual stack IPV4,IPV6."
     ] = "127.0.0.1"
-    runtime: Literal["cri", "hollow"] = "cri"
-    runtime_endpoint: str = "unix:///run/containerd/containerd.sock"
-    root_dir: Path = Path("/var/lib/wherry/agent")
+    runtime: Annotated[Literal["cri", "hollow"], "Real containers, or simulated ones."] = "cri"
+    runtime_endpoint: Annotated[str, "The socket of the CRI runtime."] = (
+        "unix:///run/containerd/containerd.sock"
+    )
+    root_dir: Annotated[Path, "The agent's state, and the volumes of pods."] = Path(
+        "/var/lib/wherry/agent"
+    )
     log_dir: Annotated[Path, "Logs of pods; links are in ../containers."] = Path("/var/log/pods")
-    cluster_dns: tuple[str, ...] = ("10.96.0.10",)
-    cluster_domain: str = "cluster.local"
+    cluster_dns: Annotated[tuple[str, ...], "A name server of pods; repeat for several."] = (
+        "10.96.0.10",
+    )
+    cluster_domain: Annotated[str, "The domain in the search list of pods."] = "cluster.local"
     proxy_state_dir: Annotated[
         Path | None,
         "The proxy's --state-dir. With it, a new pod starts only when its NetworkPolicies hold.",
@@ -89,7 +95,7 @@ class Flags:
     taint: Annotated[
         tuple[str, ...], "Taints at registration.", Flag(metavar="KEY=VALUE:EFFECT")
     ] = ()
-    max_pods: Annotated[int, click.IntRange(min=1)] = 110
+    max_pods: Annotated[int, click.IntRange(min=1), "How many pods the node admits."] = 110
     nodes: Annotated[int, click.IntRange(min=1), "Hollow: how many."] = 1
     name_prefix: Annotated[str, "Hollow: names are PREFIX0, PREFIX1 ..."] = ""
     quiet: Annotated[bool, "Hollow: write no Normal events of pods.", Flag("--quiet/--events")] = (

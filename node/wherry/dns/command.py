@@ -41,7 +41,7 @@ class Flags:
         "Listen on port 10253 and lead port 53 there with nftables, which leaves 53 to the host.",
         Flag("--redirect/--no-redirect"),
     ] = True
-    cluster_domain: str = "cluster.local"
+    cluster_domain: Annotated[str, "The domain of Services and pods."] = "cluster.local"
     upstream: Annotated[
         tuple[str, ...],
         "Server for names outside of the cluster; default: those of --resolv-conf.",
@@ -57,7 +57,9 @@ class Flags:
     cache_ttl: Annotated[
         int, click.IntRange(1, 86_400), "Longest TTL, in seconds, of names outside of the cluster."
     ] = 30
-    state_dir: Annotated[Path, DIRECTORY] = Path("/var/lib/wherry/dns")
+    state_dir: Annotated[
+        Path, DIRECTORY, "Keeps the records for a start without an API server."
+    ] = Path("/var/lib/wherry/dns")
 
 
 @process_command("dns", health_port=10258)

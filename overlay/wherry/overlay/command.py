@@ -57,13 +57,19 @@ class Flags:
         click.Choice(BACKENDS),
         "Override the network configuration's backend; must be the same on all nodes.",
     ] = None
-    state_dir: Annotated[Path, DIRECTORY] = Path("/var/lib/wherry/overlay")
-    cni_conf_dir: Annotated[Path, DIRECTORY] = Path("/etc/cni/net.d")
+    state_dir: Annotated[Path, DIRECTORY, "Where the overlay keeps its state."] = Path(
+        "/var/lib/wherry/overlay"
+    )
+    cni_conf_dir: Annotated[Path, DIRECTORY, "Where it writes the CNI configuration."] = Path(
+        "/etc/cni/net.d"
+    )
     cni_bin_dir: Annotated[
         tuple[Path, ...], DIRECTORY, "Where the CNI plugins may be; repeat for several."
     ] = (Path("/opt/cni/bin"), Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
-    cni_data_dir: Annotated[Path, DIRECTORY] = Path("/var/lib/cni/networks")
-    resync: Annotated[float, click.FloatRange(min=1), "Seconds."] = 30.0
+    cni_data_dir: Annotated[Path, DIRECTORY, "Where host-local records the addresses of pods."] = (
+        Path("/var/lib/cni/networks")
+    )
+    resync: Annotated[float, click.FloatRange(min=1), "Seconds between repairs."] = 30.0
 
 
 @process_command("overlay", health_port=10254)

@@ -57,13 +57,13 @@ def process_command(
             "--log-level",
             type=click.Choice(["debug", "info", "warning", "error"]),
             default="info",
-            show_default=True,
+            help="The lowest level of the lines that are logged.",
         )
         @click.option(
             "--log-format",
             type=click.Choice(["text", "json"]),
             default="text",
-            show_default=True,
+            help="The format of log lines.",
         )
         @click.option(
             "--health-port",

@@ -17,6 +17,7 @@ DATA_FORMAT: Final = 1
 `wherry install` then does not go back to them."""
 
 FILE: Final = Path(__file__).with_name("release.json")
+MANUAL: Final = Path(__file__).with_name("manual")
 _CHECKOUT: Final = Path(__file__).parents[3]
 _LOCKS: Final = ("requirements/runtime.lock", "requirements/lab.lock")
 """The second one has the extras."""
@@ -41,6 +42,11 @@ def tested_versions() -> dict[str, str]:
     return dict(re.findall(r"^([a-z0-9-]+)==(\S+)", text, re.MULTILINE))
 
 
+def manual() -> Path:
+    """Return the folder with the pages of `docs/`; a wheel has them inside the package."""
+    return MANUAL if MANUAL.exists() else _CHECKOUT / "docs"
+
+
 def format_file() -> str:
     """Return the content of `release.json`."""
     values = {"revision": revision(), "dataFormat": DATA_FORMAT, "tested": tested_versions()}
@@ -48,7 +54,7 @@ def format_file() -> str:
 
 
 def describe() -> str:
-    """Return the version and the revision, as `0.1.0 (1dd1378a)`."""
+    """Return the version and the revision, as `0.2.0 (5c1e90b2)`."""
     version, commit = metadata.version("wherry"), revision()
     return f"{version} ({commit})" if commit else version
 

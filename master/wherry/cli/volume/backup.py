@@ -134,7 +134,11 @@ async def show(api: RestApi, namespace: str, claim: str) -> None:
 @click.option(
     "--snapshot", metavar="ID", default="", help="One that 'backups' lists, of any claim."
 )
-@click.option("--node", default="", help="[default: the claim's; another if that is not Ready]")
+@click.option(
+    "--node",
+    default="",
+    help="The node for the volume.  [default: the claim's; another if that is not Ready]",
+)
 @with_cluster
 async def restore(
     api: RestApi, namespace: str, claim: str, at: str, snapshot: str, node: str

@@ -227,6 +227,8 @@ def _own_files() -> Iterator[tuple[Path, Path]]:
     """Yield Wherry's files and their names in site-packages; a checkout has several roots."""
     roots = map(Path, dict.fromkeys(wherry.__path__))
     found = {Path("wherry", p.relative_to(root)): p for root in roots for p in root.rglob("*")}
+    manual = _RELEASE.with_name(release.MANUAL.name)
+    found |= {manual / page.name: page for page in release.manual().glob("*.md")}
     for name, path in sorted(found.items()):
         if (path.is_file() and "__pycache__" not in name.parts[:-1]) or path.suffix == ".pyc":
             yield path, name

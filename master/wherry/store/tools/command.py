@@ -70,7 +70,13 @@ def _say_if_in_use(directory: Path) -> None:
 @click.command()
 @click.argument("directory", type=_directory)
 @click.option("--entries", default="", metavar="FROM[:TO]", help="Only these entries of the log.")
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    help="Form of the output.",
+)
 def dump(directory: Path, entries: str, output: str) -> None:
     """Explain every record of the log and every snapshot in DIRECTORY, in words.
 
@@ -156,7 +162,13 @@ def save(file: Path, socket: Path) -> None:
 
 @snapshot.command()
 @click.argument("file", type=_file)
-@click.option("-w", "--write-out", type=click.Choice(["simple", "table", "json"]), default="simple")
+@click.option(
+    "-w",
+    "--write-out",
+    type=click.Choice(["simple", "table", "json"]),
+    default="simple",
+    help="Form of the output.",
+)
 def status(file: Path, write_out: str) -> None:
     """Say what is in a snapshot file, as `etcdctl snapshot status` does."""
     found = archive.status(file)

@@ -45,7 +45,12 @@ _bump = click.option(
     help="To be made; must be empty.",
 )
 @click.option("--name", required=True, help="This member; one of --initial-cluster.")
-@click.option("--initial-cluster", required=True, metavar="NAME=HOST:PORT,...")
+@click.option(
+    "--initial-cluster",
+    required=True,
+    metavar="NAME=HOST:PORT,...",
+    help="All members of the new cluster, and their peer addresses.",
+)
 @click.option(
     "--initial-cluster-token",
     required=True,
@@ -122,7 +127,13 @@ def _check_stopped(
     help="What `recover --inspect -o json` wrote on another machine; may repeat.",
 )
 @click.option("--inspect", "look", is_flag=True, help="Only show what the survivors hold.")
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    help="Form of the output.",
+)
 @click.option(
     "--initial-cluster",
     default="",

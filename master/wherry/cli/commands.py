@@ -1,0 +1,77 @@
+"""The table of `wherry`'s commands, by the headings of `wherry --help`. Pure."""
+
+from typing import Final, NamedTuple
+
+
+class Entry(NamedTuple):
+    """A command: the module whose attribute `command` it is, and its line in `wherry --help`."""
+
+    module: str
+    about: str
+
+
+HEADINGS: Final = {
+    "Start a cluster": {
+        "up": Entry("wherry.cli.up", "Run and supervise all processes of this machine."),
+        "install": Entry("wherry.cli.install", "Install or upgrade Wherry here, as a service."),
+        "join": Entry("wherry.cli.join", "Make this machine a node or master of a cluster."),
+        "token": Entry("wherry.cli.token_command", "Make tokens for 'wherry join'."),
+        "init": Entry("wherry.cli.init", "Make a cluster's CA, certificates and kubeconfig."),
+        "kubeconfig": Entry(
+            "wherry.cli.kubeconfig_command", "Add a cluster to kubectl's kubeconfig."
+        ),
+    },
+    "Look at it": {
+        "why": Entry("wherry.cli.why", "Say why an object is as it is, and what would help."),
+        "dashboard": Entry("wherry.cli.dashboard", "Show the cluster in a browser, also its past."),
+        "history": Entry("wherry.cli.history", "Show who changed an object, when, and what."),
+        "logs": Entry("wherry.cli.logs", "Search the logs of many pods, also deleted ones."),
+        "status": Entry("wherry.cli.status", "Say what runs here, what is wrong, and what helps."),
+    },
+    "Deploy": {
+        "stack": Entry("wherry.cli.stack", "Run Compose files."),
+        "image": Entry("wherry.cli.image", "Give images to nodes without a registry."),
+        "volume": Entry("wherry.cli.volume.command", "Copy, move, back up and restore claims."),
+        "cluster": Entry("wherry.cli.cluster", "Link clusters, to share exported Services."),
+    },
+    "Test operators": {
+        "test": Entry("wherry.testing.command.test", "Run any program with a new cluster."),
+        "sweep": Entry("wherry.testing.command.sweep", "Run a test with a fault at each write."),
+        "envtest": Entry("wherry.cli.envtest", "Stand in for etcd and kube-apiserver in Go tests."),
+    },
+    "Maintain": {
+        "backup": Entry(
+            "wherry.cli.backup", "Save the store and all keys of a master to one file."
+        ),
+        "restore": Entry("wherry.cli.restore", "Make this machine a master again, from a backup."),
+        "recovery": Entry(
+            "wherry.cli.recovery", "Name the backup location; write the recovery file."
+        ),
+        "alerts": Entry("wherry.cli.alerts", "Send a test message to the destinations of alerts."),
+        "rotate": Entry("wherry.cli.rotate", "Replace the join token, ServiceAccount key or CA."),
+        "secrets-encrypt": Entry("wherry.cli.secrets_encrypt", "Encrypt stored Secrets."),
+        "uninstall": Entry(
+            "wherry.cli.uninstall", "End this machine's pods; remove the installation."
+        ),
+    },
+    "Processes, which 'wherry up' starts": {
+        "store": Entry(
+            "wherry.store.command", "Replicated key-value store (as etcd), and its tools."
+        ),
+        "apiserver": Entry("wherry.apiserver.command", "Kubernetes API server, REST and gRPC."),
+        "scheduler": Entry("wherry.scheduler.command", "Binds pods to nodes."),
+        "controller-manager": Entry("wherry.controllers.command", "Runs the controllers."),
+        "agent": Entry("wherry.agent.command", "Node agent (as the kubelet)."),
+        "overlay": Entry("wherry.overlay.command", "Pod network between nodes (as flannel)."),
+        "proxy": Entry("wherry.proxy.command", "Services as packet filter rules (as kube-proxy)."),
+        "dns": Entry("wherry.dns.command", "Cluster DNS on every node (as CoreDNS)."),
+        "ingress": Entry(
+            "wherry.addons.ingress.command", "Ingress controller, for a pod of your own."
+        ),
+    },
+    "About Wherry": {
+        "docs": Entry("wherry.cli.docs", "Print a page of the manual."),
+        "version": Entry("wherry.cli.version", "Print Wherry's version and git revision."),
+    },
+}
+SUBCOMMANDS: Final = {name: entry for group in HEADINGS.values() for name, entry in group.items()}

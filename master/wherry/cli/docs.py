@@ -1,0 +1,56 @@
+"""`wherry docs`: the manual on a machine without a checkout. Messages cite pages by this command."""
+
+import re
+
+import click
+
+from wherry.api.errors import ConfigError
+from wherry.system import release
+
+_INDEX = "README"
+
+
+def _pages() -> list[str]:
+    return sorted(file.stem for file in release.manual().glob("*.md") if file.stem != _INDEX)
+
+
+def _complete(_context: click.Context, _param: click.Parameter, begun: str) -> list[str]:
+    return [page for page in _pages() if page.startswith(begun)]
+
+
+@click.command("docs")
+@click.argument("page", default="", metavar="[PAGE[#SECTION]]", shell_complete=_complete)
+def command(page: str) -> None:
+    """Print a page of the manual, or one section of it. Without PAGE, print the index.
+
+    PAGE may be written as the manual's links have it, such as masters.md.
+    """
+    name, _, anchor = page.removeprefix("docs/").partition("#")
+    name = name.removesuffix(".md")
+    if name and name not in _pages():
+        raise ConfigError(f"the manual has no page {name!r}; it has {', '.join(_pages())}")
+    text = (release.manual() / f"{name or _INDEX}.md").read_text("utf-8")
+    click.echo_via_pager((section(text, anchor) if anchor else text).rstrip("\n"))
+
+
+def section(text: str, anchor: str) -> str:
+    """Return the section of a Markdown page that has this anchor on GitHub, with its subsections.
+
+    Raises:
+        ConfigError: no heading has that anchor.
+    """
+    found: list[str] = []
+    depth, in_code = 0, False
+    for line in text.splitlines(keepends=True):
+        if line.lstrip().startswith("```"):
+            in_code = not in_code
+        if not in_code and (heading := re.match(r"(#+) (.+)", line)):
+            if depth and len(heading[1]) <= depth:
+                break
+            if re.sub(r"[^\w\- ]", "", heading[2].lower()).replace(" ", "-") == anchor:
+                depth = len(heading[1])
+        if depth:
+            found.append(line)
+    if not found:
+        raise ConfigError(f"that page has no section {anchor!r}")
+    return "".join(found)

@@ -1,0 +1,127 @@
+"""What `--help` prints: flags under headings, each default once, and examples.
+
+The examples are the lines of `examples.txt`. A process has none: `wherry up` writes its command line.
+"""
+
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import Final
+
+import click
+
+EXAMPLES: Final = Path(__file__).with_name("examples.txt")
+_OTHER: Final = "Other options"
+_TLS: Final = "*-file tls-* *-cert* *-key"
+FLAG_HEADINGS: Final = {
+    "up": {
+        "This machine": "data-dir role runtime runtime-endpoint name address ipv6-address config",
+        "Simulated nodes, for tests": "nodes hollow-* ephemeral ports-from kubeconfig-context",
+        "Masters": "master apiserver api-address tls-san cluster-signing-duration",
+        "Add-ons and built-in parts": "enable disable ingress *-image",
+        "Network": "*-cidr proxy-mode",
+        "Store, snapshots and history": "quota-* snapshot-* history-* *backup*",
+        "Flags of single processes": "*-arg",
+    },
+    "apiserver": {
+        "Addresses": "*-address *-range secure-port grpc-port cluster-cidr dns-service cors-*",
+        "Store and history": "store* history-* encryption-* unsafe-*",
+        "OIDC": "oidc-*",
+        "Admission and audit": "*admission* audit-*",
+        "Certificates and tokens": f"{_TLS} requestheader-* service-account-*",
+        "Limits": "max-* *-timeout enable-priority-* workers",
+    },
+    "controller-manager": {
+        "Leader election": "leader-elect*",
+        "Autoscalers": "horizontal-*",
+        "Nodes": "*node-* unhealthy-* large-* cluster-cidr",
+        "API server, certificates and tokens": f"{_TLS} apiserver cluster-signing-*",
+    },
+    "agent": {
+        "The Node": "node-* taint max-pods",
+        "Runtime and images": "runtime* *registry* *image-* cgroup-* seccomp-* allowed-*",
+        "Resources, eviction and shutdown": "*-reserved *-pids *-oom-* eviction-* shutdown-*",
+        "Directories and logs": "*-dir *-path container-log-* log-archive-*",
+        "DNS of pods": "cluster-d* resolv-conf",
+        "API server and the agent's own server": f"{_TLS} apiserver address port",
+        "Simulated nodes": "hollow-* nodes name-prefix quiet",
+    },
+}
+"""For commands with many flags: each heading with shell patterns. The first match places a flag."""
+
+
+class HelpContext(click.Context):
+    """Formats the help of any command, whichever click class it has."""
+
+    def get_help(self) -> str:
+        formatter = self.make_formatter()
+        self.command.format_usage(self, formatter)
+        self.command.format_help_text(self, formatter)
+        if lines := examples(self):
+            with formatter.section("Examples"):
+                for line in lines:  # not wrapped, so that it can be copied
+                    formatter.write(f"  {line}\n")
+        if isinstance(self.command, click.Group):
+            self.command.format_commands(self, formatter)
+        for heading, rows in _by_heading(self).items():
+            with formatter.section(heading):
+                formatter.write_dl(rows)
+        self.command.format_epilog(self, formatter)
+        return formatter.getvalue().rstrip("\n")
+
+
+def use_for(command: click.Command) -> None:
+    """Give this help to a command and to all its subcommands."""
+    command.context_class = HelpContext
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            use_for(subcommand)
+
+
+def examples(context: click.Context) -> list[str]:
+    """Return the example lines of a command; a group of commands has none of its own."""
+    if isinstance(context.command, click.Group):
+        return []
+    words = _words(context)
+    return [
+        line
+        for line in EXAMPLES.read_text().splitlines()
+        if line.partition("wherry ")[2].split()[: len(words)] == words
+    ]
+
+
+def flag_rows(context: click.Context) -> list[tuple[str, str]]:
+    """Return the spelling and the text of each flag.
+
+    click's note of the default is left out where that is empty, or where the text describes it.
+    """
+    rows = []
+    for param in context.command.get_params(context):
+        if isinstance(param, click.Option):
+            if param.default == "" or "[default:" in (param.help or ""):
+                param.show_default = False
+            if row := param.get_help_record(context):
+                rows.append(row)
+    return rows
+
+
+def _by_heading(context: click.Context) -> dict[str, list[tuple[str, str]]]:
+    headings = FLAG_HEADINGS.get(" ".join(_words(context)))
+    if headings is None:
+        return {"Options": flag_rows(context)}
+    found: dict[str, list[tuple[str, str]]] = {heading: [] for heading in (*headings, _OTHER)}
+    for row in flag_rows(context):
+        name = row[0].split()[0].strip("-,")
+        matching = (
+            heading
+            for heading, patterns in headings.items()
+            if any(fnmatch(name, pattern) for pattern in patterns.split())
+        )
+        found[next(matching, _OTHER)].append(row)
+    return found
+
+
+def _words(context: click.Context) -> list[str]:
+    """Return the names that follow `wherry`, as ["store", "member", "add"]."""
+    if context.parent is None:
+        return []
+    return [*_words(context.parent), context.info_name or ""]
