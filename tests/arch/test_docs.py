@@ -72,6 +72,13 @@ def test_files_that_are_named_exist(page):
     } == set()
 
 
+def test_folders_that_the_architecture_names_exist():
+    named = set(re.findall(r"`([a-z_/]+/)`", (ROOT / "ARCHITECTURE.md").read_text()))
+    folders = {f"/{path.relative_to(ROOT)}/" for path in ROOT.glob("[a-z]*/**/")}
+    assert len(named) > 30
+    assert {name for name in named if not any(f.endswith(f"/{name}") for f in folders)} == set()
+
+
 def test_generated_pages_are_what_the_program_says():
     checked = subprocess.run(
         [sys.executable, ROOT / "scripts/docs", "--check"], capture_output=True, text=True
