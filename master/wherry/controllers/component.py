@@ -34,7 +34,7 @@ _DEPLOYER: Final = "deploy-controller"
 
 
 class ControllerManager:
-    """See the module.
+    """Runs the chosen controllers on shared caches while this process is the elected leader.
 
     Args:
         config: What the flags say.

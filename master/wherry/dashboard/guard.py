@@ -57,7 +57,7 @@ def _same(given: str, secret: str) -> bool:
 
 
 class Guard:
-    """ASGI middleware around the whole application; see the module.
+    """ASGI middleware that lets only the user's own browser in, and adds security headers.
 
     Attributes:
         key: What a WebSocket must show; it is valid as long as the process runs.

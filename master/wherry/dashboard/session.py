@@ -267,7 +267,7 @@ class _Blocking:
 
 
 class _Present(_Blocking):
-    """The same with logs, sockets and the history."""
+    """A blocking reader of the present, which also reaches logs, sockets and the history."""
 
     is_past = False
 

@@ -44,7 +44,7 @@ PASSING: Final = (
 _PAGE: Final = 2000
 _BATCH_S: Final = 0.15
 _CAUGHT_UP_BYTES: Final = 16 << 10
-"""After a smaller read nothing is waiting, so a watch can pause and let changes gather."""
+"""A smaller read means that the watch has caught up, so it can pause and let changes gather."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,7 @@ _PROGRESS_DEADLINE_S: Final = 600
 _MONITOR_S: Final = 30
 """How long a new pod must stay ready before an update that can be rolled back counts as good."""
 _REVISIONS: Final = 3
-"""Each keeps its ConfigMaps and Secrets."""
+"""A workload's `revisionHistoryLimit`; each old revision keeps its ConfigMaps and Secrets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class _Pod:
     members: Mapping[str, Keys]
     mounts: Mapping[str, Mounts]
     ports: list[Object]
-    """Those on its node."""
+    """The container ports that the pod publishes on its node."""
 
     @property
     def service(self) -> Keys:

@@ -57,7 +57,8 @@ _MANAGER: Final = "wherry-stack"
 _DNS: Final = (kinds.CONFIG_MAP, "coredns-custom")
 _POLL_S: Final = 1.0
 _NODE_STATUS_S: Final = 15.0
-"""A Node's status lists an image within 10 s of `wherry image load`."""
+"""How long to wait for a Node's status to list an image, which takes up to 10 s after `wherry
+image load`."""
 _AGENT_S: Final = 10.0
 _ROLLBACK_S: Final = 120.0
 

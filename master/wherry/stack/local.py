@@ -13,12 +13,12 @@ from typing import Final
 from wherry.stack.model import File, Folder, Local, Missing, Outside, Unusable
 
 MAX_BYTES: Final = 1_000_000
-"""A ConfigMap holds 1 MiB."""
+"""The most bytes that are copied from one path, since a ConfigMap holds 1 MiB."""
 MAX_ENTRIES: Final = 500
 
 
 class _UnusableError(Exception):
-    """Ends the reading of a folder."""
+    """A folder cannot be uploaded; this ends its reading."""
 
 
 class Readable:

@@ -40,7 +40,7 @@ COPY_IMAGE: Final = "busybox"
 _COPY: Final = (
     "ls -A /to | grep -qvx lost+found || { cp -RL /from/..data/. /to && chmod -R a+rwX /to; }"
 )
-"""Fills an empty claim. The service's user is unknown, so every user may write."""
+"""The script that fills an empty claim. The service's user is unknown, so every user may write."""
 _SOCKETS: Final = ("docker.sock", "podman.sock", "docker_engine")
 _SYSTEM: Final = re.compile(
     r"/(etc|var)?|/etc/(localtime|machine-id|os-release|passwd|group|hostname|hosts|ssl/certs)"

@@ -6,7 +6,7 @@ import re
 from typing import Any, Final
 
 _LONGEST: Final = 52
-"""Leaves room in a DNS label for `-published`."""
+"""The longest object name, which leaves room in a DNS label for the suffix `-published`."""
 
 
 def is_label(name: str) -> bool:

@@ -20,7 +20,7 @@ from wherry.stack.storage import REQUIRED, has_data_on_node, pinned_node
 
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 _LISTED_IMAGES: Final = 50
-"""A Node's status lists only so many."""
+"""The most images that a Node's status lists."""
 
 
 def candidates(pod: Object, nodes: Iterable[Object]) -> list[Object]:

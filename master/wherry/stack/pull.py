@@ -26,7 +26,7 @@ _POLL_S: Final = 1.0
 _KEEP_S: Final = 300
 
 _Pull = tuple[str, str]
-"""Image and node."""
+"""An image, and the node that is to pull it."""
 
 
 async def pull(

@@ -21,16 +21,19 @@ from wherry.stack.progress import failure, key, pods_of, reached, shown, statuse
 
 SETTLE_S: Final = 10.0
 _BRIEF_S: Final = 15.0
-"""Enough for a controller to notice this deploy's changes."""
+"""How long a reported problem is tolerated: enough for a controller to notice this deploy's
+changes."""
 _LONG_S: Final = 60.0
 _PULL_S: Final = 180.0
-"""A pod shows the last failure while the next attempt downloads."""
+"""How long a failing image pull is tolerated: a pod shows the last failure while the next
+attempt downloads."""
 _FOR_EVER: Final = math.inf
-"""Only `--timeout` ends the wait."""
+"""The patience for a problem that only `--timeout` gives up on."""
 _BEGUN: Final = ("Pulling", "Pulled")
 """A pod with one of these Events has its volumes and its sandbox."""
 _RESTARTS: Final = 4
-"""The fifth crash comes after 70 s of back-off."""
+"""A deploy fails after this many restarts of a container; the fifth crash comes after 70 s of
+back-off."""
 _NO_IMAGE: Final = re.compile(r"not found|denied|unauthorized|does not exist", re.IGNORECASE)
 _LOAD: Final = "correct the name, push the image, or give it to the nodes with `wherry image load`"
 _POOL: Final = (
@@ -256,7 +259,7 @@ def _pod_troubles(pod: Object, events: Sequence[Object]) -> Iterator[_Trouble]:
 
 
 def _container_troubles(pod: Object, own: Sequence[Object]) -> Iterator[_Trouble]:
-    """`own` are the pod's Events."""
+    """Yield what keeps a pod's containers from running; `own` are the pod's Events."""
     for container in statuses(pod):
         waiting = container.get("state", {}).get("waiting", {})
         reason, message = waiting.get("reason", ""), waiting.get("message", "")

@@ -26,12 +26,14 @@ from wherry.dns.upstream import Upstream
 
 log = logging.getLogger(__name__)
 PATIENCE_S: Final = 1.0
-"""Resolvers wait 5 s by default, and 2 s in many images."""
+"""How long a client waits for a renewal before it gets the expired answer; resolvers wait 5 s by
+default, and 2 s in many images."""
 STALE_S: Final = 3600.0
 STALE_TTL_S: Final = 5
 _LARGEST_BYTES: Final = 4096
 _MAX_WAITING: Final = 500
-"""Half of the listener's queries in flight: silent servers must not hold up names of the cluster."""
+"""The most clients that wait for upstream servers: half of the listener's queries in flight, so
+that silent servers do not hold up names of the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +51,7 @@ class _Entry:
     kind: str
     expires_s: float
     failing: bool = False
-    """The servers did not renew it in time, so the next client does not wait for them."""
+    """The servers did not renew this entry in time, so the next client gets it without waiting."""
 
 
 @dataclass(slots=True)

@@ -38,7 +38,7 @@ _ALWAYS_ON: Final = frozenset(
         "reload",
     }
 )
-"""What Wherry's DNS does anyway, with its own settings."""
+"""CoreDNS plugins whose lines are skipped, because Wherry's DNS does their work anyway."""
 _RECORD: Final = re.compile(r"(?:\{\{\s*\.Name\s*\}\}|[\w.-]+)(?: (\d{1,9}))?(?: IN)? (\w+) (\S+)")
 _PATTERNS: Final = {
     "exact": ("^{}$", "{}"),

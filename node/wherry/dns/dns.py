@@ -62,7 +62,7 @@ class DnsConfig:
 
 
 class Dns:
-    """One per node; the files keep the last known Services, kube-dns and coredns-custom."""
+    """One node's DNS server; its files keep the last known Services, kube-dns and coredns-custom."""
 
     def __init__(
         self,

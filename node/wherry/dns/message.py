@@ -40,7 +40,8 @@ EDNS_BYTES: Final = 1232
 TCP_BYTES: Final = 65535
 _QUERY_OPCODE: Final = 0
 _QUERY_RECORDS: Final = 4
-"""Enough for EDNS and a signature. Thousands fit a datagram, and take seconds to decode."""
+"""The most records in a query: enough for EDNS and a signature. Thousands would fit a datagram,
+and take seconds to decode."""
 _RESPONSE: Final = 0x8000
 _KEPT_FLAGS: Final = 0x7900
 """Opcode and RD: what a reply repeats of its query."""

@@ -37,7 +37,8 @@ class PreparedReplies:
         self._services = ("svc", *domain)
         self._replies: dict[bytes, Prepared] = {}
         self._queries: dict[Key | None, list[bytes]] = {}
-        """By the Service that the reply depends on; None: it may depend on any."""
+        """The cached queries, by the Service that their reply depends on; under None those that
+        may depend on any."""
 
     def get(self, message: bytes) -> Prepared | None:
         """Return the reply that was kept for this query."""

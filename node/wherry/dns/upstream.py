@@ -23,7 +23,8 @@ from wherry.host.thread import HostThread
 
 _SILENT_S: Final = 10.0
 _MAX_OPEN: Final = 400
-"""Queries to the same servers; each holds a socket. This also ends a forwarding loop."""
+"""The most open queries to the same servers; each holds a socket. This limit also ends a
+forwarding loop."""
 
 
 class Upstream(Protocol):

@@ -14,9 +14,10 @@ from typing import Final, Protocol
 from wherry.host.thread import HostThread
 
 _POD_PAUSE_S = 0.1
-"""A pod brings a dozen messages; each would wake the process."""
+"""The pause after a message about a pod, which brings a dozen; each would wake the process."""
 FLOATING_LABEL: Final = "wherry-api"
-"""Of the address of `--api-address`, which is renewed all the time and concerns no route."""
+"""The label of the address of `--api-address`, which is renewed all the time and concerns no
+route."""
 _RTMGRP_LINK = 0x1
 _RTMGRP_IPV4_IFADDR = 0x10
 _RTMGRP_IPV4_ROUTE = 0x40

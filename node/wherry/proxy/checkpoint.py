@@ -23,7 +23,7 @@ class LastKnown(msgspec.Struct):
 
 
 class Checkpoint:
-    """`known` is None until it was read from the file or updated."""
+    """The last known Services on disk; `known` is None until it was read or updated."""
 
     def __init__(self, file: File) -> None:
         self.known: LastKnown | None = None

@@ -60,7 +60,7 @@ def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says."""
+    """The flags of `wherry proxy`."""
 
     client: ClientFlags
     node_name: Annotated[str, "Name of this node's Node object."]

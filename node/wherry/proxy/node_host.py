@@ -75,7 +75,7 @@ class NetlinkNodeHost:
         await self._host.call(_with_route, _ensure_service_routes, service_cidrs, self._interface)
 
     async def tune(self, *, localnet: bool) -> None:
-        """Only the machine's first network namespace may set the size of conntrack's table."""
+        """Set the sysctls; only the machine's first network namespace may size conntrack's table."""
         if localnet:
             await self._host.write_sysctl(ROUTE_LOCALNET, "1")
         if self._limits is not None:

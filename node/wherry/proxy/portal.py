@@ -168,7 +168,10 @@ def health_port(service: Service) -> int:
 
 
 def _balancer_ips(service: Service, port: ServicePort, family: str) -> tuple[str, ...]:
-    """An address that lists its ports has only those: it may be a node's, with sshd on another."""
+    """Return the load balancer IPs for a port; an IP that lists its ports serves only those.
+
+    Such an address may be a node's, with sshd on another port.
+    """
     found = []
     for each in service.status.load_balancer.ingress:
         granted = [(p.port, p.protocol) for p in each.ports if not p.error]
@@ -178,7 +181,10 @@ def _balancer_ips(service: Service, port: ServicePort, family: str) -> tuple[str
 
 
 def _source_ranges(service: Service, family: str) -> tuple[str, ...] | None:
-    """A Service that names only ranges of the other family admits nobody of this one."""
+    """Return a Service's allowed source ranges of one family; None if it has no restriction.
+
+    A Service that names only ranges of the other family admits nobody of this one.
+    """
     annotated = service.metadata.annotations.get(_SOURCE_RANGES, "").replace(",", " ").split()
     ranges = service.spec.load_balancer_source_ranges or annotated
     return parse_limit(ranges, family) if ranges else None

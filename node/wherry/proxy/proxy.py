@@ -93,7 +93,7 @@ class Proxy:
         return self._error or None
 
     def _healthy(self) -> bool:
-        """One failed pass must not take the node out of every load balancer."""
+        """Tell whether the rules are recent; one failed pass must not fail every health check."""
         age_s = self._clock.monotonic() - self._synced_at
         return not self._error or age_s < 2 * self._config.resync_s
 
@@ -247,7 +247,7 @@ class Proxy:
                 self._checks[key] = check
 
     async def _health_addresses(self, family: str, facts: Facts) -> frozenset[str]:
-        """Health checks answer where node ports do."""
+        """Return the addresses on which health checks answer: the same as for node ports."""
         if not self._checks:
             return frozenset()
         if facts.node_port_ranges is None:

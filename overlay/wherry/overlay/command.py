@@ -28,7 +28,7 @@ from wherry.process.run import ProcessOptions, Runtime, run
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says."""
+    """The flags of `wherry overlay`."""
 
     client: ClientFlags
     node_name: Annotated[str, "Name of this node's Node object."]

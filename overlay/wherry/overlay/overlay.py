@@ -83,7 +83,7 @@ async def program(wanted: Plan, kernel: Kernel, iptables: Mapping[int, Iptables]
 
 
 class Overlay:
-    """One per node."""
+    """Holds one node's subnet lease, and programs its devices and routes from all leases."""
 
     def __init__(
         self,

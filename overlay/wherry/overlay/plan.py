@@ -44,7 +44,8 @@ BRIDGE = "cni0"
 CNI_FILE = "10-wherry.conflist"
 CNI_PLUGINS = ("bridge", "host-local", "loopback", "portmap")
 TUNNEL_CHAIN = "WHERRY-TUNNEL"
-"""Not FLANNEL-: an older version of the overlay, without this chain, must leave it alone."""
+"""The overlay's chain for tunnel traffic. Its name does not begin with FLANNEL-, so that an
+older overlay leaves it alone."""
 _PROBE_CHAIN = f"{TUNNEL_CHAIN}-PROBE"
 OWNED_CHAINS = ("FLANNEL-", TUNNEL_CHAIN)
 
@@ -141,7 +142,7 @@ def plan(
 
 
 def _pod_mtu(backend: Backend, underlays: Sequence[Underlay]) -> int:
-    """Return what fits the tunnel of every family: a pod has one interface for both."""
+    """Return the pods' MTU, which must fit the tunnel of every family: a pod has one interface."""
     most = backend.mtu if backend.mtu > 0 else _LARGEST_PACKET
     mtu = min(min(u.mtu, most) - _OVERHEAD[backend.type][u.address.version] for u in underlays)
     version = underlays[-1].address.version

@@ -127,7 +127,7 @@ class BadRequestError(StatusError):
 
 
 class UnreadableError(BadRequestError):
-    """A decoder refused a body; the message is its own, without a word of what the body was to be."""
+    """A body cannot be decoded; the message is the decoder's, and does not name the expected kind."""
 
 
 class UnauthorizedError(StatusError):
@@ -226,21 +226,21 @@ class TooManyRequestsError(StatusError):
 
 
 class InternalError(StatusError):
-    """A bug of ours."""
+    """The server has failed in an unexpected way (500)."""
 
     code = 500
     reason = "InternalError"
 
 
 class UnclassifiedError(StatusError):
-    """An error without a reason, where upstream has none either."""
+    """A 500 without a reason, for cases in which Kubernetes gives none either."""
 
     code = 500
     reason = ""
 
 
 class NotImplementedStatusError(StatusError):
-    """This node cannot do that."""
+    """The server or node does not implement what was asked (501)."""
 
     code = 501
     reason = "NotImplemented"

@@ -19,7 +19,7 @@ ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """A time between whose ends the master recorded nothing; both ends can be read."""
+    """A span in which the master recorded nothing; the cluster can be read at both of its ends."""
 
     since: float
     until: float
@@ -34,7 +34,7 @@ class Span(msgspec.Struct, frozen=True):
     gaps: tuple[Gap, ...] = ()
     problem: str = ""
     now: float = 0.0
-    """The server's time; without a `problem` it is `until`."""
+    """The server's current time; it equals `until` unless there is a `problem`."""
 
 
 class Change(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):

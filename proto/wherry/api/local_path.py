@@ -18,7 +18,8 @@ from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
 
 PROVISIONER: Final = "wherry.io/local-path"
 RANCHER_PROVISIONER: Final = "rancher.io/local-path"
-"""Its name in k3s. Volumes of such classes carry `PROVISIONER`, so that only Wherry deletes them."""
+"""The local-path provisioner's name in k3s. Volumes of such classes carry `PROVISIONER`, so that
+only Wherry deletes them."""
 DIRECTORY: Final = "local-path.wherry.io/directory"
 """On a Node: where its agent keeps volumes."""
 OWNER: Final = "local-path.wherry.io/node"

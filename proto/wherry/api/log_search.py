@@ -99,11 +99,11 @@ class LogLine(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     stream: str
     text: str
     namespace: str = ""
-    """Empty from an agent of an earlier version."""
+    """The pod's namespace; empty if the line comes from an agent of an earlier version."""
 
 
 class Selected(msgspec.Struct, frozen=True):
-    """What a query's owner and labels select, whether or not a line matches.
+    """The pods and containers that a log query selects, whether or not a line matches.
 
     Attributes:
         pods: How many.

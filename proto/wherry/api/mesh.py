@@ -36,7 +36,7 @@ ALPN: Final = "wherry-mesh"
 TRUST_DOMAIN: Final = "cluster.local"
 SIGNER: Final = "wherry.io/mesh"
 CONTROLLER: Final = "wherry.io/mesh"
-"""In the status of an HTTPRoute."""
+"""The mesh's `controllerName` in the status of an HTTPRoute."""
 BINDING: Final = "wherry:mesh"
 """The ClusterRoleBinding that exists while the add-on is on."""
 INJECTION: Final = "wherry-mesh"
@@ -68,7 +68,7 @@ def is_own_definition(definition: ObjectMeta) -> bool:
 
 
 def is_off(bindings: Collection[str]) -> bool:
-    """Tell by the names of all ClusterRoleBindings; if none is known, nothing is."""
+    """Tell by the names of all ClusterRoleBindings whether the mesh is off; False if none is known."""
     return bool(bindings) and BINDING not in bindings
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 @dataclass(frozen=True, slots=True)
 class Product:
-    """`images` are the endings of its repositories, which mirrors and vendors keep."""
+    """A third-party product, recognised by the endings of its image repositories."""
 
     name: str
     images: tuple[str, ...]

@@ -14,7 +14,7 @@ _PREFIX: Final = "kubernetes.io/serviceaccount/"
 
 
 class SecretClaims(msgspec.Struct, frozen=True):
-    """See the module."""
+    """The JWT claims of the token in a Secret of type `kubernetes.io/service-account-token`."""
 
     sub: str
     namespace: str = msgspec.field(name=f"{_PREFIX}namespace")

@@ -7,4 +7,4 @@ MINOR: Final = "36"
 RELEASE: Final = f"v{MAJOR}.{MINOR}.0"
 KUBERNETES: Final = f"{RELEASE}+wherry"
 BUILD_LABELS: Final = {"major": MAJOR, "minor": MINOR, "git_version": KUBERNETES}
-"""Of the metric `kubernetes_build_info`."""
+"""The labels of the metric `kubernetes_build_info`."""

@@ -22,12 +22,13 @@ MAX_DEPTH = 128
 """The encoder gives up at 254 levels, the decoder at 1024, Python at its recursion limit. No
 Kubernetes type comes near 128, so deeper request bodies and patch results are refused."""
 MAX_ALIASED = 300_000
-"""Values that the aliases of a document stand for, a long text counted as many. Values that are
-written out are not counted: the size of the text bounds them."""
+"""The most values that a document's aliases may expand to; a long text counts as many. Values
+that are written out are not counted: the size of the text bounds them."""
 MAX_NODES = MAX_ALIASED
 """A released name of the same limit."""
 _NODE_CHARACTERS = 32
-"""Text that counts as another value: an alias of a megabyte is five bytes in a list."""
+"""Each this many characters of a scalar count as one more value, because an alias of a megabyte
+takes only five bytes."""
 
 _TRUE = frozenset({"true", "True", "TRUE", "yes", "Yes", "YES", "on", "On", "ON", "y", "Y"})
 _FALSE = frozenset({"false", "False", "FALSE", "no", "No", "NO", "off", "Off", "OFF", "n", "N"})

@@ -41,7 +41,7 @@ from wherry.client.api import Api
 
 log = logging.getLogger(__name__)
 JITTER: Final = 1.2
-"""Up to so many retry periods lie between two attempts, as in client-go."""
+"""The pause between two attempts is at most this many retry periods, as in client-go."""
 REST_S: Final = 10.0
 _decode = Decoder(Lease)
 

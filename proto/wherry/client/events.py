@@ -31,9 +31,11 @@ _OBJECT_BURST: Final = 25
 _OBJECT_REFILL_S: Final = 300.0
 _MAX_GATHERED: Final = 64
 _GATHERED_PER_S: Final = 200
-"""A flood of events must not slow down the writes that they report on."""
+"""The most Events written per second, so that a flood does not slow down the writes that they
+report on."""
 GATHER_S: Final = 0.02
-"""Long enough for the next writes to go first; short enough for `kubectl wait`, then `describe`."""
+"""How long Events are gathered: long enough for the next writes to go first, short enough for
+`kubectl wait` and then `describe`."""
 MESSAGE_BYTES: Final = 1024
 """Longest message; the API refuses longer ones."""
 

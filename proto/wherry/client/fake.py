@@ -323,7 +323,7 @@ def _conflict(kind: Kind, name: str) -> ConflictError:
 
 
 def _merge(old: Any, patch: Any) -> Any:
-    """RFC 7386."""
+    """Apply a JSON merge patch (RFC 7386)."""
     if not isinstance(patch, dict):
         return patch
     merged = dict(old) if isinstance(old, dict) else {}

@@ -56,7 +56,7 @@ _EVENT_TYPES = {
 
 
 class GrpcApi:
-    """`wherry.client.api.Api` over gRPC; see the module.
+    """Implements `wherry.client.api.Api` over gRPC, with failover between API servers.
 
     Args:
         endpoints: `host:port` of the servers' gRPC listeners, or `file:///path` with a line for each,

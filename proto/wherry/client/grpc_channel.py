@@ -32,7 +32,8 @@ _PING_S: Final = 2.0
 PONG_S: Final = 2.0
 SLOW_PONG_S: Final = 20.0
 _PONG_OPTIONS: Final = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms")
-"""The second one counts, and is 60 s by default."""
+"""gRPC's options for how long a ping's answer may take; the second is the one that counts, and
+is 60 s by default."""
 CONNECT_S: Final = 2.0
 """How long a TCP connection and its TLS handshake may take; another server may be up."""
 MAX_CONNECT_S: Final = 16.0

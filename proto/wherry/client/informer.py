@@ -26,7 +26,8 @@ from wherry.client.backoff import Backoff
 
 log = logging.getLogger(__name__)
 _OBJECTS_PER_TURN = 500
-"""The listeners of a large kind take seconds for a list, and a leader must renew its Lease."""
+"""How many listed objects are handled before yielding: listeners of a large kind take seconds,
+and a leader must renew its Lease."""
 
 
 class HasMetadata(Protocol):

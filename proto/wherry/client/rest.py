@@ -62,7 +62,7 @@ class _Event(msgspec.Struct):
 
 
 class RestApi:
-    """`wherry.client.api.Api` over REST; see the module.
+    """Implements `wherry.client.api.Api` over REST, for any Kubernetes cluster.
 
     Args:
         config: The server and the credentials, from `wherry.client.kubeconfig`.

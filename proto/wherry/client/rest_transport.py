@@ -23,7 +23,8 @@ from wherry.http.client import HEAD_BYTES, Answer, Connection, exchange
 Headers = Sequence[tuple[str, str]]
 _MAX_IDLE: Final = 25
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 5, "TCP_KEEPINTVL": 2, "TCP_USER_TIMEOUT": 10_000}
-"""A watch notices within ten seconds that its master has lost power."""
+"""TCP keep-alive options by which a watch notices within ten seconds that its master has lost
+power."""
 _AS_GIVEN: Final = "/?&=%:@!$'()*+,;[]"
 _HEADER_NAME: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----")

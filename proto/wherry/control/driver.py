@@ -214,7 +214,7 @@ class Driver:
                 self.queue.done(key, after_s=pause_s)
 
     def _complain(self, key: str, error: Exception) -> None:
-        """Log a failure once, not at each retry."""
+        """Log a key's first failure as a warning, and its retries only for debugging."""
         level = logging.DEBUG if self.queue.failures(key) else logging.WARNING
         log.log(level, "%s %s: %s", self._controller.name, key, error)
 

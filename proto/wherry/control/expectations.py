@@ -20,7 +20,7 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 
 TIMEOUT_S: Final = 300.0
-"""As client-go's `ExpectationsTimeout`."""
+"""How long a write is expected to appear in the cache, as client-go's `ExpectationsTimeout`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class Expectations:
     def __init__(self, look: Callable[[Kind, str], Seen | None]) -> None:
         self._look = look
         self._expected: OrderedDict[str, list[Expected]] = OrderedDict()
-        """The key with the latest write is the last."""
+        """The expected writes by key, ordered so that the key with the latest write is last."""
 
     def wrote(self, key: str, kind: Kind, meta: ObjectMeta, *, now_s: float) -> None:
         """Expect a creation or a change; `meta` is the server's answer."""

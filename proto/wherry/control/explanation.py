@@ -128,5 +128,8 @@ class Read(Protocol):
     """Lists objects with the user's rights, at the moment that the user asks about."""
 
     def __call__(self, kind: Kind, namespace: str = "") -> Sequence[Json]:
-        """Return none of a kind that is not served. `wherry why` reports a ForbiddenError."""
+        """List a kind's objects; none if it is not served.
+
+        `wherry why` reports a ForbiddenError.
+        """
         ...

@@ -30,7 +30,8 @@ _READS = ("GET", "HEAD")
 _PATIENCE_S: Final = 1.0
 _QUEUE_PATIENCE_S: Final = 5.0
 _QUEUED: Final = 4
-"""Answers that wait may be so many times the limit; most of a list is shared with the watch cache."""
+"""The waiting answers may add up to this many times the memory limit; most of a list is shared
+with the watch cache."""
 _ROOM: Final = 0.9
 """Above the limit, connections are cut down to this share of it, so that cuts are rare."""
 
@@ -119,10 +120,10 @@ def _before(since: float | None, limit: float) -> bool:
 
 @dataclass(slots=True)
 class Lane:
-    """The limit for reads, or for writes."""
+    """Counts the reads, or the writes, in flight against their limit."""
 
     most: int
-    """0 for no bound."""
+    """The most requests in flight; 0 for no limit."""
     count: int = 0
 
     @property
@@ -147,10 +148,10 @@ class Flight:
 
 
 class Holder(Protocol):
-    """A connection."""
+    """A connection whose memory `Holdings` accounts for, and may free by cutting it."""
 
     held: int
-    """Bytes; kept by `Holdings`."""
+    """The bytes that the connection holds; `Holdings` sets it."""
 
     def holding_since(self) -> float:
         """Return since when the connection's memory is held."""
@@ -170,7 +171,7 @@ class Holdings:
         self._queue: dict[Callable[[], None], int] = {}
         """The wake-up and the size of each waiting answer."""
         self.largest = most_bytes // 4
-        """The most that one large answer counts for."""
+        """The most bytes that one large answer is counted as."""
         self._looked_at = float("-inf")
         self.bytes = 0
         self.cut = 0

@@ -133,7 +133,7 @@ class Output:
             await self._writable
 
     async def send(self, head: bytes, body: bytes | Pieces) -> None:
-        """Send an answer; as `write`."""
+        """Send an answer's head and body; returns when the client keeps up."""
         if isinstance(body, bytes) and len(body) < _SMALL_BYTES:
             await self.write(head + body)
             return
@@ -289,7 +289,7 @@ class Host(Protocol):
 
 
 class Connection(asyncio.Protocol):
-    """See the module."""
+    """One client's HTTP/1.1 connection: parses its requests, and answers them in order."""
 
     def __init__(self, host: Host) -> None:
         self._host = host

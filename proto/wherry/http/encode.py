@@ -13,7 +13,7 @@ Headers = Sequence[tuple[str, str]]
 
 LAST_CHUNK = b"0\r\n\r\n"
 GZIPPED: Headers = (("Content-Encoding", "gzip"), ("Vary", "Accept-Encoding"))
-"""The headers of a compressed body."""
+"""The headers that a gzip-compressed response gets."""
 _SLICE_BYTES = 128 * 1024
 
 

@@ -32,9 +32,11 @@ class Limits:
     """The server's limits for clients. Sizes in bytes, times in seconds."""
 
     header_bytes: int = 64 * 1024
-    """Without the URL. kube-apiserver allows 1 MiB for both together."""
+    """The size limit of a request's headers, without the URL. kube-apiserver allows 1 MiB for
+    both together."""
     target_bytes: int = 256 * 1024
-    """`kubectl exec` sends a whole script in it. The URL is parsed before the client is known."""
+    """The size limit of the URL, which is parsed before authentication; `kubectl exec` sends a
+    whole script in it."""
     body_bytes: int = 3 * 1024 * 1024
     """kube-apiserver's limit on write bodies."""
     pipeline: int = 16
@@ -42,10 +44,12 @@ class Limits:
     in_flight: int = 400
     """Reads being answered at once, streams not counted; then 429 (kube-apiserver's default)."""
     mutating_in_flight: int = 200
-    """Writes, likewise. 0 of either is no bound."""
+    """How many writes are answered at once; further ones get 429. For reads and writes, 0 means
+    no limit."""
     connections: int = 10_000
     held_bytes: int = 256 * 1024 * 1024
-    """Of all connections: requests not complete or waiting, answers not taken; see `bounds.Holdings`."""
+    """The memory limit for all connections' incomplete or waiting requests and unread answers;
+    see `bounds.Holdings`."""
     large_bytes: int = 1024 * 1024
     """A larger answer to a GET waits until there is room for it in `held_bytes`."""
     handshake_s: float = 10.0
@@ -72,7 +76,7 @@ class Pieces:
     """
 
     def __init__(self, pieces: Sequence[bytes]) -> None:
-        """Take them in order; nobody may change the sequence afterwards."""
+        """Keep the pieces without copying; nobody may change the sequence afterwards."""
         self._pieces = pieces
         self._bytes = sum(map(len, pieces))
 
@@ -255,7 +259,7 @@ class Query:
     __slots__ = ("_pairs",)
 
     def __init__(self, raw: str) -> None:
-        """Parse.
+        """Parse a URL's query string.
 
         Raises:
             BadRequestError: there are too many parameters.

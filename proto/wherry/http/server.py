@@ -33,8 +33,8 @@ _KEEP_ALIVE = (
         if hasattr(socket, name)  # macOS has no TCP_KEEPIDLE
     ),
 )
-"""Accepted sockets have these from the listening one: a watcher whose machine lost its power says
-nothing, and is sent nothing where nothing changes; it is given up after two minutes."""
+"""TCP keep-alive options, which accepted sockets inherit. A watcher whose machine lost power may
+never be sent anything; it is given up after two minutes."""
 _ROOM = 0.01
 """Share of all connections that is closed at once when there are too many, so that it is rare."""
 
@@ -64,7 +64,7 @@ class HttpServer:
         rng: Random | None = None,
         floating: str = "",
     ) -> None:
-        """Build one.
+        """Configure the server; `run` starts it.
 
         Requests that are `is_long_running` are not counted as in flight. `rng` is asked once, for
         where the `Audit-Id`s begin: they tell requests apart and are no secrets, and the system's

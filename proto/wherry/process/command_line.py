@@ -18,7 +18,7 @@ _MAP: Final = struct.Struct("11QPIi")
 """`struct prctl_mm_map`: eleven addresses, an auxiliary vector and its size, the executable."""
 _libc = ctypes.CDLL(None)
 _lines: list[ctypes.Array[ctypes.c_char]] = []
-"""Never freed: the kernel reads the last one."""
+"""The command lines that were set. They are never freed, because the kernel reads the last one."""
 
 
 def set_command_line(argv: Sequence[str]) -> bool:

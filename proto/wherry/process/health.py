@@ -27,8 +27,8 @@ _HEAD_LIMIT = 8192
 _READ_S = 5.0
 PROBE_S: Final = 1.0
 _FROM: Final = ("127.0.0.2", 0)
-"""Where probes come from: one from 127.0.0.1 could be given the very port that it asks, and connect
-to itself, when that is in the kernel's range for connections."""
+"""The source address of probes. From 127.0.0.1 a probe could be given the very port that it
+asks, and connect to itself."""
 
 
 class Health:

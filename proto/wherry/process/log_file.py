@@ -22,7 +22,7 @@ _TAIL_BYTES: Final = 8192
 
 
 class LogFile:
-    """See the module."""
+    """Copies a child process's output from a pipe into a log file that is rotated by size."""
 
     def __init__(self, path: Path, *, most_bytes: int = MAX_BYTES) -> None:
         self._path = path

@@ -37,7 +37,8 @@ log = logging.getLogger(__name__)
 DRAIN_S: Final = 15.0
 OPEN_FILES: Final = 65_536
 _GC_THRESHOLDS: Final = (50_000, 20, 50)
-"""Caches are large and hold no cycles; with Python's (700, 10, 10) they are searched all the time."""
+"""The garbage collector's thresholds. Caches are large and hold no cycles; with Python's (700,
+10, 10) they are searched all the time."""
 _PLAIN: Final = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
 _LETTER: Final = {"DEBUG": "D", "INFO": "I", "WARNING": "W", "ERROR": "E", "CRITICAL": "F"}
 

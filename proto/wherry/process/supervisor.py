@@ -47,7 +47,8 @@ MAX_PROBE_S: Final = 1.0
 CONFIG_CODE: Final = 2
 """Exit code of a process whose configuration cannot work (`wherry.process.run`)."""
 _FAILING: Final = 3
-"""So many short lives in a row make a child a failing one; with `CONFIG_CODE` one does."""
+"""A child that exits soon after its start this many times in a row counts as failing; with
+`CONFIG_CODE`, once is enough."""
 
 
 class State(StrEnum):
@@ -66,7 +67,7 @@ class Child:
     name: str
     argv: Sequence[str]
     log_file: Path | None
-    """Where it writes; None: where we do."""
+    """The file for the child's output; None to share the supervisor's."""
     not_ready: Callable[[], Awaitable[str | None]] | None = None
     """Returns why it does not serve yet, None once it does; without one it serves when it runs."""
     after: Sequence[str] = ()
@@ -75,9 +76,10 @@ class Child:
     """Names of further children that must not be stopped before this one has ended."""
     env: Mapping[str, str] | None = None
     retried: Callable[[str], bool] | None = None
-    """Tells by its last line that a refusal at the first start does not end the supervisor."""
+    """Tells by the child's last line whether a refusal at its first start is retried, instead of
+    ending the supervisor."""
     inherits: Sequence[int] = ()
-    """Descriptors that stay open as long as it lives."""
+    """File descriptors that the child inherits, and keeps open as long as it lives."""
     outdates_users: Callable[[str], bool] | None = None
     """Tells by its last line that what other children have read from it is void. They are killed
     and started again, and so are their users; its own end is then no failure."""
@@ -93,7 +95,7 @@ class _Life:
     failure: str = ""
     ready_once: asyncio.Event = field(default_factory=asyncio.Event)
     tried: asyncio.Event = field(default_factory=asyncio.Event)
-    """It has been ready, or it is failing."""
+    """Set once the child has been ready, or is failing."""
     stop: asyncio.Event = field(default_factory=asyncio.Event)
     restart: asyncio.Event = field(default_factory=asyncio.Event)
     """The present process is to be replaced."""
@@ -101,7 +103,7 @@ class _Life:
     """A process that began after the last `restart` is ready, or failing."""
     started: bool = False
     outdated: bool = False
-    """The present process must not finish its work."""
+    """The running process has read void data, so it is killed and not left to finish its work."""
 
 
 def stop_order(children: Sequence[Child]) -> list[list[str]]:
@@ -344,7 +346,7 @@ def _note_end(child: Child, life: _Life, code: int, said: str) -> None:
 
 
 async def _first(task: "asyncio.Task[Any]", *others: Coroutine[Any, Any, object]) -> None:
-    """Wait until one has ended; cancel `others`."""
+    """Wait until `task` or one of `others` has ended; then cancel `others`."""
     beside = [asyncio.ensure_future(other) for other in others]
     try:
         await asyncio.wait([task, *beside], return_when=asyncio.FIRST_COMPLETED)

@@ -18,7 +18,8 @@ USER = 65533
 FAILED = 125
 """The exit status if the program was not started."""
 PREFIX = "CONFINED_"
-"""Of the program's environment variables: an `LD_PRELOAD` among them must not reach this script."""
+"""The prefix under which the program's environment is passed, so that an `LD_PRELOAD` in it does
+not affect this script."""
 _MEMORY_BYTES = 2 << 30
 _FILE_BYTES = 256 << 20
 _CLONE_NEWUSER = 0x10000000
@@ -53,7 +54,7 @@ def _enter(root: str) -> None:
 
 
 def main(parent: str, root: str, program: str, *arguments: str) -> None:
-    """Never returns."""
+    """Enter the root directory, drop privileges, and execute the program; never returns."""
     try:
         executable = os.open(program, os.O_RDONLY)
         _enter(root)

@@ -17,7 +17,8 @@ _MMAP_THRESHOLD: Final = -3
 _LARGEST_MMAP_THRESHOLD: Final = 32 << 20
 _MAX_LET_GO: Final = 64 << 20
 _REST_SWEEPS: Final = 15
-"""How much later the rest of a storm is given back: longer than a handshake may last."""
+"""After a burst, memory is released once more this many sweeps later: longer than a handshake
+may last."""
 _COLLECT_S: Final = 60.0
 _COLLECT_SHARE: Final = 0.002
 
@@ -56,7 +57,7 @@ def collect_regularly(after_s: float = _COLLECT_S) -> None:
 
 
 class Turnover:
-    """Gives memory back once much of it was let go by things that ended: a storm leaves none.
+    """Returns freed memory to the system once enough connections or streams have ended.
 
     And once more a little later: what is counted is not all freed yet (a connection is when it
     is accepted, for who never says a word is not heard going), and the end of a storm may be

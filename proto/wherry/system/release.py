@@ -20,7 +20,7 @@ FILE: Final = Path(__file__).with_name("release.json")
 MANUAL: Final = Path(__file__).with_name("manual")
 _CHECKOUT: Final = Path(__file__).parents[3]
 _LOCKS: Final = ("requirements/runtime.lock", "requirements/lab.lock")
-"""The second one has the extras."""
+"""The lock files with the tested dependencies; the second one has those of the extras."""
 
 
 def revision() -> str:

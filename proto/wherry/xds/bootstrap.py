@@ -12,7 +12,8 @@ _CONNECTIONS: Final = extension(
     "resource_monitors.downstream_connections.v3.DownstreamConnectionsConfig",
     max_active_downstream_connections=2**31 - 1,
 )
-"""The container's memory is the limit; without this, Envoy warns at each start."""
+"""Envoy's monitor of connections, set so that only the container's memory limits them; without
+it Envoy warns at each start."""
 
 
 def bootstrap(uid: str, service: str, *, ipv6: bool) -> Json:

@@ -209,7 +209,7 @@ class Relay:
                 yield response
 
     async def _apply(self, response: DeltaDiscoveryResponse) -> None:
-        """Save first: after a crash, an older checkpoint would take a policy back from the sidecars."""
+        """Apply Pilot's update, saving it first: after a crash an older checkpoint could undo a policy."""
         changed = dict(_unpacked(response.resources))
         removed = [Key.parse(name) for name in response.removed_resources]
         if changed or removed or not self._saved:

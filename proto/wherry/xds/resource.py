@@ -12,7 +12,8 @@ ROUTES: Final = ENVOY + "config.route.v3.RouteConfiguration"
 INBOUND: Final = "inbound"
 """The name of a pod's own listener, routes and cluster."""
 ADS: Final = {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s"}
-"""Without a timeout, nothing is put to use before all that it needs has come."""
+"""The config source ADS without a timeout, so that Envoy uses nothing before all that it needs
+has come."""
 
 
 class Key(NamedTuple):

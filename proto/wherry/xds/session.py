@@ -26,9 +26,9 @@ from wherry.wire.xds.discovery_pb2 import (
 from wherry.xds.resource import CLUSTER, ENDPOINTS, INBOUND, LISTENER, ROUTES, SECRET, Key
 
 Store = Mapping[Key, Resource]
-"""Each resource has the name by which Envoy knows it."""
+"""The resources that a node has, each named as Envoy knows it."""
 _WILDCARD: Final = (CLUSTER, LISTENER)
-"""Envoy wants all of these; it asks for the others by name."""
+"""The resource types that Envoy subscribes to as a whole; it asks for the others by name."""
 _MAX_NAMES: Final = 100_000
 
 
@@ -53,7 +53,8 @@ class Session:
         self._pod = pod
         self._types: dict[str, _Subscription] = {}
         self._unused: set[str] = set()
-        """Clusters that wait for step 3."""
+        """Removed clusters, whose removal is sent only after listeners and routes are
+        acknowledged."""
         self._nonce = 0
         self._policies = ""
         """The nonce with which the pod's own routes were last sent."""

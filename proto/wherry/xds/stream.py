@@ -20,7 +20,8 @@ KEEPALIVE: Final = (
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.http2.min_ping_interval_without_data_ms", 1000),
 )
-"""A stream is silent while nothing changes, so only pings show that a machine has lost power."""
+"""gRPC's keep-alive options: a stream is silent while nothing changes, so only pings show that a
+machine has lost power."""
 
 
 def server(

@@ -65,7 +65,7 @@ class SpaceMonitor:
         return self._refusal or self._disk_failure
 
     def own_problem(self) -> str | None:
-        """Return the same, unless this machine reports it otherwise: for its disk or its only store."""
+        """Return why the store refuses writes, unless this machine already reports that otherwise."""
         return None if self._store.known_revision() else self._refusal
 
     async def run(self) -> None:
@@ -136,7 +136,7 @@ class MonitoredStore:
         return await self._explained(self._store.txn([*compares, *self._marks], success, failure))
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
-        """See `Store.lease_grant`. Its failure is a Status: a request for an Event waits for it."""
+        """Grant a lease; an unavailable store becomes a 503, since a request for an Event waits."""
         try:
             return await self._explained(self._store.lease_grant(ttl_s, lease))
         except UnavailableError as error:

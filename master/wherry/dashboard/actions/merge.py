@@ -41,7 +41,7 @@ def editable(obj: Json) -> Json:
 
 
 def as_text(obj: Json) -> str:
-    """Return YAML."""
+    """Return an object as the YAML that the editor shows."""
     return encode_all([obj], allow_unicode=True)
 
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 PERIOD_S: Final = 5.0
 MAX_PODS: Final = 100
 MAX_DRAWN: Final = 60
-"""With more calls, the picture has the busiest."""
+"""The most calls in the picture; of more, the busiest are drawn."""
 MAX_ROWS: Final = 300
 _READINGS: Final = 7
 _ANSWER_BYTES: Final = 8 << 20

@@ -28,7 +28,8 @@ _COLOURS: Final = (
     *("#3b82f6", "#d97706", "#14a38b", "#a855f7"),
     *("#e0559b", "#65a30d", "#0ea5c9", "#e5624a"),
 )
-"""Those of the classes `w-series-N`; a canvas cannot read the page's variables."""
+"""The colours of the CSS classes `w-series-N`, repeated here because a canvas cannot read the
+page's variables."""
 _LEAST_SPAN_S: Final = 120
 
 

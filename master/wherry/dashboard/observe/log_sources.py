@@ -28,9 +28,10 @@ MAX_SEARCHED: Final = 200_000
 """Matching lines after which a search of the archives is given up."""
 _RETRY_S: Final = 2.0
 _LINES_PER_S: Final = 20_000
-"""Of one container: a flood must not starve the other tabs."""
+"""The most lines per second that are read from one container, so that a flood does not starve
+the other tabs."""
 Report = Callable[[str, str], None]
-"""Is told what lines are missing from, and why; "" when they no longer are."""
+"""Gets the name of a source whose lines are missing, and why; "" when they no longer are."""
 
 
 class Follower:
@@ -103,7 +104,7 @@ async def read_previous(
 
 
 class _EnoughError(UnavailableError):
-    """Ends a search."""
+    """Ends a log search that has found enough lines."""
 
 
 async def read_archive(

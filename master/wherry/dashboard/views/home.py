@@ -29,7 +29,7 @@ _NODE_METRICS: Final = "nodes.metrics.k8s.io"
 MAX_PROBLEMS: Final = 40
 MAX_NODES: Final = 24
 MAX_PODS: Final = 120
-"""Of each node; the worst are shown."""
+"""The most pods that are shown for one node, the worst first."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,7 +38,7 @@ _SELECTED: Final = (k.DEPLOYMENT, k.REPLICA_SET, k.STATEFUL_SET, k.DAEMON_SET, k
 """Owners whose dependents all match their selector."""
 MAX_CHILDREN: Final = 12
 MAX_LEVELS: Final = 5
-"""Objects may own each other in a circle."""
+"""The greatest depth of the tree; objects may own each other in a circle."""
 _SEARCH_EVERY_S: Final = 30.0
 
 

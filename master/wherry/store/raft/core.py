@@ -492,7 +492,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def _unchecked(self) -> bool:
-        """Whether a leader may yet find that this disk is an older copy."""
+        """Whether this member has just started, and no leader has yet checked its disk for a rollback."""
         return not self._caught_up and loop_time() < self._unchecked_until
 
     def _ask_before_campaign(self) -> None:
@@ -575,7 +575,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         super()._onTick(timeToWait)
 
     def _outdated(self, known: Iterable[int]) -> bool:
-        """Whether a configuration lacks voters that this new disk was told of when it joined.
+        """Whether a configuration lacks voters that existed when this member joined.
 
         Then it is an old one, and the votes of all its members do not prove anything.
         """
@@ -866,7 +866,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return Progress(active | {own}, matched | {own: self.last}, self.last, unsure)
 
     def needed_without(self, room: msg.Room) -> tuple[str, ...]:
-        """Return the voters whose disks are at least so full, if this leader needs one of them."""
+        """Return the voters with at least this disk shortage, if the majority needs one of them."""
         if not self.is_leader or not (self.room >= room or any(self._rooms.values())):
             return ()
         voters, active = self.configuration.voters, self.progress.active
@@ -878,7 +878,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def catching_up(self) -> tuple[str, ...]:
-        """Return who does not count for the majority because its disk was new or went back."""
+        """Return the members that do not count for the majority because their disk is new or rolled back."""
         now = self.configuration
         if not self.is_leader:
             behind = (self._wal.fresh and self.term) or self.member_id in now.returning
@@ -1007,7 +1007,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._wal.identify(own.id)  # all voted for it: no member has more entries
 
     def _settle_id(self, last_index: int, last_term: int) -> None:
-        """Take the id that follows from the flags, unless another member's log has entries.
+        """Adopt the member id that follows from the flags, unless another member's log has entries.
 
         Then an older disk of this member may have had that id, and the leader must give a new one.
         """
@@ -1035,7 +1035,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return removed
 
     def _replaced(self, name: str) -> bool:
-        """Whether a removed id under that name is an old disk of a member that still belongs."""
+        """Whether the member of this name still belongs to the cluster, possibly under a new id."""
         member = self.agreed.named(name)
         return member is not None and self.agreed.replaceable(member)
 
@@ -1049,7 +1049,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     # ---- disks that went back
 
     def _held_by(self, node: Member) -> int:
-        """Return an index that a member's log has reached."""
+        """Return the highest log index that a member is known to have reached."""
         name, matched = str(node.id), self._match_index[node]
         self._note_held(name, min(matched, self.commit))
         return max(matched, self._held[name])
@@ -1061,7 +1061,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _check_history(
         self, node: Member, message: msg.Append | msg.Heartbeat | msg.SnapshotChunk
     ) -> None:
-        """Compare this disk with what the leader of the current term, or a later one, knows.
+        """Compare this member's log with the leader's message, to detect rollback or divergence.
 
         Raises:
             DivergedError: this member has committed what the leader does not have.
@@ -1096,7 +1096,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return payload if index else b""
 
     def introduced(self, name: str, committed_members: bytes) -> None:
-        """Take another member's `committed_members`, which it sends before any message.
+        """Check the committed members that a connecting member reports against this one's own.
 
         Raises:
             DivergedError: this is the only voter, and yet others have changed the members.

@@ -82,7 +82,7 @@ class _NullPoller:
 
 
 class _NoChance:
-    """Chance is injected; PySyncObj's own use of the global generator would be a mistake."""
+    """Replaces `random` in PySyncObj and fails on any use: randomness is injected."""
 
     def __getattr__(self, name: str) -> None:
         raise AssertionError(f"pysyncobj uses random.{name}")
@@ -352,17 +352,17 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _next_index(self) -> dict[Member, int]:
-        """The leader: index of the entry to send next."""
+        """Raft's nextIndex on the leader: the next entry to send to each member."""
         return self._SyncObj__raftNextIndex
 
     @property
     def _match_index(self) -> dict[Member, int]:
-        """The leader: index up to which a log is known to be the same."""
+        """Raft's matchIndex on the leader: how far each member's log is known to match."""
         return self._SyncObj__raftMatchIndex
 
     @property
     def _last_response(self) -> dict[Member, float]:
-        """The leader: when a member was last heard, in loop time."""
+        """When the leader last heard from each member, in loop time."""
         return self._SyncObj__lastResponseTime
 
     @property

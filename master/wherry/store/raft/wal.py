@@ -397,7 +397,7 @@ class Wal:
         self.sync()
 
     def become_fresh(self, spare: int = 0) -> None:
-        """Record that this disk has forgotten something; with `spare`, it proposes that as its id."""
+        """Record that this disk has lost data; with `spare`, the member proposes that as its new id."""
         self.fresh = True
         if spare:
             self.member_id, self.spare = 0, spare

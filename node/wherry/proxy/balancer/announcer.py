@@ -23,7 +23,10 @@ RESCAN_S: Final = 10.0
 
 
 class Announcer:
-    """One per node; without addresses it has no socket and no timer. `host` must not be busy."""
+    """Answers ARP for the pool addresses that this node wins; idle while it has no candidates.
+
+    `host` must be a thread that is not busy with other work.
+    """
 
     def __init__(self, host: HostThread, clock: Clock) -> None:
         self._host = host

@@ -26,7 +26,7 @@ SKEW_S: Final = 0.4
 
 
 def rank(address: IPv4Address, mac: bytes) -> float:
-    """Return a number from 0 to 1."""
+    """Return an interface's rank for an address: a hash of both, from 0 to 1."""
     return int.from_bytes(hashlib.sha256(address.packed + mac).digest()[:6]) / (1 << 48)
 
 

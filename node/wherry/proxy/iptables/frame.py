@@ -21,7 +21,7 @@ SOURCE_RANGES: Final = Chain("filter", "KUBE-PROXY-FIREWALL")
 HEALTH_CHECKS: Final = Chain("filter", "KUBE-NODEPORTS")
 SHARED: Final = (SERVICES, NODE_PORTS, REFUSALS, EXTERNAL_REFUSALS, SOURCE_RANGES, HEALTH_CHECKS)
 UNORDERED: Final = (SERVICES, NODE_PORTS)
-"""These begin with the entries, of which no two match the same packet."""
+"""Chains whose portal entries come first, in any order, since no two match the same packet."""
 
 
 def comment(text: str) -> str:

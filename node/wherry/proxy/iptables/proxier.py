@@ -110,7 +110,7 @@ class IptablesProxier:
 
 
 def _repairs(desired: RuleSet, actual: dict[Chain, list[Rule]], facts: Facts) -> list[str]:
-    """Return the difference; entries that `update` inserted out of order are none."""
+    """Return the restore inputs that repair drift; entries that are only out of order need none."""
     for chain in UNORDERED:
         wanted, found = list(desired.chains[chain]), actual.get(chain)
         count = len(wanted) - len(shared_chain(chain, (), facts))

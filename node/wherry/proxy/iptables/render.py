@@ -125,7 +125,7 @@ class PortalRules:
             yield f"-j {self._svl}"
 
     def _balancer(self) -> None:
-        """The nat table cannot drop: it leaves other clients' packets to the filter table."""
+        """Add the rules for a load balancer's IPs; the filter table drops clients outside its ranges."""
         portal, ranges = self.portal, self.portal.source_ranges
         if portal.cluster and ranges is not None:
             self.chains[Chain("nat", self._fw)] = tuple(f"-s {r} -j {self._ext}" for r in ranges)

@@ -179,7 +179,7 @@ class Gateway:
         await self._keep_sessions(links if OWN_KEY in self._keys else [])
 
     async def _forget_stale(self, fronts: dict[Front, Forward]) -> None:
-        """A failure here opens nothing, so it must not close the tunnels."""
+        """Delete stale conntrack entries; a failure opens nothing, so it does not close the tunnels."""
         conntrack = NetlinkConntrack(self._host)
         try:
             for protocol in PROTOCOLS:

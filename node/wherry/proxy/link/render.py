@@ -28,9 +28,11 @@ TABLE: Final = "inet wherry-link"
 DEVICES: Final = "wherry-[0-9a-f]{8}"
 EXCHANGE_PORT: Final = 60999
 MTU: Final = 1280
-"""With WireGuard's 60 or 80 bytes this fits into PPPoE, mobile networks and most VPNs."""
+"""The tunnel's MTU. With WireGuard's 60 or 80 bytes it fits into PPPoE, mobile networks and most
+VPNs."""
 _CLAMP: Final = f"tcp flags syn tcp option maxseg size set {MTU - 40}"
-"""Pods have a larger MTU, and must not depend on ICMP. The kernel never raises the value."""
+"""Clamps TCP's segment size, because pods have a larger MTU and must not depend on ICMP. The
+kernel never raises the value."""
 
 
 class Front(NamedTuple):

@@ -19,7 +19,8 @@ from wherry.proxy.link.render import DEVICES, MTU, TABLE
 
 R = TypeVar("R")
 _USERSPACE: Final = ("setsid", "--wait", "env", "LOG_LEVEL=silent", "wireguard-go")
-"""It forks, outlives the proxy as a device of the kernel would, and ends with its device."""
+"""The command for wireguard-go. It forks, outlives the proxy as a kernel device would, and ends
+with its device."""
 
 
 async def ensure_device(host: HostThread, name: str, address: str) -> bool:

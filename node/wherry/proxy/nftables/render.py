@@ -32,7 +32,7 @@ _LONGEST_NAME: Final = 240
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """What several portals may need. More of it than they need does no harm.
+    """The chains and addresses that several portals share; unused ones do no harm.
 
     Attributes:
         spreads: Protocol and number of endpoints of each shared chain.
@@ -43,7 +43,7 @@ class Shared:
     hairpins: frozenset[str] = frozenset()
 
     def including(self, portals: Sequence[Portal]) -> "Shared":
-        """Return this, and what these portals need."""
+        """Return these shared parts together with those that the portals need."""
         return Shared(
             self.spreads | {(p.protocol, len(p.inner)) for p in portals if _is_plain(p)},
             self.hairpins | {address for portal in portals for address in portal.hairpins},

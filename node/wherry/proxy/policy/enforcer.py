@@ -53,7 +53,7 @@ class PolicyHost:
 
 
 class Enforcer:
-    """One per node."""
+    """Keeps one node's nftables rules as the NetworkPolicies demand."""
 
     def __init__(
         self, config: PolicyConfig, api: Api, host: PolicyHost, clock: Clock, rng: Random

@@ -147,7 +147,7 @@ class _Cluster:
         return found
 
     def _to_named_port(self, peers: Addresses, name: str, protocol: str) -> Iterator[Allow]:
-        """Each destination has its own number for the name."""
+        """Yield what a named port allows; each destination pod has its own number for the name."""
         for address, number in self._named_ports[name, protocol]:
             if contains(peers, address):
                 yield Allow((address,), protocol, number, number)

@@ -29,7 +29,8 @@ _FAMILIES: Final = {4: "ip", 6: "ip6"}
 _POD: Final = {EGRESS: "saddr", INGRESS: "daddr"}
 _PEER: Final = {EGRESS: "daddr", INGRESS: "saddr"}
 _INLINE_RANGES: Final = 4
-"""So many are compared one by one: the time to load sets grows with the square of their number."""
+"""Up to this many ranges are matched one by one; the time to load sets grows with the square of
+their number."""
 _IPV6_RULES: Final = (
     "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld2-listener-report } accept",
     # Every pod has a link-local address, also in an IPv4 cluster, and the API does not know it.

@@ -26,7 +26,8 @@ NAME: Final = "wherry-multicluster"
 OWNER: Final = "wherry:multicluster"
 """The ClusterRole that owns the add-on's objects, so that they go when it is switched off."""
 OWN_KEY: Final = "cluster.key"
-"""In the Secret. The key of a token stands under the id of its link."""
+"""The Secret's entry with this cluster's own key; a token's key is stored under the id of its
+link."""
 LOCAL: Final = "local"
 """What a cluster calls itself; no link has this name."""
 MAX_OFFERS: Final = 1000
@@ -34,7 +35,8 @@ MOST_OFFERS: Final = MAX_OFFERS  # the name in 0.1.0
 FIRST_PORT: Final = 61000
 """The add-on's ports lie above those that Linux gives to clients, and above node ports."""
 _TUNNELS: Final = IPv4Address("198.18.0.0")
-"""Of 198.18.0.0/15, which is not routed on the internet (RFC 2544), each link takes a /30."""
+"""The start of 198.18.0.0/15, which is not routed on the internet (RFC 2544); each link's tunnel
+takes a /30 of it."""
 
 _LABEL: Final = "[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
 _QUALIFIED: Final = rf"({_LABEL}(\.{_LABEL})*/)?[A-Za-z0-9]([-\w.]{{0,61}}[A-Za-z0-9])?"
@@ -109,7 +111,7 @@ class Gateway(View, frozen=True, kw_only=True):
 
 
 class Report(View, frozen=True, kw_only=True):
-    """What a gateway says; `address` is its own in the pod network.
+    """A gateway's report on its link; `address` is the gateway's own in the pod network.
 
     `claimed_key` is the public key of the cluster that has presented the token.
     """
@@ -122,7 +124,7 @@ class Report(View, frozen=True, kw_only=True):
 
 
 class Peer(View, frozen=True, kw_only=True):
-    """The peer's exports as last heard."""
+    """The ports that the peer cluster exports, as last received."""
 
     offers: Offers = ()
 
@@ -152,7 +154,7 @@ class LinkSpec(View, frozen=True, kw_only=True):
 
 
 class LinkStatus(View, frozen=True, kw_only=True):
-    """`peer` is None until the peer has been heard once."""
+    """`.status` of a ClusterLink; `peer` is None until the peer has been heard once."""
 
     gateway: Gateway = Gateway()
     exports: tuple[Export, ...] = ()

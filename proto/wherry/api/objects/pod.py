@@ -77,7 +77,7 @@ class NodeSelector(View, frozen=True, kw_only=True):
 
 
 class PreferredSchedulingTerm(View, frozen=True, kw_only=True):
-    """A wish with a weight of 1..100."""
+    """A preferred node affinity term, with a weight of 1 to 100."""
 
     weight: int = 1
     preference: NodeSelectorTerm = NodeSelectorTerm()

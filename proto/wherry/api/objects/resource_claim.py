@@ -83,7 +83,7 @@ class DeviceRequest(View, frozen=True, kw_only=True):
 
     @property
     def alternatives(self) -> dict[str, ExactRequest]:
-        """What can satisfy it, the best first, by `request` or `request/subrequest`."""
+        """The request's alternatives, the preferred first, by `request` or `request/subrequest`."""
         if self.exactly is not None:
             return {self.name: self.exactly}
         return {f"{self.name}/{each.name}": each for each in self.first_available}

@@ -13,7 +13,8 @@ from wherry.api.quantity import whole
 BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
 """On a claim: the binder has checked that volume and claim name each other."""
 BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
-"""On either: no user wrote its reference to the other, so the binder may take that back."""
+"""On a claim or a volume: the binder wrote its reference to the other, not a user, so the binder
+may take it back."""
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
 """On a volume: the provisioner that made it, and deletes it."""
 STORAGE_PROVISIONER: Final = "volume.kubernetes.io/storage-provisioner"

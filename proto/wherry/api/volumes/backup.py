@@ -36,7 +36,8 @@ STOP: Final = "backup.wherry.io/stop"
 ALLOW_EMPTY: Final = "backup.wherry.io/allow-empty"
 """On a claim: "true" lets its volume be mounted and saved while it has no file."""
 UID: Final = "backup.wherry.io/uid"
-"""On a claim: the uid to which the next three belong. A copy of a manifest has those of another."""
+"""On a claim: the uid that its other backup annotations belong to. A copied manifest brings
+those of another claim."""
 LAST: Final = "backup.wherry.io/last"
 COPY: Final = "backup.wherry.io/copy"
 PROBLEM: Final = "backup.wherry.io/problem"
@@ -50,7 +51,7 @@ MISSING: Final = "missing.backup.wherry.io/"
 WORK: Final = ".wherry-restore"
 """In a `local` or hostPath volume: what a restore has fetched, and what it has replaced."""
 RECENT_S: Final = 36 * 3600.0
-"""A day, and time for a long run."""
+"""A backup counts as recent for this long: a day, plus time for a long run."""
 
 Action = Literal["Backup", "Restore", "List"]
 Phase = Literal["", "Running", "Succeeded", "Failed"]

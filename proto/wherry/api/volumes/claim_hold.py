@@ -88,7 +88,7 @@ def annotated(name: str, value: Record | Next | None) -> dict[str, Any]:
 
 
 def switched(place: Next) -> dict[str, Any]:
-    """Return the patch of step 4."""
+    """Return the patch that moves a volume to its announced directory and node."""
     term = {"key": local_path.HOSTNAME, "operator": "In", "values": [place.hostname]}
     return {
         "metadata": {"annotations": {NEXT: None, local_path.OWNER: place.node}},
