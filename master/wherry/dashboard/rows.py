@@ -16,7 +16,7 @@ from wherry.api.times import parse_time
 Tone = Literal["fine", "hint", "waiting", "broken", "plain"]
 Cell = str | tuple[str, float, str]
 SEVERITY: Final[Mapping[Tone, int]] = {"broken": 0, "waiting": 1, "hint": 2, "fine": 2, "plain": 3}
-"""For sorting: the worst first."""
+"""The sort rank of each tone, the worst first."""
 
 _UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "y": 365 * 86400}
 _AGE: Final = re.compile(r"()((?:\d+[smhdy])+)()")

@@ -45,7 +45,7 @@ _OWNED: Final = (
 )
 """The kinds that are searched for an object's dependents."""
 _PATIENCE_S: Final = 30.0
-"""So long a controller may take to remove its finalizer."""
+"""How long a controller may take to remove its finalizer before that is a fault."""
 MAX_NAMED: Final = 3
 
 

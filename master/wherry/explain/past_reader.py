@@ -34,7 +34,7 @@ class PastReader(RestReader):
         super().close()
 
     def request(self, method: str, path: str) -> bytes:
-        """See `Requester.request`. Logs and sockets of the present say nothing about the past."""
+        """Make a request for history; refuse logs and sockets, which only show the present."""
         if not path.startswith(HISTORY):
             raise MethodNotAllowedError("the history does not record it")
         return self._present.request(method, path)

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from wherry.testing.in_pod import InPod
 
 GRACE_S: Final = 5.0
-"""Between SIGTERM and SIGKILL."""
+"""How long an operator has between SIGTERM and SIGKILL."""
 
 
 def remove_remains(directory: Path) -> None:

@@ -93,7 +93,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What to reply.
+    """The answer to a DNS question: response code and records.
 
     Attributes:
         rcode: Outcome.

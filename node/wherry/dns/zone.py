@@ -160,7 +160,7 @@ class Zone:
         return self._records.get((namespace, name))
 
     def has_namespace(self, namespace: str) -> bool:
-        """Tell whether any Service lives there."""
+        """Tell whether the namespace has any Service."""
         return self._namespaces[namespace] > 0
 
     def by_address(self, address: str) -> list[ServiceRecord]:

@@ -114,7 +114,6 @@ class _Body:
             self.framed = True
 
     def on_body(self, data: bytes) -> None:
-        """Keep a piece."""
         self.parts.append(data)
 
     def on_message_complete(self) -> None:

@@ -54,7 +54,8 @@ class Limits:
     """A larger answer to a GET waits until there is room for it in `held_bytes`."""
     handshake_s: float = 10.0
     header_s: float = 10.0
-    """From the first byte of a request to the end of its headers (slowloris)."""
+    """The time limit from the first byte of a request to the end of its headers, against
+    slowloris."""
     body_s: float = 60.0
     idle_s: float = 180.0
     """A kept-alive connection without a request; client-go reuses connections for 90 s."""
@@ -85,7 +86,6 @@ class Pieces:
         return self._bytes
 
     def __bytes__(self) -> bytes:
-        """Join all."""
         return b"".join(self._pieces)
 
     def followed_by(self, piece: bytes) -> "Pieces":

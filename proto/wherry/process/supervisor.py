@@ -62,7 +62,7 @@ class State(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Child:
-    """What to run."""
+    """A child process to supervise: its command, log file and readiness check."""
 
     name: str
     argv: Sequence[str]

@@ -76,7 +76,7 @@ def _service_of(one: EndpointSlice) -> list[str]:
 
 
 class Controller:
-    """With an `elector`, several controllers deliver, and only the elected one writes statuses."""
+    """Delivers the routing table; with an `elector`, only the elected one writes statuses."""
 
     name = "ingress-table"
     sources = tuple(Source(kind, lambda *_: (_KEY,)) for kind in _VIEWS)

@@ -16,7 +16,8 @@ from urllib.parse import quote, unquote_to_bytes
 LONGEST_SUBJECT: Final = 4096
 """Bytes of a path or header that a regular expression is tried on."""
 _MAX_UNITS: Final = 20_000
-"""Of a compiled expression, by the estimate of `checked`. PCRE2 allows 65,535."""
+"""The size limit of a compiled regular expression, by the estimate of `checked`; PCRE2 allows
+65,535."""
 _DEEPEST: Final = 50
 _ESCAPED: Final = r"\\x[0-9a-fA-F]{2}|\\[^0-9a-zA-Z]|\\[nrt]"
 _POSIX: Final = (

@@ -63,7 +63,7 @@ class _OnDemand(Objects):
 
 
 def _principal(identity: str) -> str:
-    """Return an identity as policies name it."""
+    """Return a SPIFFE id without its scheme, as AuthorizationPolicies name principals."""
     return identity.removeprefix("spiffe://")
 
 
@@ -79,7 +79,7 @@ class _Choice:
 
 
 class Explainer:
-    """Follows one connection."""
+    """Explains what the sidecars of client and server do with one connection."""
 
     def __init__(self, connection: Connection, read: Read) -> None:
         self._connection = connection

@@ -133,7 +133,7 @@ def _tcp_filters(policies: Authorization) -> list[Json]:
 
 
 def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
-    """With `exact_paths`, `//admin` and `/%2Fadmin` do not get round a policy for `/admin`."""
+    """Return the inbound HTTP filter; `exact_paths` keeps `//admin` from evading a policy for `/admin`."""
     # An application that has stopped refuses connections before its callers' sidecars know of it.
     refused = {"response_flag_filter": {"flags": ["UF"]}}
     cut = [

@@ -100,7 +100,7 @@ class Report:
 
 
 def of_settings(objects: Objects) -> Report:
-    """Judge the ConfigMap."""
+    """Report the problems in the mesh's ConfigMap, such as an unknown trace collector."""
     settings, found = options(objects), Translation()
     if settings.tracer:
         found.cluster(objects, Target(settings.collector, settings.collector_port))

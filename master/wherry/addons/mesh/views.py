@@ -301,7 +301,7 @@ class LoadBalancer(Filled, frozen=True, kw_only=True):
 
 
 class ClientTls(Strict, frozen=True, kw_only=True):
-    """Without this, sidecars use mutual TLS towards those pods that have a sidecar."""
+    """A DestinationRule's `tls`; by default, sidecars use mutual TLS towards pods with a sidecar."""
 
     mode: Literal["ISTIO_MUTUAL", "DISABLE"]
 
@@ -364,7 +364,7 @@ class Config(View, frozen=True, kw_only=True):
 
     @classmethod
     def decode(cls, kind: Kind, raw: bytes) -> Self:
-        """Read an object."""
+        """Decode an object of Istio's kinds; a spec that is not served becomes its `problem`."""
         stored = msgspec.json.decode(raw, type=_Stored)
         spec, problem, given = None, "", stored.spec or {}
         try:

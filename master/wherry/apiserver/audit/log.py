@@ -114,7 +114,7 @@ class AuditLog(Collector):
             self._failing = False
 
     def collect(self) -> Iterable[Metric]:
-        """Return the counters."""
+        """Yield the counters of audit events and failed writes, for Prometheus."""
         yield CounterMetricFamily("apiserver_audit_event", "Audit events.", self._events)
         yield CounterMetricFamily("apiserver_audit_error", "Failed writes of them.", self._errors)
 

@@ -44,7 +44,7 @@ class Follower(Protocol):
 
     @property
     def prefix(self) -> bytes:
-        """The keys wanted."""
+        """The prefix of the store's keys that this follower receives."""
         ...
 
     def owns(self, key: bytes) -> bool:
@@ -75,12 +75,12 @@ class CacheFollower:
         return self.cache.resource.owns(key)
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:
-        """Rebuild the cache."""
+        """Replace the watch cache's content by these keys, at `revision`."""
         entries = (self._entry(kv) for kv in kvs)
         self.cache.replace((e for e in entries if e is not None), revision)
 
     def follow(self, events: Sequence[Event], revision: int) -> None:
-        """Apply a batch."""
+        """Apply a batch of the store's events to the watch cache."""
         changes = [
             (e.kv.key, None if e.deleted else self._entry(e.kv), e.kv.mod_revision) for e in events
         ]

@@ -16,7 +16,7 @@ class Selection:
     """A compiled selection; two of the same `key` select the same objects."""
 
     def __init__(self, codec: Codec, namespace: str, labels: str, fields: str) -> None:
-        """Compile.
+        """Compile the selectors of a list or watch.
 
         Args:
             codec: Of the resource.

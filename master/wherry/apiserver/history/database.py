@@ -85,7 +85,7 @@ FOUND: Final = 4
 
 
 class Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One change."""
+    """One recorded change: its time, key and revision, and where its version is stored."""
 
     time: int
     key: str

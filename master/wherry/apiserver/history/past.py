@@ -264,7 +264,7 @@ class Moment:
         return page.items[0]
 
     async def list(self, request: ApiRequest, options: ListOptions) -> Page:
-        """See `Verbs.list`. A page is bounded without a limit too, and may be short."""
+        """Return a page of the past; it is bounded even without a limit, and may be short."""
         check_recorded(request.resource)
         prefix = request.resource.prefix(request.namespace)
         time, rest = (

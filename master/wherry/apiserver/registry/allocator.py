@@ -78,7 +78,7 @@ class Taken:
         self._names = {kv.key[len(self._prefix) :].decode() for kv in kvs}
 
     def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
-        """Apply changes."""
+        """Add and remove allocated names by the store's events."""
         for event in events:
             name = event.kv.key[len(self._prefix) :].decode()
             if event.deleted:
@@ -111,7 +111,7 @@ class ServiceAllocator:
         reserved: Sequence[str],
         rng: random.Random,
     ) -> None:
-        """Build an allocator.
+        """Set up the ranges from which cluster IPs and node ports are allocated.
 
         Args:
             resource: The row of Service, for messages.

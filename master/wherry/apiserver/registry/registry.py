@@ -195,7 +195,7 @@ class Registry:
         await self._parts.admission.admit(attempt, await self._filled())
 
     async def create(self, request: ApiRequest, obj: Object) -> Written:
-        """See `Verbs.create`. `obj` is the registry's from now on."""
+        """Create an object, or act on a subresource; the registry may change `obj` in place."""
         if request.subresource:
             return await act(await self._filled(), request, obj)
         return await create(await self._filled(), request, obj)

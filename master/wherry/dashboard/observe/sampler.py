@@ -24,7 +24,7 @@ MAX_SAMPLES: Final = 360
 MAX_TARGETS: Final = 16
 MAX_LINES: Final = 8
 Usage = tuple[float, float]
-"""Cores and bytes."""
+"""CPU usage in cores, and memory in bytes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,7 +37,8 @@ _CHURN_S: Final = 600.0
 _OFTEN: Final = 3
 _MAX_CONTAINERS: Final = 3
 _RELOAD_S: Final = 86_400.0
-"""So long a program is suspected not to have read a mounted file again."""
+"""For this long after a mounted file has changed, its program is suspected of not having read it
+again."""
 
 
 def _owners(ref: Ref, meta: ObjectMeta, reader: CachedReader) -> list[ObjectMeta]:

@@ -214,7 +214,7 @@ class _Way:
         )
 
     def to(self, target: Ref | str) -> Iterator[Step]:
-        """Yield all steps."""
+        """Yield the steps of a connection from the client's pod to `target`."""
         pod = self._pod
         client = End(address_of(pod), pod)
         if not client.address:

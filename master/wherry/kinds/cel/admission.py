@@ -98,7 +98,7 @@ class Compiler:
             later.check(checked)
 
     def check(self, text: str, purpose: Purpose) -> Checked:
-        """Check an expression.
+        """Type-check a CEL expression with the variables and the result type of its purpose.
 
         Raises:
             CompileError: its syntax or its types are wrong.

@@ -144,7 +144,7 @@ def dns1123_label(name: str) -> Sequence[str]:
 
 
 def dns1035_label(name: str) -> Sequence[str]:
-    """As a DNS label, beginning with a letter: Service names."""
+    """Check an RFC 1035 label, as for Service names: a DNS label that begins with a letter."""
     return _verdict(name, 63, _LABEL_1035_RE, _LABEL_1035_TEXT)
 
 

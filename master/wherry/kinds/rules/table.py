@@ -293,17 +293,17 @@ def _refusing(passes: Callable[[Any], bool], detail: str) -> Test:
 
 
 def at_least(least: int, detail: str) -> Test:
-    """Refuse smaller numbers."""
+    """Return a test that refuses numbers below `least`."""
     return _refusing(lambda value: value >= least, detail)
 
 
 def at_most(most: int, detail: str) -> Test:
-    """Refuse larger numbers."""
+    """Return a test that refuses numbers above `most`."""
     return _refusing(lambda value: value <= most, detail)
 
 
 def short(most: int) -> Test:
-    """Refuse longer texts."""
+    """Return a test that refuses strings longer than `most`."""
     return Test(lambda text: len(text) <= most, lambda path, _: [fields.too_long(path, most)])
 
 

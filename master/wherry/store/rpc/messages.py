@@ -58,7 +58,10 @@ class Status(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """Only among stores. Answer: `Index`. `term` is for `core.FollowerTerm`."""
+    """A follower asks the leader for a read index; answered by `Index`.
+
+    For `term` see `core.FollowerTerm`.
+    """
 
     id: int
     term: int = 0

@@ -51,7 +51,7 @@ class Host(Protocol):
 
     @property
     def processes(self) -> Mapping[str, Process]:
-        """The operators."""
+        """The operators' processes, by name."""
         ...
 
     @property
@@ -184,7 +184,7 @@ class Operators:
     # -- who is at work ---------------------------------------------------------------------
 
     def saw(self, user: str, verb: str) -> None:
-        """Note a request."""
+        """Note when an operator makes its first request and its first watch."""
         for process in self._host.processes.values():
             if process.user == user:
                 start, now = self._start_of(process), REAL.monotonic()

@@ -45,7 +45,7 @@ from wherry.proxy.link.session import Session, Tunnel
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 5.0
-"""Between heartbeats, and between checks that the rules are still there."""
+"""The time between a gateway's heartbeats, and between checks that its rules are still there."""
 _SETTLE_S: Final = 0.1
 
 

@@ -104,7 +104,7 @@ class Service(View, frozen=True, kw_only=True):
 
 
 class EndpointConditions(View, frozen=True, kw_only=True):
-    """Of one endpoint; None means unknown and is treated as True for `ready`."""
+    """The conditions of one endpoint; None means unknown, which counts as True for `ready`."""
 
     ready: bool | None = None
     serving: bool | None = None

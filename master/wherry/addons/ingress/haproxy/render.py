@@ -49,7 +49,7 @@ _STEPS_OF_A_HOST: Final = 50_000
 """The regular expressions of one host share this many match steps, since one request may be
 compared with all of them."""
 _MAX_PROXIES: Final = 4
-"""Between a client and HAProxy."""
+"""The most trusted proxies between a client and HAProxy that X-Forwarded-For is searched for."""
 _GLOBAL: Final = """\
 global
   fd-hard-limit 40000

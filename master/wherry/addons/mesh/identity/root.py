@@ -32,7 +32,8 @@ REPLACE_S: Final = 30 * DAY_S
 LEAF_S: Final = 3 * DAY_S
 """A certificate is renewed after a third of its life, so pods outlast a weekend without masters."""
 BACKDATE_S: Final = 240
-"""For nodes whose clocks are behind; Kubernetes allows less than five minutes."""
+"""Certificates are valid from this much earlier, for nodes whose clocks are behind; Kubernetes
+allows less than five minutes."""
 _ROOT_BACKDATE_S: Final = DAY_S
 _MAX_RETIRED: Final = 4
 

@@ -53,7 +53,7 @@ class Secret(View, frozen=True, kw_only=True):
     data: dict[str, bytes] = msgspec.field(default_factory=dict)
 
     def root(self) -> Root:
-        """Return the root.
+        """Return the mesh's root certificate and key from this Secret.
 
         Raises:
             ValueError: the Secret holds none.

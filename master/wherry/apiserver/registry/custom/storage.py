@@ -136,7 +136,7 @@ class ConvertingWriter(Writer):
         return Outcome(await self._shown(version, done), done.revision)
 
     async def change(self, request: ApiRequest, transform: Transform) -> Outcome:
-        """See `Writer.change`. An update without a change still writes the storage version."""
+        """Update an object; even without a change, a custom one is rewritten in its storage version."""
         version = request.resource.custom
         if version is None:
             return await super().change(request, transform)

@@ -35,7 +35,7 @@ class Asked(msgspec.Struct, frozen=True):
 
     @property
     def secure(self) -> bool:
-        """Whether TLS is spoken there."""
+        """Whether the target is reached by HTTPS."""
         return self.scheme == "https"
 
 
