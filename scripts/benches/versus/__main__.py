@@ -14,6 +14,7 @@ import time
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import uvloop
@@ -78,6 +79,8 @@ async def measure(table: Table, both: list[Master], size: Size) -> None:
         else:
             table.add(row, costs, "ms", 0.40, codec)
             table.add("delay of a watch event, p99", delays, "ms", 1, codec)
+    if not size.lists:
+        return
     for pods in size.lists:
         costs = await loads.add_pods(pods)
         if pods == max(size.lists):
@@ -91,7 +94,7 @@ async def measure(table: Table, both: list[Master], size: Size) -> None:
     table.add("memory after the load", [master.pss_mb() for master in both], "MB", 0.25)
 
 
-def run(table: Table, size: Size) -> None:
+def run(table: Table, size: Size, *, administrator: bool) -> None:
     with ExitStack() as stack:
         both, used, took = [], [], []
         for start in (masters.wherry, masters.kubernetes):
@@ -102,6 +105,8 @@ def run(table: Table, size: Size) -> None:
             took.append(time.perf_counter() - began)
             time.sleep(SETTLE_S)
             used.append(both[-1].cpu_s())
+        if administrator:
+            both = [replace(master, user=master.admin) for master in both]
         table.add("CPU of a start", used, "s", 0.5)
         table.add("time of a start", took, "s", 1)
         uvloop.run(asyncio.wait_for(measure(table, both, size), LONGEST_S))
@@ -114,13 +119,22 @@ def main() -> int:
     parser.add_argument(
         "--small", action="store_true", help="see that it works; no missed goal fails the run"
     )
+    parser.add_argument(
+        "--administrator", action="store_true", help="the client is a member of system:masters"
+    )
+    parser.add_argument(
+        "--no-pods", action="store_true", help="only requests for ConfigMaps, and watches"
+    )
     options = parser.parse_args()
     peer = masters.versions()
     print(f"Wherry beside {peer}", flush=True)
     masters.compile_wherry()
     report = Report("versus")
     table = Table(report)
-    run(table, SMALL if options.small else WHOLE)
+    size = SMALL if options.small else WHOLE
+    if options.no_pods:
+        size = replace(size, lists={})
+    run(table, size, administrator=options.administrator)
     if options.plot:
         from versus.plot import draw  # half a second, only if asked
 
