@@ -1,4 +1,4 @@
-"""The README's first screen and the tutorial's first half print what the pages show."""
+"""The README's first screen and the tutorial's first half, and the openings of pages, print what the pages show."""
 
 import signal
 import subprocess
@@ -44,6 +44,19 @@ def test_a_hollow_cluster(page, end, tmp_path):
             pass
     for step in removal:
         shell.type(step)
+
+
+def test_the_openings_of_pages_about_the_api(tmp_path):
+    pages = "admission apiserver claims controllers dns load-balancer networking resources security storage"
+    _, start, export, *_ = steps((ROOT / "docs/tutorial.md").read_text())
+    shell = Shell(tmp_path, debian_build(), {r"^wherry ": ".venv/bin/wherry "})
+    with running(shell, start, f"--ports-from {first_port()}"):
+        shell.type(export)
+        for page in pages.split():
+            opening = list(steps((ROOT / f"docs/{page}.md").read_text().partition("\n## ")[0]))
+            assert opening, page
+            for step in opening:
+                shell.type(step)
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-_READS = re.compile(r"kubectl (get|logs|exec) |wherry (why|history) |curl ")
+_READS = re.compile(r"kubectl (get|logs|exec|auth) |wherry (why|history) |curl ")
 _VARIES = {
     r"\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)": "DATE",
     r"#key=\S+": "#key=KEY",
