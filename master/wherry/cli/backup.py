@@ -6,10 +6,10 @@ from typing import Annotated
 
 import click
 
+from wherry.api.quantity import format_size
 from wherry.client.clock import SystemClock
 from wherry.machine.backup.save import save
 from wherry.machine.directory import default_directory
-from wherry.machine.status.report import format_bytes
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
 
 
@@ -38,7 +38,7 @@ def command(flags: Flags) -> None:
     file = Path(click.get_current_context().params["file"]).resolve()
     directory = (flags.data_dir or default_directory()).absolute()
     contents = save(file, directory, flags.include, int(SystemClock().now()), _warn)
-    click.echo(f"Saved master {contents.name} to {file} ({format_bytes(file.stat().st_size)}).")
+    click.echo(f"Saved master {contents.name} to {file} ({format_size(file.stat().st_size)}).")
     for path in contents.named:
         click.echo(f"It includes {path}.")
     click.echo("It holds all keys, tokens and Secrets of the cluster: keep it safe, elsewhere.")

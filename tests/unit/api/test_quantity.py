@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.api.errors import InvalidQuantityError
-from wherry.api.quantity import cpu_millicores, format_bytes, parse_quantity, whole
+from wherry.api.quantity import cpu_millicores, format_bytes, format_size, parse_quantity, whole
 
 
 @pytest.mark.parametrize(
@@ -102,3 +102,11 @@ def test_a_number_survives_being_written_in_any_suffix_that_divides_it(number: i
 @pytest.mark.parametrize("text", ["0", "1000", "1025", "1Ki", "1536Mi", "3Gi", "2Pi"])
 def test_bytes_are_formatted_with_the_largest_exact_suffix(text):
     assert format_bytes(whole(text)) == text
+
+
+@pytest.mark.parametrize(
+    ("count", "text"),
+    [(0, "0 KiB"), (5000, "4 KiB"), (1 << 20, "1.0 MiB"), (3 << 29, "1.5 GiB")],
+)
+def test_sizes_for_people(count: int, text: str) -> None:
+    assert format_size(count) == text

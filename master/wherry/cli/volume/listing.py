@@ -11,13 +11,13 @@ from wherry.api.errors import BadRequestError, ForbiddenError, WherryError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from wherry.api.objects import Meta, Pod
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
+from wherry.api.quantity import format_size
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import next_of, record_of
 from wherry.cli.volume.move import agent_path
 from wherry.cli.volume.transfer import claims_path, say, to_agent
 from wherry.client.rest import RestApi
 from wherry.explain.answer import plain
-from wherry.machine.status.report import format_bytes
 
 _AT_ONCE: Final = 8
 
@@ -50,7 +50,7 @@ async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
         try:
             async with room, to_agent(api, claims_path(meta.namespace), **query) as channel:
                 done = await channel.done()
-            node, used = done.node, format_bytes(done.tally.size_bytes)
+            node, used = done.node, format_size(done.tally.size_bytes)
         except BadRequestError:  # it has no local-path volume
             pass
         except WherryError as error:

@@ -13,6 +13,7 @@ from wherry.api.errors import ConfigError, NotFoundError, StatusError, Unavailab
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, Kind
 from wherry.api.objects import Node, Pod
 from wherry.api.objects.storage import PersistentVolume
+from wherry.api.quantity import format_size
 from wherry.cli.volume.transfer import (
     POLL_S,
     amount,
@@ -35,7 +36,6 @@ from wherry.client.claim_hold import (
 )
 from wherry.client.interactive.volume_stream import CopyError, Done
 from wherry.client.rest import RestApi
-from wherry.machine.status.report import format_bytes
 
 
 def obstacles(pod: Pod, node: Node, staying: Mapping[str, PersistentVolume]) -> Iterator[str]:
@@ -132,10 +132,10 @@ class Move:
         free_bytes, needed_bytes = (await self._ask(self._to, "all", "list")).free_bytes, 0
         for name, volume in moving.items():
             used = (await self._ask(_owner(volume), volume.metadata.name, "measure")).tally
-            say(f"claim {name}: {format_bytes(used.size_bytes)}, {_owner(volume)} -> {self._to}")
+            say(f"claim {name}: {format_size(used.size_bytes)}, {_owner(volume)} -> {self._to}")
             needed_bytes += used.size_bytes
         if needed_bytes > free_bytes:
-            raise ConfigError(f"node {self._to} has only {format_bytes(free_bytes)} free")
+            raise ConfigError(f"node {self._to} has only {format_size(free_bytes)} free")
 
     async def _named_node(self, pod: Pod) -> str:
         """Return the nodeName in the template of a pod's controller."""

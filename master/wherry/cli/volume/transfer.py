@@ -23,6 +23,7 @@ from wherry.api.errors import (
 from wherry.api.kinds import NODE, POD
 from wherry.api.log_search import ALL_PODS
 from wherry.api.objects import Meta
+from wherry.api.quantity import format_size
 from wherry.api.volumes.claim_hold import EXPIRES_S
 from wherry.client.claim_hold import Hold, HoldBusyError, provision, read_claim
 from wherry.client.clock import SystemClock
@@ -37,7 +38,6 @@ from wherry.client.interactive.volume_stream import (
 )
 from wherry.client.rest import RestApi
 from wherry.explain.answer import plain
-from wherry.machine.status.report import format_bytes
 from wherry.system.file_tree import Tally, TreeReader, TreeWriter
 
 T = TypeVar("T")
@@ -56,7 +56,7 @@ def say(text: str) -> None:
 def amount(tally: Tally) -> str:
     """Return `3 files, 1.5 MiB`."""
     files = "1 file" if tally.files == 1 else f"{tally.files:,} files"
-    return f"{files}, {format_bytes(tally.size_bytes)}"
+    return f"{files}, {format_size(tally.size_bytes)}"
 
 
 def warn_of_losses(*tallies: Tally) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from wherry.api.quantity import format_size
 from wherry.api.times import format_time
 from wherry.machine.status.masters import (
     Comparison,
@@ -202,14 +203,6 @@ def _master_as_json(master: Master, versions: Mapping[str, str]) -> dict[str, An
     }
 
 
-def format_bytes(count: int) -> str:
-    """Return a size as `1.5 GiB`."""
-    for unit, size in (("GiB", 1 << 30), ("MiB", 1 << 20)):
-        if count >= size:
-            return f"{count / size:.1f} {unit}"
-    return f"{count >> 10} KiB"
-
-
 def _span(seconds: float) -> str:
     for unit, size in (("days", _DAY_S), ("hours", 3600)):
         if seconds >= 2 * size:
@@ -283,7 +276,7 @@ def _is_found_anew(problem: str, facts: Facts) -> bool:
 
 
 def _disk(facts: Facts) -> Iterator[Row]:
-    free, snapshot = f"{format_bytes(facts.free_bytes)} free", (facts.stored_bytes or 0) * 3 // 2
+    free, snapshot = f"{format_size(facts.free_bytes)} free", (facts.stored_bytes or 0) * 3 // 2
     if facts.read_only:
         text = "read-only: see 'dmesg' for the cause, and mount it for writing"
         yield Row("disk", Level.CRITICAL, text)
@@ -302,9 +295,9 @@ def _quota(facts: Facts) -> Iterator[Row]:
     if stored is None:
         return
     if quota <= 0:
-        yield Row("quota", Level.OK, f"{format_bytes(stored)} stored, without a quota")
+        yield Row("quota", Level.OK, f"{format_size(stored)} stored, without a quota")
         return
-    used = f"{format_bytes(stored)} of {format_bytes(quota)} ({stored * 100 // quota} %)"
+    used = f"{format_size(stored)} of {format_size(quota)} ({stored * 100 // quota} %)"
     helps = "delete objects, or raise --quota-backend-bytes"
     if stored > quota:
         yield Row("quota", Level.CRITICAL, f"{used}, writes are refused: {helps}")
