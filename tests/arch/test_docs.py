@@ -1,5 +1,6 @@
 """What README and docs/ name exists: links, commands, the public interface, the tour."""
 
+import ast
 import re
 import subprocess
 import sys
@@ -77,6 +78,24 @@ def test_folders_that_the_architecture_names_exist():
     folders = {f"/{path.relative_to(ROOT)}/" for path in ROOT.glob("[a-z]*/**/")}
     assert len(named) > 30
     assert {name for name in named if not any(f.endswith(f"/{name}") for f in folders)} == set()
+
+
+def test_messages_cite_pages_that_wherry_docs_has():
+    """An installed machine has no folder docs/, so only docstrings and comments may name that."""
+    texts = []
+    for name in FILES:
+        source = (ROOT / name).read_text()
+        if "/wherry/" in name and re.search("docs[ /]", source):
+            nodes = list(ast.walk(ast.parse(source)))
+            docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+            texts += [
+                str(n.value) for n in nodes if isinstance(n, ast.Constant) and n not in docstrings
+            ]
+    assert [text for text in texts if re.search(r"docs/[\w-]+\.md", text)] == []
+    cited = re.findall(r"wherry docs ([\w-]+)#?([\w-]*)", "\n".join(texts))
+    assert len(cited) > 20
+    for page, anchor in cited:
+        assert anchor in {"", *anchors(ROOT / "docs" / f"{page}.md")}, page
 
 
 def test_generated_pages_are_what_the_program_says():

@@ -42,7 +42,7 @@ def command(flags: Flags) -> None:
     for path in contents.named:
         click.echo(f"It includes {path}.")
     click.echo("It holds all keys, tokens and Secrets of the cluster: keep it safe, elsewhere.")
-    click.echo("It holds no volumes: --enable backup saves those (docs/recovery.md).")
+    click.echo("It holds no volumes: --enable backup saves those (see 'wherry docs recovery').")
 
 
 def _warn(text: str) -> None:

@@ -29,7 +29,7 @@ def own_name(directory: Path, given: str, host_name: str, address: str, *, maste
     wanted = given or host_name
     if master:
         stored, likely = _of_master(directory, wanted, address)
-        remedy = "a master is renamed by replacing it (docs/masters.md)"
+        remedy = "a master is renamed by replacing it (see 'wherry docs masters')"
     else:
         stored = likely = _of_node(directory, wanted)
         remedy = f"for a new node run 'wherry join' with --name {wanted}"

@@ -72,7 +72,7 @@ def check_master_files(machine: Machine) -> None:
     if len(masters) == 1 and not has_store:
         log.warning(
             "%s holds no store, so the cluster starts empty; if it had objects, stop it and "
-            "restore them (docs/backup.md)",
+            "restore them (see 'wherry docs backup')",
             directory,
         )
 
@@ -92,7 +92,7 @@ def _other_address(machine: Machine) -> str:
     change = (
         "run 'wherry join' again with the new --address, and restart"
         if machine.is_worker
-        else "start it with the new --address (docs/machines.md)"
+        else "start it with the new --address (see 'wherry docs machines')"
     )
     return f"this machine does not have that address: give it back, or {change}"
 

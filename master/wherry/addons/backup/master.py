@@ -56,9 +56,7 @@ _PERIOD_S: Final = 10.0
 _PAUSE_S: Final = 0.2
 _MAX_LISTED: Final = 2000
 _NO_API: Final = (UnavailableError, ServiceUnavailableError, TimeoutStatusError)
-_NO_REPOSITORY: Final = (
-    "there is no backup location: run 'wherry recovery setup LOCATION FILE' (docs/recovery.md)"
-)
+_NO_REPOSITORY: Final = "there is no backup location: run 'wherry recovery setup LOCATION FILE' (see 'wherry docs recovery')"
 
 
 async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:

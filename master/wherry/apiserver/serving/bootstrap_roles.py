@@ -85,7 +85,7 @@ class BootstrapRoles:
                 tasks.create_task(self._ensure(desired))
         self.done.set()
         if self._cached(kinds.CLUSTER_ROLE_BINDING, "", UPGRADE_BINDING) is not None:
-            log.info("%s still grants cluster-admin: see docs/upgrades.md", UPGRADE_BINDING)
+            log.info("%s still grants cluster-admin: see 'wherry docs upgrades'", UPGRADE_BINDING)
 
     def _predates_rbac(self) -> bool:
         """Tell whether a controller manager has run in a cluster without default roles."""

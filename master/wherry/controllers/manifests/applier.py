@@ -192,7 +192,7 @@ class Manifests:
         if found.differs and found.present and since_s is not None and now_s - since_s >= _DIFFER_S:
             self._differ_since_s = None
             message = f"{found.cause}; nothing is pruned until they are the same; {found.remedy}"
-            message += "; for a master that is down see docs/shared-settings.md"
+            message += "; for a master that is down see 'wherry docs shared-settings'"
             log.warning("%s", message)
             self._events.event(self._masters.reference, "Warning", "ManifestsDiffer", message)
 

@@ -211,7 +211,7 @@ def _leads_nowhere(service: Service, reader: CachedReader) -> Answer:
 
 
 _NODE_PORT: Final = (
-    "see docs/load-balancer.md for pools and classes, or reach the Service by its node port on "
+    "see 'wherry docs load-balancer' for pools and classes, or reach the Service by its node port on "
     "any node's address: kubectl get service shows PORT:NODEPORT"
 )
 

@@ -122,11 +122,11 @@ def _notes(
     if others := [master.name for master in before.masters if master.name != saved.name]:
         notes.append(
             f"It is the only master. Keep {', '.join(others)} stopped, or they are a second "
-            "cluster; docs/backup.md says how they join again."
+            "cluster; 'wherry docs backup' says how they join again."
         )
     if host.address != saved.address:
         notes.append(
-            f"Nodes and copies of the kubeconfig still use {saved.address}: docs/backup.md says "
+            f"Nodes and copies of the kubeconfig still use {saved.address}: 'wherry docs backup' says "
             "how they follow."
         )
     if not saved.all_flags:

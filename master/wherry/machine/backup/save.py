@@ -153,7 +153,7 @@ def _stopped(directory: Path, warn: Warn) -> tuple[str, _Parts]:
     except CorruptError as error:
         raise ConfigError(
             f"cannot save the store: {error}; back up another master, or restore an earlier backup "
-            "(docs/backup.md)"
+            "(see 'wherry docs backup')"
         ) from error
     if len(read_masters(directory).masters) > 1:
         warn("this master is stopped: the backup lacks what the others have written since")

@@ -42,7 +42,7 @@ def why_no_way_back(installed: Installed, earlier: Path, newer: Release, data_di
     restore = shlex.join(["restore", str(snapshot_file(data_dir)), "--data-dir", str(data_dir)])
     return (
         f"Wherry {older} cannot read the store of {newer}. To go back, and lose all writes since "
-        "the upgrade, stop the other masters and run as root (see docs/upgrades.md):\n"
+        "the upgrade, stop the other masters and run as root (see 'wherry docs upgrades'):\n"
         f"  systemctl stop {paths.SERVICE}\n  {wherry} {restore}\n  {wherry} install --no-snapshot"
     )
 

@@ -82,7 +82,7 @@ def _join_node(directory: Path, node: Join, name: str, address: str) -> str:
     if any((directory / "store").glob("*.wal")):
         raise ConfigError(
             f"{directory} holds a master's store, which would no longer be started: choose another "
-            "--dir, or remove the master first and then its store directory (docs/masters.md)"
+            "--dir, or remove the master first and then its store directory (see 'wherry docs masters')"
         )
     host = _run(node.run(name or _host_name(), address), directory).host
     return f"{host.name} is a node now; start it: wherry up --data-dir {directory}"

@@ -21,7 +21,7 @@ from wherry.store.rpc.pin import pin_file, read_pin
 from wherry.store.rpc.probe import Found, NotFound, probe
 
 LOOK_S: Final = 7.0
-_JOIN_AGAIN: Final = "docs/masters.md#a-master-runs-another-cluster"
+_JOIN_AGAIN: Final = "'wherry docs masters#a-master-runs-another-cluster'"
 
 
 def judge(
@@ -41,7 +41,7 @@ def judge(
         command = f"wherry store member remove {member.id:x} --socket {shlex.quote(str(socket))}"
         remove = f", or remove it for good: '{command}'"
     keep = (
-        f"decide which cluster to keep ({_JOIN_AGAIN}); for this one, stop {master.name} and join "
+        f"decide which cluster to keep (see {_JOIN_AGAIN}); for this one, stop {master.name} and join "
         f"it again{remove}"
     )
     if answer is NotFound.OTHER_AUTHORITY:

@@ -194,8 +194,8 @@ class Member:
         if self._missing >= sure:
             raise ConfigError(
                 f"{self._host.name} was removed from the masters; to bring it back, move its store "
-                "directory aside and start it again; to keep it away, see 'Remove a master' in "
-                "docs/masters.md"
+                "directory aside and start it again; to keep it away, see "
+                "'wherry docs masters#remove-a-master'"
             )
 
     def _say(self, why: str) -> None:

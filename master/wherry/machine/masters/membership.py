@@ -148,7 +148,7 @@ def why_unhealthy(members: Sequence[MemberInfo], answering: Collection[str], hos
     if up <= len(voters) // 2:
         return (
             f"the masters have no majority: {up} of {len(voters)} answer, not {_names(silent)}; start what is "
-            "down, or see 'The majority is lost for good' in docs/store.md"
+            "down, or see 'wherry docs store#the-majority-is-lost-for-good'"
         )
     others = [m for m in silent if m.name != host.name]
     if not any(m.name == host.name or _host(m.peer) == host.address for m in members):

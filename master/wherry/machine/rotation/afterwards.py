@@ -41,7 +41,7 @@ def afterwards(
                 f"wherry kubeconfig merge {data_dir}",
                 "Give other users the new pki/ca.crt, and new certificates.",
                 "Restart pods that read ca.crt only once, unless they started after the step trust.",
-                "After a leak, go on with 'After a leak' in docs/rotation.md.",
+                "After a leak, go on with 'wherry docs rotation#after-a-leak'.",
             ]
             if behind:
                 tasks.append(

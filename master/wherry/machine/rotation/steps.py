@@ -208,7 +208,9 @@ def next_for_masters(
 
 
 def _is_down(master: str) -> str:
-    return f"master {master} is down or not ready; start it, or remove it (docs/masters.md)"
+    return (
+        f"master {master} is down or not ready; start it, or remove it (see 'wherry docs masters')"
+    )
 
 
 def _is_silent(master: str) -> str:

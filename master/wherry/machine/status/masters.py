@@ -97,7 +97,7 @@ def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
         )
         text = (
             f"{one.name} ({one.address}) runs another cluster: {differs}; decide which cluster to keep "
-            f"(docs/masters.md#a-master-runs-another-cluster); for this one, stop {one.name} and "
+            f"(see 'wherry docs masters#a-master-runs-another-cluster'); for this one, stop {one.name} and "
             "join it again"
         )
         if one.member_id and majority:
@@ -128,8 +128,8 @@ def _voters(
     if len(voting) <= len(voters) // 2:
         helps = f"{ask}, or check the network" if silent else "see the other lines"
         text = (
-            f"no majority: {count}: {helps}; if they are lost for good, see 'The majority is lost "
-            "for good' in docs/store.md"
+            f"no majority: {count}: {helps}; if they are lost for good, see "
+            "'wherry docs store#the-majority-is-lost-for-good'"
         )
         yield Row("members", Level.CRITICAL, text)
     elif silent:

@@ -41,7 +41,7 @@ def data_lost(finding: str) -> CorruptError:
     """Return the error for a directory that lost data, with the finding and the remedy."""
     return CorruptError(
         f"{finding}; this member's disk lost data. The only master: restore a backup "
-        "(wherry restore FILE) or a snapshot (wherry store snapshot restore), see docs/backup.md. "
+        "(wherry restore FILE) or a snapshot (wherry store snapshot restore), see 'wherry docs backup'. "
         "A member of several: while a majority of the others is up, move its data directory "
         "(store/) aside, and it will rejoin and be given everything by the others"
     )

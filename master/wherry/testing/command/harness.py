@@ -45,7 +45,7 @@ class Setup:
     ] = ()
     nodes: Annotated[int, click.IntRange(0, 1000), "Hollow nodes.", Flag(show_default=True)] = 3
     hollow_rules: Annotated[
-        Path | None, FILE, "Rules that say how pods behave (docs/hollow-nodes.md)."
+        Path | None, FILE, "Rules that say how pods behave (see 'wherry docs hollow-nodes')."
     ] = None
     date: Annotated[
         str | None, "The cluster's date at its start, such as 2030-01-31T23:59:00Z. Default: now."
