@@ -41,6 +41,7 @@ from wherry.machine.plan import (
 )
 from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
 from wherry.machine.up.api_address import parse_api_address
+from wherry.machine.up.preload import preload
 from wherry.machine.up.prepare import discard_directory, own_host
 from wherry.machine.up.real_node import refuse_default_runtime
 from wherry.machine.up.supervise import supervise
@@ -276,6 +277,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     # The supervisor bounds the time itself; what is left is for our own tasks.
     process = replace(process, drain_s=STOP_ALL_S + 10)
     in_kubeconfig = _in_kubeconfig(flags.kubeconfig_context, machine.directory)
+    preload(machine)
     spares = fork_spares(len(plan(machine)))  # before the lock, whose file they must not hold
     try:
         with locked(machine.directory, "wherry up") as lock:

@@ -7,9 +7,9 @@ from random import Random
 
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import ENDPOINTS
+from wherry.api.objects import ObjectMeta, View
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.informer import Informer
-from wherry.controllers.views import Endpoints
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.renewal import Renewal
 from wherry.machine.disk import LatestWrite
@@ -24,6 +24,21 @@ from wherry.machine.plan import (
 from wherry.pki.certificates import has_key, hosts
 from wherry.pki.node import LOCAL_NAMES, node_pairs
 from wherry.process.run import Runtime
+
+
+class _Address(View, frozen=True):
+    ip: str = ""
+
+
+class _Subset(View, frozen=True):
+    addresses: tuple[_Address, ...] = ()
+
+
+class Endpoints(View, frozen=True):
+    """The addresses of an Endpoints object; the controllers' view would import every kind."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    subsets: tuple[_Subset, ...] = ()
 
 
 def settle_certificates(machine: Machine) -> None:

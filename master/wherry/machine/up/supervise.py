@@ -26,7 +26,6 @@ from wherry.machine.plan import (
 from wherry.machine.problems import Problems
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.node import NodeRotation
-from wherry.machine.shared.keeper import Keeper
 from wherry.machine.up.api_address import ApiAddress
 from wherry.machine.up.node import connect_as_node, keep_node, why_not_certified
 from wherry.machine.up.prepare import prepare, remember_masters
@@ -75,7 +74,11 @@ async def supervise(
     peers = Peers(machine, _tls(machine, identity), runtime.clock)
     floating = ApiAddress(machine, runtime.clock) if machine.api_address else None
     rotation = _rotation(machine, supervisor, runtime)
-    shared = Keeper(machine, lambda: supervisor.states()["apiserver"]) if stores else None
+    shared = None
+    if stores:
+        from wherry.machine.shared.keeper import Keeper  # late: it imports every kind, 6 MB
+
+        shared = Keeper(machine, lambda: supervisor.states()["apiserver"])
     ports = {each.name: each.health_port for each in planned}
     roles, host = sorted(machine.roles), machine.host
     holder = Holder("wherry up", os.getpid(), host.name, host.address, roles, ports)
