@@ -332,7 +332,11 @@ def test_files_of_volumes(source: dict[str, Any], files: list[VolumeFile] | None
         ({"secret": {"secretName": "x"}}, 'secret "x" not found'),
         (
             {"configMap": {"name": "m", "items": [{"key": "zz", "path": "p"}]}},
-            "references non-existent config key: zz",
+            "configmap references non-existent config key: zz",
+        ),
+        (
+            {"secret": {"secretName": "s", "items": [{"key": "zz", "path": "p"}]}},
+            "references non-existent secret key: zz",
         ),
         (
             {"configMap": {"name": "m", "items": [{"key": "a", "path": "../p"}]}},

@@ -1,15 +1,19 @@
 """Statuses and Events in which `scripts/compare pods` once found the agent unlike the kubelet."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
+from support import virtual_loop
 from support.agent.hollow_bench import Bench, container, play
 from support.objects.agent import phase
 from support.virtual_loop import until
 from wherry.agent.probe.results import ProbeResult
+from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.agent.runtime.interface import RuntimeRefusedError
 from wherry.api.kinds import EVENT, POD
+from wherry.wire.cri import runtime_pb2 as pb
 
 PROBE = {"exec": {"command": ["probe"]}, "periodSeconds": 1}
 NEVER_PULLED = {"name": "c", "image": "missing:1", "imagePullPolicy": "Never"}
@@ -152,3 +156,12 @@ def test_a_deleted_pod_no_longer_waits_for_its_image(first, field, reason) -> No
         assert state["reason"] == reason
 
     play(scenario)
+
+
+def test_a_busy_runtime_has_a_minute_to_begin_an_exec_probe() -> None:
+    async def slow(_request, timeout: float):
+        await asyncio.wait_for(asyncio.sleep(60), timeout)
+        return pb.ExecSyncResponse(exit_code=0)
+
+    client = SimpleNamespace(_runtime=SimpleNamespace(ExecSync=slow))
+    assert virtual_loop.run(CriRuntime.exec_sync(client, "id", ["true"], 1)).exit_code == 0

@@ -7,6 +7,7 @@ import base64
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
+from typing import Final
 
 from wherry.agent.spec.environment import NodeFacts, References, field_value, resource_value
 from wherry.agent.spec.views import Container, Pod
@@ -19,6 +20,9 @@ from wherry.agent.spec.volume_views import (
     Volume,
 )
 from wherry.api.errors import WherryError
+
+_NO_CONFIG_KEY: Final = "configmap references non-existent config key"
+_NO_SECRET_KEY: Final = "references non-existent secret key"  # noqa: S105
 
 
 class MountError(WherryError):
@@ -126,11 +130,13 @@ def render_volume(volume: Volume, pod: Pod, sources: Sources) -> list[VolumeFile
     if volume.config_map is not None:
         of = volume.config_map
         data = _config_map(of.name, sources.references, optional=of.optional)
-        return _files(data, of.items, of.default_mode, optional=of.optional)
+        return _files(data, of.items, of.default_mode, _NO_CONFIG_KEY, optional=of.optional)
     if volume.secret is not None:
         secret = volume.secret
         data = _secret(secret.secret_name, sources.references, optional=secret.optional)
-        return _files(data, secret.items, secret.default_mode, optional=secret.optional)
+        return _files(
+            data, secret.items, secret.default_mode, _NO_SECRET_KEY, optional=secret.optional
+        )
     if volume.downward_api is not None:
         down = volume.downward_api
         return _downward(down, down.default_mode, pod, sources)
@@ -148,11 +154,11 @@ def _projected(source: Projection, mode: int, pod: Pod, sources: Sources) -> lis
     if source.config_map is not None:
         of = source.config_map
         data = _config_map(of.name, sources.references, optional=of.optional)
-        return _files(data, of.items, mode, optional=of.optional)
+        return _files(data, of.items, mode, _NO_CONFIG_KEY, optional=of.optional)
     if source.secret is not None:
         secret = source.secret
         data = _secret(secret.name, sources.references, optional=secret.optional)
-        return _files(data, secret.items, mode, optional=secret.optional)
+        return _files(data, secret.items, mode, _NO_SECRET_KEY, optional=secret.optional)
     if source.downward_api is not None:
         return _downward(source.downward_api, mode, pod, sources)
     if source.service_account_token is not None:
@@ -213,7 +219,7 @@ def _secret(name: str, references: References, *, optional: bool) -> dict[str, b
 
 
 def _files(
-    data: Mapping[str, bytes], items: Iterable[KeyToPath], mode: int, *, optional: bool
+    data: Mapping[str, bytes], items: Iterable[KeyToPath], mode: int, no_key: str, *, optional: bool
 ) -> list[VolumeFile]:
     chosen = list(items)
     if not chosen:
@@ -224,7 +230,7 @@ def _files(
             own = mode if item.mode is None else item.mode
             files.append(VolumeFile(_safe(item.path), data[item.key], own))
         elif not optional:
-            raise MountError(f"references non-existent config key: {item.key}")
+            raise MountError(f"{no_key}: {item.key}")
     return files
 
 

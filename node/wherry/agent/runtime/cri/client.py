@@ -240,7 +240,8 @@ class CriRuntime:
         request = pb.ExecSyncRequest(
             container_id=container_id, cmd=command, timeout=max(int(timeout_s), 1)
         )
-        reply = await reply_of(self._runtime.ExecSync(request, timeout=timeout_s + QUICK_TIMEOUT_S))
+        # containerd's timeout begins once the command runs, which takes long on a busy node.
+        reply = await reply_of(self._runtime.ExecSync(request, timeout=timeout_s + CALL_TIMEOUT_S))
         return ExecResult(reply.exit_code, reply.stdout, reply.stderr)
 
     async def exec_url(
