@@ -124,7 +124,13 @@ class Nodes:
 
 
 def _has_begun(pod: Any, events: list[Any]) -> bool:
-    return bool(events) and "startTime" in pod["status"]
+    """Tell whether a pod is more than slow: it has run, or has a reason to be Pending."""
+    inits = pod["status"].get("initContainerStatuses", ())
+    return (
+        pod["status"]["phase"] != "Pending"
+        or any(event["type"] == "Warning" for event in events)
+        or any("running" in each["state"] and each["name"].startswith("init") for each in inits)
+    )
 
 
 def _has_ended(pod: Any, _events: list[Any]) -> bool:
@@ -154,6 +160,8 @@ async def compare(layout: Layout, options: argparse.Namespace) -> int:
                 title = f"\npod {number}" + ("" if lasting else ", in its first run only")
                 print(f"{title}: {json.dumps(spec)}", *new, sep="\n    ", flush=True)
 
+    if main_task := asyncio.current_task():
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, main_task.cancel)
     async with RestApi(load(layout.kubeconfig)) as api, asyncio.TaskGroup() as tasks:
         nodes = Nodes(api, known)
         watches = [tasks.create_task(each.run()) for each in (nodes.pods, nodes.events)]
@@ -189,7 +197,9 @@ def main() -> int:
     parser.add_argument("--pods", type=int, default=30, help="how many; default 30")
     parser.add_argument("--seed", type=int, default=0, help="the same seed gives the same pods")
     parser.add_argument("--start", type=int, default=0, help="the number of the first pod")
-    parser.add_argument("--at-once", type=int, choices=range(1, 101), default=30, metavar="N")
+    parser.add_argument(
+        "--at-once", type=int, choices=range(1, 101), default=20, metavar="N", help="default 20"
+    )
     parser.add_argument("--once", dest="again", action="store_false", help="no second runs")
     parser.add_argument("--lab", help="a lab that is up, with --kubelet node-2; default: a new one")
     options = parser.parse_args()
@@ -200,6 +210,9 @@ def main() -> int:
     except LabError as error:
         explain(error, consoles()[1], "compare")
         return 2
+    except (asyncio.CancelledError, KeyboardInterrupt):
+        print("interrupted", file=sys.stderr)
+        return 130
 
 
 if __name__ == "__main__":
