@@ -8,6 +8,8 @@ from threading import Thread
 import pytest
 
 from support.pki.renewed_files import renew
+from wherry.api.errors import ConfigError
+from wherry.apiserver.serving.server import AgentTls
 from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, identity, issue
 from wherry.pki.subject import KeyPair, Subject
@@ -58,3 +60,20 @@ def test_renewed_files_are_used(tmp_path: Path, caplog: pytest.LogCaptureFixture
     files.cert.unlink()
     reload.check()
     assert shown_by(context) == "second"
+
+
+def test_the_context_for_agents_is_replaced_only_by_files_that_fit(tmp_path: Path) -> None:
+    files = TlsFiles(tmp_path / "c.crt", tmp_path / "c.key", tmp_path / "ca.crt")
+    context_for_agents = AgentTls(files)
+    with pytest.raises(ConfigError):
+        context_for_agents()
+    first, second = pair("first"), pair("second")
+    files.ca.write_bytes(CA.certificate)
+    files.cert.write_bytes(first.certificate)
+    files.key.write_bytes(first.key)
+    old = context_for_agents()
+    assert context_for_agents() is old
+    renew(files.key, second.key)
+    assert context_for_agents() is old
+    renew(files.cert, second.certificate)
+    assert context_for_agents() is not old
