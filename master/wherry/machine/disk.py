@@ -4,16 +4,15 @@ import asyncio
 import errno
 import logging
 import os
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, TypeVar
 
 from wherry.api.errors import ConfigError
+from wherry.system.write_probe import WriteProbe
 
 log = logging.getLogger(__name__)
 RETRY_S: Final = 2.0
-_PROBE_BYTES: Final = 64 << 10
 _REMEDIES: Final = {
     errno.ENOSPC: "free space on its disk ('df -h' and 'df -i' show it)",
     errno.EDQUOT: "raise the disk quota of its owner, or free space",
@@ -27,13 +26,12 @@ def is_accident(message: str) -> bool:
     return any(os.strerror(number) in message for number in _REMEDIES)
 
 
-def why_unwritable(directory: Path) -> str | None:
-    """Return why a directory cannot be written, None if it can; the test leaves no file."""
+def why_unwritable(probe: WriteProbe) -> str | None:
+    """Return why the probe's directory cannot be written, None if it can."""
     try:
-        with tempfile.TemporaryFile(dir=directory) as probe:
-            probe.write(bytes(_PROBE_BYTES))
+        probe.check()
     except OSError as error:
-        return _explain(directory, error)
+        return _explain(probe.directory, error)
     return None
 
 

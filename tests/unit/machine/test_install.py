@@ -284,7 +284,7 @@ def test_a_removal_takes_what_was_made_and_data_only_with_purge() -> None:
     names = frozenset({"store", "agent", "photos"})
     now = replace(was, files={**was.files, paths.MODULES: "edited"}, data=names)
     plain, purge = (plan_removal(now.record, now, purge=each) for each in (False, True))
-    program = {paths.UNIT, paths.RUNTIME_UNIT, paths.COMMAND, paths.LIB}
+    program = {paths.UNIT, paths.RUNTIME_UNIT, paths.QUIET_MOUNTS, paths.COMMAND, paths.LIB}
     assert paths_of(plain, do.Remove) == {*program, paths.RUN, paths.CNI_FILE, paths.CNI_ADDRESSES}
     assert do.Note("volumes stay in /var/lib/wherry/agent/storage") in plain
     assert paths_of(purge, do.Remove) - paths_of(plain, do.Remove) == {

@@ -25,6 +25,8 @@ UNIT: Final = Path(f"/etc/systemd/system/{SERVICE}.service")
 RUNTIME_UNIT: Final = UNIT.with_stem(RUNTIME_SERVICE)
 BACKUP_UNIT: Final = UNIT.with_stem("wherry-backup")
 BACKUP_TIMER: Final = BACKUP_UNIT.with_suffix(".timer")
+QUIET_MOUNTS: Final = UNIT.with_name(r"run-wherry\x2dcontainerd-.mount.d") / "quiet.conf"
+"""A drop-in for all mounts below `RUN`."""
 MODULES: Final = Path("/etc/modules-load.d/wherry.conf")
 OLD_SYSCTL: Final = Path("/etc/sysctl.d/90-wherry.conf")
 """Written by the provisioning scripts of earlier releases."""
@@ -48,14 +50,14 @@ POD_TREES: Final = (KUBELET, Path("/var/log/pods"), Path("/var/log/containers"))
 """The agent fills these as a kubelet does."""
 DIRECTORIES: Final = (
     *POD_TREES,
-    *(ETC, COMMAND.parent, MODULES.parent),
+    *(ETC, COMMAND.parent, MODULES.parent, QUIET_MOUNTS.parent),
     *(CNI_BIN, CNI_BIN.parent, CNI_CONF, CNI_CONF.parent),
     *map(Path, ("/var/lib/cni/networks", "/var/lib/cni/results", "/var/lib/cni")),
     *map(Path, ("/run/containerd/s", "/run/containerd", "/run/cni")),
 )
 """Directories that other programs may have too, inner ones first."""
 FILES: Final = (
-    *(SETTINGS, CONTAINERD_CONFIG, MIRROR, LAUNCHER, COMMAND),
+    *(SETTINGS, CONTAINERD_CONFIG, MIRROR, LAUNCHER, COMMAND, QUIET_MOUNTS),
     *(UNIT, RUNTIME_UNIT, BACKUP_UNIT, BACKUP_TIMER, MODULES, OLD_SYSCTL, LOGIND_DROP_IN),
 )
 

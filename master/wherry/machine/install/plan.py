@@ -188,6 +188,7 @@ def _files(wanted: Wanted, facts: Facts) -> Iterator[tuple[Path, str, int]]:
         yield paths.CONTAINERD_CONFIG, drop_ins.merge(config, facts.drop_ins), 0o600
     if systemd and wanted.own_runtime:
         yield paths.RUNTIME_UNIT, texts.runtime_unit(_containerd(facts), data), 0o644
+        yield paths.QUIET_MOUNTS, texts.quiet_mounts(), 0o644
     if systemd and wanted.node:
         yield paths.MODULES, texts.modules(), 0o644
     if systemd:

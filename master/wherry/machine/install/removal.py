@@ -55,7 +55,11 @@ def plan_removal(record: Record, installed: Installed, *, purge: bool) -> list[S
     if record.wrote(paths.COMMAND, installed.files.get(paths.COMMAND, "")):
         steps.append(Remove(paths.COMMAND))
     steps += [Remove(paths.LIB), *([Remove(paths.RECORD)] if purge else [])]
-    made = {*map(Path, record.directories), paths.DATA if purge else None}
+    made = {
+        *map(Path, record.directories),
+        paths.DATA if purge else None,
+        paths.QUIET_MOUNTS.parent,
+    }
     empty = [path for path in (Path(record.data_dir), *paths.DIRECTORIES) if path in made]
     return [*steps, RemoveEmpty(tuple(empty)), *_what_stays(record, installed, purge=purge)]
 

@@ -74,6 +74,8 @@ ExecStart={" ".join(runtime_command(containerd))}
 Restart=always
 RestartSec=2
 TimeoutStartSec=600
+# Each exec probe makes a temporary file, which would go to /tmp and wear the disk.
+Environment=XDG_RUNTIME_DIR={paths.RUN}
 # Containers and their shims outlive containerd.
 KillMode=process
 Delegate=yes
@@ -85,6 +87,11 @@ OOMScoreAdjust=-999
 [Install]
 WantedBy=multi-user.target
 """
+
+
+def quiet_mounts() -> str:
+    """Return the drop-in that spares the journal a line for each exec probe: runc 1.1 mounts itself."""
+    return f"{HEAD}[Mount]\nLogLevelMax=notice\n"
 
 
 def containerd_config(data_dir: Path, *, systemd_cgroup: bool, restrict_oom: bool) -> str:

@@ -38,6 +38,7 @@ from wherry.store.raft.divergence import SET_ASIDE
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 from wherry.store.rpc.pin import ClusterPin, pin_file
+from wherry.system.write_probe import WriteProbe
 
 
 async def supervise(
@@ -82,12 +83,13 @@ async def supervise(
     ports = {each.name: each.health_port for each in planned}
     roles, host = sorted(machine.roles), machine.host
     holder = Holder("wherry up", os.getpid(), host.name, host.address, roles, ports)
+    disk = WriteProbe(machine.directory, period=12)  # once a minute
 
     def own_problems() -> dict[str, str]:
         lists.retry()
         clock = why_not_valid(machine, runtime.clock.now(), issues=cluster is not None)
         found = {
-            "disk": why_unwritable(machine.directory),
+            "disk": why_unwritable(disk),
             "clock": clock,
             "masters": None if clock else peers.problem,
             "address": preflight.why_no_address(machine) or why_not_certified(machine),

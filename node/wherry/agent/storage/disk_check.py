@@ -7,8 +7,6 @@ error has plenty of that, so the agent writes a small temporary file.
 import asyncio
 import errno
 import logging
-import os
-import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -16,11 +14,11 @@ from typing import Final
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import VolumeThreads
 from wherry.process.trouble import Trouble
+from wherry.system.write_probe import WriteProbe
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 10.0
 BLOCKED_S: Final = 60.0
-_BLOCK: Final = bytes(4096)
 _REMEDIES: Final = {
     errno.ENOSPC: "free space or inodes on its file system",
     errno.EDQUOT: "free space there, or raise the disk quota",
@@ -32,7 +30,7 @@ class DiskCheck:
     """Writes a temporary file in each directory periodically, and reports a failure as a problem."""
 
     def __init__(self, directories: Sequence[Path]) -> None:
-        self._directories = directories
+        self._probes = {path: WriteProbe(path, period=6) for path in directories}
         self._threads = VolumeThreads(BLOCKED_S)
         self._trouble = Trouble(log, "the agent's directories can be written again")
 
@@ -50,9 +48,9 @@ class DiskCheck:
             await asyncio.sleep(PERIOD_S)
 
     async def _check(self) -> str:
-        for directory in self._directories:
+        for directory, probe in self._probes.items():
             try:
-                await self._threads.call(directory, _write_in, directory)
+                await self._threads.call(directory, _write_in, probe)
             except MountError as error:
                 return str(error)
             except OSError as error:
@@ -61,7 +59,6 @@ class DiskCheck:
         return ""
 
 
-def _write_in(directory: Path) -> None:
-    directory.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
-        os.write(file.fileno(), _BLOCK)
+def _write_in(probe: WriteProbe) -> None:
+    probe.directory.mkdir(parents=True, exist_ok=True)
+    probe.check()
