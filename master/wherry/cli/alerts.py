@@ -13,7 +13,8 @@ from wherry.addons.alerts import notifier, secrets
 from wherry.addons.alerts.settings import NAMESPACE, SECRET, TEST_ANNOTATION
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, NotFoundError
-from wherry.client.kubeconfig import ClientConfig, load
+from wherry.cli.access import load
+from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.explain.answer import plain
 

@@ -34,9 +34,9 @@ from wherry.api.objects.cluster_link import (
     LinkSpec,
 )
 from wherry.api.times import format_time
+from wherry.cli.access import load
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
-from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.machine.plan import at
 

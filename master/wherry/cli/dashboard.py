@@ -17,7 +17,7 @@ from typing import Final
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.client.kubeconfig import load
+from wherry.cli.access import load
 
 DEFAULT_PORT: Final = 6480
 

@@ -15,8 +15,8 @@ from wherry.api.discovery import AGGREGATED, PATHS, find_kind, parse_served
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.history import Change, Gap, Span, parse_moment
 from wherry.api.kinds import Kind
+from wherry.cli.access import load
 from wherry.client import history
-from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.explain.ask import parse_object
 from wherry.explain.changes import diff, format_moment, gap_line, headline, is_routine, summary

@@ -7,7 +7,7 @@ from typing import Final
 import click
 
 from wherry.api.errors import UnavailableError
-from wherry.client.kubeconfig import load as load_kubeconfig
+from wherry.cli.access import load as load_kubeconfig
 from wherry.machine.image_archive import image_names, send_to_nodes, uncompressed
 
 _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)

@@ -99,6 +99,9 @@ from wherry.system.text import read_text
     "--snapshot/--no-snapshot", default=True, help="Save the store and its keys before an upgrade."
 )
 @click.option(
+    "--trial/--no-trial", default=True, help="On a node, end by running a pod and resolving a name."
+)
+@click.option(
     "--rollback",
     is_flag=True,
     help="Go back to the version before the last upgrade; the cluster's objects stay as they are.",
@@ -118,6 +121,7 @@ def command(
     ignore_check: tuple[str, ...],
     timeout_s: float,
     snapshot: bool,
+    trial: bool,
     rollback: bool,
     dry_run: bool,
     up_flags: tuple[str, ...],
@@ -144,6 +148,7 @@ def command(
         wanted = up_settings.wanted(given, joining=joining)
         wanted = replace(wanted, mirror=registry_mirror, firewall=firewall, snapshot=snapshot)
         wanted = replace(wanted, daily_backup=daily_backup)
+        wanted = wanted if trial else replace(wanted, trial=None)
         return wanted, observe(wanted, clock.now())
 
     with as_root("install"):
@@ -223,10 +228,8 @@ def _recovery(file: Path | None, server: str | None, *, has_flags: bool) -> Reco
 
 
 def _for_recovery(given: Settings) -> Settings:
-    """The saved master may have run no pods, and its flag may now name a copy of `certs.d`."""
-    certs = f"registry-config-path={paths.CERTS}"
-    arguments = [certs, *settings.as_list(given.get("kubelet-arg"))]
-    return {**given, "role": ["master", "node"], "kubelet-arg": arguments}
+    """The saved master may have run no pods."""
+    return {**given, "role": ["master", "node"]}
 
 
 def _token(server: str | None, token: str | None, file: Path | None) -> str:

@@ -4,7 +4,10 @@ from pathlib import Path
 
 import click
 
+from wherry.machine.advice import for_machine
 from wherry.machine.certificates.obtain import TIMEOUT_S
+from wherry.machine.directory import installed_directory
+from wherry.machine.install import paths
 from wherry.machine.join.run import join, set_proxy_mode
 
 
@@ -21,8 +24,8 @@ from wherry.machine.join.run import join, set_proxy_mode
     "--data-dir",
     "directory",
     type=click.Path(file_okay=False, path_type=Path),
-    default=Path("/var/lib/wherry"),
-    help="Where to write; the --data-dir of 'wherry up'.",
+    help="Where to write; the --data-dir of 'wherry up'.  [default: the installation's, or "
+    "/var/lib/wherry]",
 )
 @click.option(
     "--role",
@@ -55,7 +58,7 @@ from wherry.machine.join.run import join, set_proxy_mode
 def command(
     token: str,
     server: str,
-    directory: Path,
+    directory: Path | None,
     roles: tuple[str, ...],
     name: str,
     address: str,
@@ -66,9 +69,11 @@ def command(
 
     A node's TOKEN is in a master's join.token, or made by 'wherry token create'.
     """
-    click.echo(
-        join(directory, token, server, roles=roles, name=name, address=address, timeout_s=timeout_s)
+    directory = directory or installed_directory() or paths.DATA
+    report = join(
+        directory, token, server, roles=roles, name=name, address=address, timeout_s=timeout_s
     )
+    click.echo(for_machine(report, directory))
     if proxy_mode:
         set_proxy_mode(directory, proxy_mode)
         click.echo(f"'wherry up' will use --proxy-mode {proxy_mode}")

@@ -26,8 +26,9 @@ from wherry.api.log_search import (
     format_nano_time,
 )
 from wherry.api.times import parse_time
+from wherry.cli.access import load
 from wherry.client.clock import SystemClock
-from wherry.client.kubeconfig import ClientConfig, load
+from wherry.client.kubeconfig import ClientConfig
 from wherry.client.log_search import search
 from wherry.client.rest import RestApi
 from wherry.explain.rest_reader import RestReader

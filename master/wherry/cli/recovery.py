@@ -12,9 +12,8 @@ from wherry.addons.backup.catalogue import runs
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.client.kubeconfig import load, user_files
+from wherry.cli.access import load
 from wherry.client.rest import RestApi
-from wherry.machine.directory import default_directory
 from wherry.machine.recovery.file import Recovery, parse_location, shown
 from wherry.machine.recovery.master import newest_archive, snapshots
 from wherry.machine.recovery.setup import setup as set_up
@@ -77,9 +76,6 @@ def setup(
     if location.startswith("s3:"):
         access |= {name: value for name in _S3_VARIABLES if (value := os.environ.get(name))}
     given = {k.replace("_", "-"): str(v) for k, v in schedule.items() if v not in (None, "")}
-    own = default_directory() / "admin.kubeconfig"
-    if not any(map(os.path.exists, user_files(os.environ, Path.home()))) and os.path.exists(own):  # noqa: PTH110  # never raises
-        kubeconfig = kubeconfig or own
 
     async def run() -> None:
         async with RestApi(load(kubeconfig, context)) as api:

@@ -8,7 +8,9 @@ import click
 
 from wherry.api.times import format_time
 from wherry.machine.backup.restore import restore
-from wherry.machine.directory import default_directory
+from wherry.machine.directory import default_directory, installed_directory
+from wherry.machine.install import paths
+from wherry.machine.last_start import known_start
 from wherry.process.flags import DIRECTORY, FILE, with_flags
 from wherry.store.tools.old_cluster import FORCE_HELP
 
@@ -47,4 +49,10 @@ def command(flags: Flags) -> None:
         click.echo(note)
     if done.kept:
         click.echo(f"What it replaces is kept in {' and '.join(map(str, done.kept))}.")
-    click.echo(f"Start it with the saved flags: wherry up --data-dir {directory}")
+    start = f"wherry up --data-dir {directory}"
+    was_installed = known_start(directory).flags.get("runtime-endpoint") == paths.OWN_ENDPOINT
+    if was_installed and directory != (installed_directory() or paths.DATA):
+        start = f"sudo wherry install --data-dir {directory}"
+    elif was_installed or directory == installed_directory():
+        start = "sudo wherry install"
+    click.echo(f"Start it with the saved flags: {start}")

@@ -13,6 +13,7 @@ import click
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
+from wherry.machine.advice import for_machine
 from wherry.machine.directory import default_directory
 from wherry.machine.rotation.run import Options, Rotation, opened
 from wherry.machine.rotation.steps import Credential, Step
@@ -127,13 +128,16 @@ def _run(flags: Flags, work: Callable[[Rotation], Awaitable[None]]) -> None:
     directory = (flags.data_dir or default_directory()).absolute()
     logging.disable(logging.WARNING)  # the clients warn of each restart that the rotation makes
 
+    def say(text: str) -> None:
+        click.echo(for_machine(text, directory))
+
     async def main() -> None:
-        async with opened(
-            directory, click.echo, clock=SystemClock(), rng=SystemRandom()
-        ) as rotation:
+        async with opened(directory, say, clock=SystemClock(), rng=SystemRandom()) as rotation:
             await work(rotation)
 
     try:
         asyncio.run(main())
+    except ConfigError as error:
+        raise ConfigError(for_machine(str(error), directory)) from error
     except KeyboardInterrupt:
         raise ConfigError("interrupted; the same command continues the rotation") from None

@@ -16,8 +16,8 @@ import click
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.api.yaml_text import encode_all
+from wherry.cli.access import load
 from wherry.client.clock import SystemClock
-from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.stack import parser
 from wherry.stack.convert import convert

@@ -3,14 +3,16 @@
 import asyncio
 import json
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Literal
 
 import click
 
+from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
-from wherry.machine.directory import default_directory
+from wherry.machine.advice import for_machine
+from wherry.machine.directory import default_directory, own_directory
 from wherry.machine.status.gather import gather
 from wherry.machine.status.report import (
     as_json,
@@ -44,10 +46,12 @@ def command(flags: Flags) -> None:
     Exit code 0: all is well; 1: something needs attention; 2: something fails, or nothing runs;
     3: the data directory cannot be examined.
     """
-    directory = (flags.data_dir or default_directory()).absolute()
-    facts = None
+    directory, facts = (flags.data_dir or own_directory()).absolute(), None
     try:
+        directory = (flags.data_dir or default_directory()).absolute()
         facts = asyncio.run(gather(directory, SystemClock().now()))
+    except ConfigError as error:
+        rows, text = [Row("directory", Level.UNKNOWN, str(error))], f"UNKNOWN: {error}"
     except OSError as error:
         why = (
             f"cannot read {error.filename}: {error.strerror}; run this as the user of 'wherry up', "
@@ -55,7 +59,7 @@ def command(flags: Flags) -> None:
         )
         rows, text = [Row("directory", Level.UNKNOWN, why)], f"UNKNOWN: {why}"
     else:
-        rows = judge(facts)
+        rows = [replace(row, text=for_machine(row.text, directory)) for row in judge(facts)]
         text = format_report(str(directory), rows)
     if flags.output == "json":
         text = json.dumps(as_json(str(directory), rows, facts), indent=2)

@@ -7,6 +7,8 @@ import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
+from wherry.machine.directory import installed_directory
+from wherry.machine.install import paths
 from wherry.machine.join.new_token import create_token
 
 TTL: Final = {"node": "24h", "master": "2h"}
@@ -29,11 +31,10 @@ def command() -> None:
 @click.option(
     "--data-dir",
     type=click.Path(file_okay=False, path_type=Path),
-    default=Path("/var/lib/wherry"),
-    help="That of 'wherry up' on this master.",
+    help="That of 'wherry up' on this master.  [default: the installation's, or /var/lib/wherry]",
 )
 @click.option("--print-join-command", is_flag=True, help="Print all that the machine has to run.")
-def create(role: str, ttl: str, data_dir: Path, *, print_join_command: bool) -> None:
+def create(role: str, ttl: str, data_dir: Path | None, *, print_join_command: bool) -> None:
     """Print a new token; run it on a master, as whom 'wherry up' runs there."""
     try:
         ttl_s = parse_duration(ttl or TTL[role])
@@ -41,7 +42,7 @@ def create(role: str, ttl: str, data_dir: Path, *, print_join_command: bool) -> 
         raise ConfigError(f"--ttl: {error}") from error
     if ttl_s <= 0:
         raise ConfigError(f"--ttl {ttl}: a token without an end cannot be made here")
-    token, address = create_token(data_dir, role, ttl_s)
+    token, address = create_token(data_dir or installed_directory() or paths.DATA, role, ttl_s)
     as_master = " --role master" if role == "master" else ""
     join = f"wherry join {token.text}{as_master} --server {address.url}"
     click.echo(join if print_join_command else token.text)

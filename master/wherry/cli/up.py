@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import click
 from click.core import ParameterSource
@@ -26,8 +26,9 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.history.flags import HistoryFlags
 from wherry.client.kubeconfig import user_files
 from wherry.machine import addons, preflight
-from wherry.machine.directory import default_directory
+from wherry.machine.directory import own_directory
 from wherry.machine.init import SAN_HELP, parse_host, parse_sans
+from wherry.machine.install.settings import combine, overridden
 from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
 from wherry.machine.last_exit import record_exit
 from wherry.machine.lock import locked
@@ -40,10 +41,11 @@ from wherry.machine.plan import (
     ports_from,
 )
 from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
+from wherry.machine.up.address import AUTO, choose_address
 from wherry.machine.up.api_address import parse_api_address
 from wherry.machine.up.preload import preload
 from wherry.machine.up.prepare import discard_directory, own_host
-from wherry.machine.up.real_node import refuse_default_runtime
+from wherry.machine.up.real_node import refuse_default_runtime, refuse_installed
 from wherry.machine.up.supervise import supervise
 from wherry.process.command import process_command, read_flags
 from wherry.process.flags import DIRECTORY, Flag, with_flags
@@ -53,18 +55,41 @@ from wherry.process.supervisor import STOP_ALL_S
 from wherry.store.backup.flags import SnapshotFlags
 
 log = logging.getLogger(__name__)
+_FILES = "wherry.up.files"
+"""The key in `Context.meta` of the files that were read."""
 
 
 def _read_machine(
     context: click.Context, _param: click.Parameter, directory: Path | None
 ) -> Path | None:
-    """Take the flags in `machine.yaml` as defaults; the command line and --config win."""
+    """Take the flags in `machine.yaml` as defaults."""
     if directory is None and context.params.get("ephemeral"):
         return None  # an ephemeral cluster ignores the default data directory
-    path = (directory or default_directory()) / FILE_NAME
-    if path.exists():
-        context.default_map = {**read_flags(context.command, path), **(context.default_map or {})}
+    path = (directory or own_directory()) / FILE_NAME
+    if os.path.exists(path):  # noqa: PTH110  # never raises
+        context.default_map = _with_file(context, FILE_NAME, path)
     return directory
+
+
+def _read_config(_command: click.Command, path: Path) -> dict[str, Any]:
+    return _with_file(click.get_current_context(), "config", path)
+
+
+def _with_file(context: click.Context, which: str, path: Path) -> dict[str, Any]:
+    """Return the defaults from the files so far; click reads them in the command line's order."""
+    files: dict[str, tuple[Path, dict[str, Any]]] = context.meta.setdefault(_FILES, {})
+    values = read_flags(context.command, path)
+    if which == FILE_NAME:
+        for name in sorted(values.keys() & {"data_dir", "ephemeral"}):
+            log.warning("%s: %s has no effect in this file", path, name.replace("_", "-"))
+            del values[name]
+    files[which] = path, values
+    if len(files) == 1:
+        return values
+    (machine, below), (config, above) = files[FILE_NAME], files["config"]
+    for lost in overridden(below, above):
+        log.warning("%s: %s has no effect, because %s sets it too", machine, lost, config)
+    return combine(below, above)
 
 
 def _names(parse: Callable[[Iterable[str]], tuple[str, ...]]) -> Flag:
@@ -107,7 +132,11 @@ class Flags:
         Flag(is_eager=True),  # `_read_machine` asks for it
     ] = False
     name: Annotated[str, "This machine's name.  [default: the host name]"] = ""
-    address: Annotated[str, "The address others reach it at."] = "127.0.0.1"
+    address: Annotated[
+        str,
+        "The address others reach it at. With auto: that of its last start, or else the one on the "
+        "way to the masters or on its default route.",
+    ] = "127.0.0.1"
     master: Annotated[
         tuple[str, ...],
         "All masters of the cluster, this one included.  [default: this machine]",
@@ -221,11 +250,15 @@ class Flags:
     ] = None
 
 
-@process_command("up")
+@process_command("up", read_config=_read_config)
 @with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Run and supervise all processes of this machine, until told to stop."""
-    host = own_host(flags.name, flags.address)
+    context = click.get_current_context()
+    if flags.data_dir or not flags.ephemeral:
+        config, _ = context.meta.get(_FILES, {}).get("config", (None, None))
+        refuse_installed((flags.data_dir or own_directory()).absolute(), config)
+    host = own_host(flags.name, _address(flags))
     masters = tuple(map(parse_host, flags.master)) or (host,)
     ranges = Ranges.parse(flags.cluster_cidr, flags.service_cidr)
     has_pods = "node" in flags.role and flags.runtime == "cri"
@@ -241,7 +274,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     directory = Path(tempfile.mkdtemp(prefix="wherry-")) if scratch else flags.data_dir
     machine = Machine(
         host=host,
-        directory=(directory or default_directory()).absolute(),
+        directory=(directory or own_directory()).absolute(),
         ports=dict(PORTS) if flags.ports_from is None else ports_from(flags.ports_from),
         roles=frozenset(flags.role),
         runtime=flags.runtime,
@@ -266,14 +299,15 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         overlay_flags=_dashed(flags.overlay_arg),
         dns_flags=_dashed(flags.dns_arg),
         disabled=flags.disable,
+        detects_address=flags.address == AUTO,
         sans=parse_sans(flags.tls_san),
         api_address=parse_api_address(flags.api_address),
         addons=addons.find(
             enabled, images={"ingress": flags.ingress_image, "mesh": flags.mesh_image}
         ),
     )
-    if click.get_current_context().get_parameter_source("runtime") is ParameterSource.DEFAULT:
-        refuse_default_runtime(machine.directory, is_node="node" in flags.role)
+    if "node" in flags.role and context.get_parameter_source("runtime") is ParameterSource.DEFAULT:
+        refuse_default_runtime(machine.directory)
     # The supervisor bounds the time itself; what is left is for our own tasks.
     process = replace(process, drain_s=STOP_ALL_S + 10)
     in_kubeconfig = _in_kubeconfig(flags.kubeconfig_context, machine.directory)
@@ -296,6 +330,14 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             spare.dismiss()
         if scratch:
             discard_directory(machine.directory)
+
+
+def _address(flags: Flags) -> str:
+    if flags.address != AUTO:
+        return flags.address
+    if found := choose_address(flags.data_dir or own_directory(), flags.apiserver):
+        return found
+    raise ConfigError("--address auto: this machine has no default route; give its address")
 
 
 @contextmanager

@@ -1,7 +1,7 @@
 """Reads the settings of an installation with the flags of `wherry up`, whichever those are."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -11,16 +11,17 @@ from click.core import ParameterSource
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
 from wherry.cli import up
-from wherry.machine import addons, machine_file, preflight
+from wherry.machine import addons, lock, machine_file, preflight
 from wherry.machine.backup.contents import Flags
 from wherry.machine.install import paths, provisioned, settings
-from wherry.machine.install.facts import Wanted
-from wherry.machine.install.observe import default_address, observe_installed, read
+from wherry.machine.install.facts import Trial, Wanted
+from wherry.machine.install.observe import observe_installed, read
 from wherry.machine.install.record import Node
 from wherry.machine.join.node import read_or_empty
-from wherry.machine.last_start import read_last_start
+from wherry.machine.last_start import known_start, read_last_start
 from wherry.machine.plan import PORTS, Machine, listeners, plan, ports_from
 from wherry.machine.ranges import Ranges, dns_addresses
+from wherry.machine.up.address import AUTO, choose_address, detect_address
 from wherry.machine.up.prepare import own_host
 from wherry.process.command import read_flags
 from wherry.system.text import read_text
@@ -57,16 +58,54 @@ def parse(arguments: Sequence[str]) -> Flags:
     return found
 
 
-def _kept(given: Flags) -> Flags:
-    """Return the settings so far: of an installation, of provisioning, or of the last start."""
+@dataclass(frozen=True, slots=True)
+class _Kept:
+    """The settings so far, and what stays of `machine.yaml`; the last two as in `Wanted`."""
+
+    flags: Flags
+    identity: Flags
+    machine_file: str | None
+    notes: tuple[str, ...]
+
+
+def _kept(given: Flags) -> _Kept:
+    """Read the settings of an installation, of provisioning or the last start, and `machine.yaml`."""
     flags = {**(_provisioned() or {}), **(_read(paths.SETTINGS) if paths.SETTINGS.exists() else {})}
     data_dir = Path(str(given.get("data-dir") or flags.get("data-dir") or paths.DATA))
-    installed = observe_installed(data_dir)
+    installed, file = observe_installed(data_dir), data_dir / machine_file.FILE_NAME
+    for flag in settings.NOT_KEPT:
+        if flag in flags and (flag, flags[flag]) != ("runtime", "cri"):
+            raise ConfigError(f"{paths.SETTINGS}: {flag} is for 'wherry up' only; remove it")
+    had_settings, found = bool(flags), _read(file) if file.exists() else {}
     if not flags and (start := read_last_start(data_dir)):
         flags = settings.of_last_start(start.flags, ran_pods=installed.ran_pods)
+    if file.exists() and lock.last_holder(data_dir).command == "wherry restore":
+        # The saved flags fit the restored store and keys; the runtime and the roles are this machine's.
+        identity: Flags = {}
+        moved = settings.of_last_start(found, ran_pods=installed.ran_pods and not had_settings)
+        if had_settings and ("role" in flags or (installed.record and installed.record.node)):
+            moved.pop("role", None)
+        if flags.get("address") == AUTO:
+            moved.pop("address", None)  # `wherry up` keeps it while the machine has it
+        below, above, loser, winner = flags, moved, paths.SETTINGS, file
+    else:
+        identity = {flag: value for flag, value in found.items() if flag in settings.IDENTITY}
+        moved = {flag: value for flag, value in found.items() if flag not in identity}
+        below, above, loser, winner = moved, flags, file, paths.SETTINGS
+    notes = [
+        f"drop {lost} of {loser}, because {winner} sets it too"
+        for lost in (settings.overridden(below, above) if had_settings else ())
+    ]
+    flags = settings.combine(below, above)
+    if wrong := moved.keys() & {"data-dir", *settings.NOT_KEPT}:
+        raise ConfigError(f"{file}: an installation cannot take {min(wrong)} from there; remove it")
     if installed.ran_pods and "containerd" not in installed.data:
         flags.setdefault("runtime-endpoint", paths.MACHINE_ENDPOINT)  # where its pods are
-    return flags
+    if identity == found:
+        return _Kept(flags, identity, None, tuple(notes))
+    notes.append(f"move {', '.join(moved) or 'the settings'} from {file} to {paths.SETTINGS}")
+    rest = settings.format_settings(identity, read_text(file)) if identity else ""
+    return _Kept(flags, identity, rest, tuple(notes))
 
 
 def _read(path: Path) -> Flags:
@@ -89,22 +128,36 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
     Raises:
         ConfigError, click.UsageError: `wherry up` would refuse them.
     """
-    merged = settings.merge(_kept(given), given)
+    kept = _kept(given)
+    merged = settings.merge(kept.flags, given)
     data_dir = Path(str(merged.get("data-dir", paths.DATA)))
     have = machine_file.parse_machine(read_or_empty(data_dir / machine_file.FILE_NAME))
     joined: dict[str, object] | None = None
-    if have is not None:
+    if have is not None and kept.identity:
         joined = {"role": list(have.roles), "name": have.host.name, "address": have.host.address}
     elif joining:
         merged.setdefault("role", ["node"])
-    flags = settings.complete(merged, address=default_address(), joined=joined)
-    values = up.command.make_context("wherry up", _arguments(flags)).params
+    doors = have.apiservers if have else ()
+    known = merged.get("address") or kept.identity.get("address")
+    from_others = have is not None or lock.last_holder(data_dir).command == "wherry restore"
+    is_first = not paths.SETTINGS.exists() and _provisioned() is None
+    if (
+        from_others
+        and is_first
+        and "address" not in given
+        and known == detect_address(data_dir, doors)
+    ):
+        merged["address"] = AUTO  # `wherry join` or a restore has detected it
+    flags = settings.complete(merged, address="" if known else AUTO, joined=joined)
+    values = _values({**kept.identity, **flags})
+    address = choose_address(data_dir, doors) if values["address"] == AUTO else values["address"]
     roles, ranges = values["role"], Ranges.parse(values["cluster_cidr"], values["service_cidr"])
     if "master" not in roles and not (joining or (data_dir / "pki" / "ca.crt").exists()):
         raise ConfigError("a node needs a cluster: give --join ADDRESS and --token")
     if "master" not in roles and (values["enable"] or values["ingress"]):
         raise ConfigError("--enable is a flag of the masters; they start its pods on all nodes")
-    host, first = own_host(values["name"], values["address"]), values["ports_from"]
+    enabled = (*values["enable"], *(("ingress",) if values["ingress"] else ()))
+    host, first = own_host(values["name"], address or "127.0.0.1"), values["ports_from"]
     machine = Machine(
         host=host,
         directory=data_dir,
@@ -112,6 +165,8 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         roles=frozenset(roles),
         runtime="cri",
         masters=(host,),
+        disabled=values["disable"],
+        addons=addons.find(enabled),
     )
     pods = tuple(map(str, parse_ranges(ranges.pods, "--cluster-cidr")))
     node = Node(
@@ -122,19 +177,26 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
     )
     text = read_text(paths.SETTINGS) if paths.SETTINGS.exists() else ""
     unchanged = text and flags == _read(paths.SETTINGS)
-    enabled = tuple(name.strip() for name in ",".join(values["enable"]).split(","))
+    ran = settings.as_list(known_start(data_dir).flags.get("enable"))
+    further = [port for addon in machine.addons for port in addon.ports]
+    if text and kept.machine_file is not None:
+        text = settings.format_settings(kept.flags, text)
     return Wanted(
         settings=None if unchanged else settings.format_settings(flags, text),
         old_settings=text,
+        machine_file=kept.machine_file,
+        notes=kept.notes,
         data_dir=data_dir,
-        address=host.address if have or "address" in flags else "",
+        address=address,
         master="master" in roles,
         node=node if "node" in roles else None,
         pod_ranges=pods,
         ranges=() if joining and not have else (*pods, *ranges.services.split(",")),
-        listeners=tuple(listeners(machine)),
-        addon_ports=tuple(port for addon in addons.find(enabled) for port in addon.ports),
-        overlay="overlay" not in ",".join(values.get("disable", ())).split(","),
+        listeners=(*listeners(machine), *((p.name, host.address, p.number) for p in further)),
+        addon_ports=tuple(port.number for port in further),
+        new_ports=tuple(p.number for a in machine.addons if a.name not in ran for p in a.ports),
+        overlay="overlay" not in machine.disabled,
+        trial=_trial(machine, node, values),
         addons=enabled,
         dns=_dns_arguments(machine, values),
     )
@@ -149,9 +211,31 @@ def _dns_arguments(machine: Machine, values: Mapping[str, Any]) -> tuple[str, ..
         service_cidr=Ranges.parse(values["cluster_cidr"], values["service_cidr"]).services,
         agent_flags=dashed(values["kubelet_arg"]),
         dns_flags=dashed(values["dns_arg"]),
-        disabled=values["disable"],
     )
     return next((each.arguments for each in plan(machine) if each.name == "dns"), ())
+
+
+def _trial(machine: Machine, node: Node, values: Mapping[str, Any]) -> Trial | None:
+    if "node" not in machine.roles or {"overlay", "dns"} <= set(machine.disabled):
+        return None
+    arguments = (*values["kubelet_arg"], *values["dns_arg"])
+    server = settings.argument(values["kubelet_arg"], "cluster-dns") or node.dns_addresses[0]
+    return Trial(
+        data_dir=machine.directory,
+        endpoint=node.endpoint,
+        runs_pod="overlay" not in machine.disabled,
+        # Another address is that of the owner's DNS server, whose pods may not run yet.
+        dns_address=server
+        if server in node.dns_addresses and "dns" not in machine.disabled
+        else "",
+        cluster_domain=settings.argument(arguments, "cluster-domain") or "cluster.local",
+    )
+
+
+def _values(flags: Flags) -> dict[str, Any]:
+    """Return the parameters of `wherry up` for these flags alone, without `machine.yaml`."""
+    own = {flag: value for flag, value in flags.items() if flag != "data-dir"}
+    return up.command.make_context("wherry up", ["--ephemeral", *_arguments(own)]).params
 
 
 def _arguments(flags: Flags) -> list[str]:

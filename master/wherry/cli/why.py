@@ -11,8 +11,8 @@ import click
 from wherry.api.discovery import find_kind
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
+from wherry.cli.access import load
 from wherry.client.clock import SystemClock
-from wherry.client.kubeconfig import load
 from wherry.control.explanation import BROKEN, WAITING, Json, Ref, worst
 from wherry.explain.answer import format_text, to_json
 from wherry.explain.ask import ask, parse_object

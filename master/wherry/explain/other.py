@@ -121,7 +121,7 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
     details = (*condition_table(conditions), *event_table(tuple(reader.events(meta))))
     ready = next((c for c in conditions if c.type == "Ready"), None)
     if ready is None:
-        helps = f"start 'wherry up' on {meta.name}, and look at logs/agent.log"
+        helps = f"run 'wherry status' on {meta.name}, and look at logs/agent.log"
         return Answer(about, BROKEN, "NodeNotReady", "has never reported", helps, details=details)
     if ready.status == "Unknown":
         return Answer(
@@ -129,7 +129,7 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
             BROKEN,
             "NodeNotReady",
             f"has not answered since {ready.last_transition_time}",
-            f"look on {meta.name} whether it has power and network, whether 'wherry up' runs, and "
+            f"look on {meta.name} whether it has power and network, what 'wherry status' says, and "
             "what logs/agent.log says",
             "the node lifecycle controller evicts its pods when their tolerations have ended, 5 "
             "minutes after the silence began by default; it is Ready again as soon as it reports",

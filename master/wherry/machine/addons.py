@@ -2,7 +2,7 @@
 
     wherry/addons/NAME/manifests/*.yaml   applied while the add-on is on, definitions included
     wherry/addons/NAME/image              optional: the public image for which `$image` stands
-    wherry/addons/NAME/ports              optional: the TCP ports of its process, for the firewall
+    wherry/addons/NAME/ports              optional: the TCP ports of its process (`ports.py`)
     wherry/addons/NAME/master.py          optional: `lead` runs on one master (`addon_process.py`)
 
 `wherry.addons` is a namespace package, so a folder may come from any entry of `sys.path`. No module
@@ -24,6 +24,7 @@ from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.layout import addon_identity, addon_user
 from wherry.machine.masters.lists import write_changed
 from wherry.machine.plan import Addon, Machine
+from wherry.machine.ports import Port, parse_ports
 from wherry.pki.certificates import issue
 from wherry.pki.request import belongs
 from wherry.pki.subject import KeyPair, Subject
@@ -87,11 +88,12 @@ def _has_process(folder: Path) -> bool:
     return (folder / "master.py").exists()
 
 
-def _ports(folder: Path) -> tuple[int, ...]:
-    words = read_text(folder / "ports").split() if (folder / "ports").exists() else []
-    if not all(word.isdecimal() for word in words):
-        raise ConfigError(f"{folder / 'ports'} must hold only port numbers")
-    return tuple(map(int, words))
+def _ports(folder: Path) -> tuple[Port, ...]:
+    file = folder / "ports"
+    try:
+        return parse_ports(read_text(file) if file.exists() else "", addon_identity(folder.name))
+    except ValueError as error:
+        raise ConfigError(f"{file}: {error}") from error
 
 
 def parse_names(given: Iterable[str]) -> tuple[str, ...]:

@@ -8,11 +8,25 @@ from wherry.machine.install import paths
 from wherry.machine.install.record import parse_record
 
 
-def default_directory() -> Path:
-    """Return the default of `--data-dir`: a system's directory for root, else the user's own."""
+def own_directory() -> Path:
+    """Return where `wherry up` runs by default: in a system's directory for root, else the user's."""
     if os.geteuid() != 0:
         return Path.home() / ".wherry"
     return installed_directory() or paths.DATA
+
+
+def default_directory() -> Path:
+    """Return the default of `--data-dir` for every other command.
+
+    Raises:
+        ConfigError: the only cluster here is an installed one, and the user is not root.
+    """
+    own, installed = own_directory(), installed_directory()
+    if installed not in (None, own) and paths.LAUNCHER.exists() and not os.path.exists(own):  # noqa: PTH110  # never raises
+        raise ConfigError(
+            f"Wherry is installed here, and {installed} is root's: run this with sudo"
+        )
+    return own
 
 
 def installed_directory(record: Path = paths.RECORD) -> Path | None:
@@ -21,3 +35,13 @@ def installed_directory(record: Path = paths.RECORD) -> Path | None:
         return Path(parse_record(record.read_bytes()).data_dir)
     except (OSError, ConfigError):
         return None
+
+
+def is_installed(directory: Path) -> bool:
+    """Tell whether the installed service runs on this directory, under whichever name."""
+    installed = installed_directory()
+    return (
+        installed is not None
+        and paths.LAUNCHER.exists()
+        and installed.resolve() == directory.resolve()
+    )

@@ -17,33 +17,11 @@ from typing import Final
 
 from wherry.machine.layout import Host, addon_identity
 from wherry.machine.parts import controller_flags
+from wherry.machine.ports import TCP, Port
 from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
 
-PORTS: Final = {
-    "secure": 6443,
-    "grpc": 6444,
-    "etcd": 2379,
-    "peer": 2380,
-    "store-rpc": 2381,
-    "store-health": 2382,
-    "apiserver-health": 6445,
-    "scheduler-health": 10259,
-    "controller-manager-health": 10257,
-    "agent": 10250,
-    "agent-health": 10248,
-    "overlay-health": 10254,
-    "proxy-health": 10256,
-    "dns-health": 10258,
-}
-"""Well-known ports, as Kubernetes and etcd use them."""
-
-
-_LISTENERS: Final = {
-    "store": ("etcd", "peer", "store-rpc"),
-    "apiserver": ("secure", "grpc"),
-    "agent": ("agent",),
-}
-"""The ports of each process besides that of its /readyz."""
+PORTS: Final = {port.name: port.number for port in TCP}
+"""The well-known ports, by name."""
 _ADDON_HEALTH: Final = 10270
 """The /readyz of the first add-on's process; the others follow."""
 _NODE: Final = ("overlay", "agent", "proxy", "dns")
@@ -72,7 +50,7 @@ class Addon:
     """Stands for `$image` in its manifests."""
     has_process: bool
     """Its folder has a `master.py`."""
-    ports: tuple[int, ...] = ()
+    ports: tuple[Port, ...] = ()
     """The TCP ports of that process which other machines use."""
 
 
@@ -103,6 +81,8 @@ class Machine:
     service_cidr: str = SERVICE_CIDR
     ipv6_address: str = ""
     """Of a node in a dual-stack cluster."""
+    detects_address: bool = False
+    """It runs with `--address auto`."""
     sans: tuple[str, ...] = ()
     """Further names and addresses of the API server, of a lone master."""
     api_address: str = ""
@@ -289,6 +269,7 @@ def _apiserver(machine: Machine) -> Planned:
 
 def _deciders(machine: Machine) -> list[Planned]:
     moved = sorted(set(machine.ports.values()) - set(PORTS.values()))
+    further = [port.number for addon in machine.addons for port in addon.ports]
     signing: list[str | Path] = [
         *("--cluster-signing-cert-file", machine.pki / "ca.crt"),
         *("--cluster-signing-key-file", machine.pki / "ca.key"),
@@ -311,7 +292,7 @@ def _deciders(machine: Machine) -> list[Planned]:
                 *("--service-account-private-key-file", machine.pki / "sa.key"),
                 *("--manifests", machine.manifests),
                 *("--manifests-masters", machine.masters_file),
-                *(f"--service-lb-reserved-port={port}" for port in moved),
+                *(f"--service-lb-reserved-port={port}" for port in (*moved, *further)),
                 *(f"--service-lb-reserved-address={one}" for one in [machine.api_address] if one),
                 *(signing if machine.signs else ()),
                 *controller_flags(machine.disabled, machine.cluster_cidr, machine.manager_flags),
@@ -371,10 +352,11 @@ def agent_identity(host: Host) -> str:
 
 
 def listeners(machine: Machine) -> list[tuple[str, str, int]]:
-    """Return (name, address, port) of all TCP ports that this machine's processes listen on."""
+    """Return (name, address, port) of the TCP ports without which a process does not start."""
     found: list[tuple[str, str, int]] = []
     for planned in plan(machine):
-        names = _LISTENERS.get(planned.name, ())
+        own = (port.name for port in TCP if port.process == planned.name)
+        names = [name for name in own if not name.endswith("-health")]
         found += [(name, machine.host.address, machine.ports[name]) for name in names]
         found.append((f"{planned.name}-health", "127.0.0.1", planned.health_port))
     return found

@@ -15,6 +15,7 @@ from wherry.machine.masters import cluster_file
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import Machine, listeners
 from wherry.machine.ranges import CLUSTER_CIDR, Ranges
+from wherry.machine.up.address import has_address
 
 log = logging.getLogger(__name__)
 _OTHER_PORTS: Final = "choose other ports with --ports-from"
@@ -79,16 +80,16 @@ def check_master_files(machine: Machine) -> None:
 
 def why_no_address(machine: Machine) -> str | None:
     """Return the problem of a machine that no longer has its address, None if it has it."""
-    with socket.socket() as attempt:
-        try:
-            attempt.bind((machine.host.address, 0))
-        except OSError as error:
-            if error.errno == errno.EADDRNOTAVAIL:
-                return f"{machine.host.address} is gone; {_other_address(machine)}"
-    return None
+    if has_address(machine.host.address):
+        return None
+    return f"{machine.host.address} is gone; {_other_address(machine)}"
 
 
 def _other_address(machine: Machine) -> str:
+    if machine.detects_address:
+        return (
+            "this machine does not have that address, and no route shows another: check its network"
+        )
     change = (
         "run 'wherry join' again with the new --address, and restart"
         if machine.is_worker

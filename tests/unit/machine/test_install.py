@@ -58,6 +58,7 @@ FACTS = Facts(
     addresses=(("eth0", IPv4Interface("192.168.1.10/24")),),
     routes=(("eth0", IPv4Network("192.168.1.0/24")), ("tun0", IPv4Network("0.0.0.0/1"))),
 )
+RAN_PODS = frozenset({"pki", "apiservers", "overlay"})
 RECORD = Record(data_dir=str(paths.DATA), node=NODE)
 OLD_UNIT = """\
 [Unit]
@@ -127,7 +128,7 @@ def after(steps) -> Installed:
         (replace(FACTS, cni_files=("10-flannel.conflist",)), "other-cluster", True, "--disable"),
         (having(other_kubelet="k3s-server"), "other-cluster", True, "k3s-server"),
         (replace(FACTS, manager=None, programs={}), "programs", True, "containerd, runc"),
-        (having(data=frozenset({"overlay"})), "runtime", True, "containerd.sock"),
+        (having(data=RAN_PODS), "runtime", True, "containerd.sock"),
         (having(record=Record(data_dir="/srv", node=NODE)), "runtime", True, "/srv"),
         (with_unit(OLD_UNIT + "Alias=k8s.service\n"), "unit", True, "drop-in"),
         (having(overrides=(Path("override.conf"),)), "unit", True, "override.conf"),
@@ -211,7 +212,7 @@ def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
         "tls-san": ["a b"],
     }
     wanted = replace(WANTED, node=Node(endpoint=paths.MACHINE_ENDPOINT))
-    facts = with_unit(unit, running=True, data=frozenset({"overlay"}))
+    facts = with_unit(unit, running=True, data=RAN_PODS)
     assert check(wanted, facts) == []
     steps = plan(wanted, facts)
     assert [s.service for s in steps if isinstance(s, do.Restart)] == ["wherry"]
@@ -289,7 +290,7 @@ def test_a_removal_takes_what_was_made_and_data_only_with_purge() -> None:
     assert do.Note("volumes stay in /var/lib/wherry/agent/storage") in plain
     assert paths_of(purge, do.Remove) - paths_of(plain, do.Remove) == {
         *(paths.DATA / "store", paths.DATA / "agent", *paths.POD_TREES[1:]),
-        *(paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.CERTS, paths.RECORD),
+        *(paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.RECORD),
     }
     kinds = [type(step) for step in purge]
     assert kinds.index(do.EndPods) < kinds.index(do.Unmount) < kinds.index(do.Remove)
@@ -373,7 +374,10 @@ def test_the_copy_runs_by_itself_and_has_the_extras(tmp_path) -> None:
     [
         ({"logs", "snapshots", "photos"}, None, True),
         ({"photos", "lost+found"}, None, False),
-        ({"logs", "pki"}, None, False),
+        ({"logs", "pki", "lock"}, None, False),
+        ({"pki"}, None, False),
+        ({"logs", "pki"}, None, True),
+        ({"proxy"}, None, True),
         ({"logs"}, RECORD, False),
     ],
 )

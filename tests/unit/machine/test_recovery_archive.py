@@ -14,6 +14,7 @@ from wherry.client.clock import SystemClock
 from wherry.machine.backup import contents
 from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.last_backup import read_last_backup
+from wherry.machine.data_directory import ARCHIVE_FOLDER
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.install.facts import Facts, Software, Wanted
 from wherry.machine.layout import Host
@@ -47,20 +48,27 @@ async def refuse(_file):
 def test_status_learns_only_of_an_archive_that_was_sent(master):
     with pytest.raises(UnavailableError):
         asyncio.run(archive(master, SystemClock(), refuse))
-    assert (read_last_backup(master), (master / "archive").exists()) == (None, False)
+    assert (read_last_backup(master), (master / ARCHIVE_FOLDER).exists()) == (None, False)
     asyncio.run(archive(master, SystemClock(), take))
     assert read_last_backup(master).file == "elsewhere"
-    assert not (master / "archive").exists()
+    assert not (master / ARCHIVE_FOLDER).exists()
+
+
+def test_the_owners_archives_stay(master):
+    (master / "archive").mkdir()
+    (master / "archive/wherry.tar").write_text("the owner's")
+    asyncio.run(archive(master, SystemClock(), take))
+    assert (master / "archive/wherry.tar").read_text() == "the owner's"
 
 
 def test_a_linked_folder_is_not_emptied(master, tmp_path_factory):
     own = tmp_path_factory.mktemp("own")
     (own / "photo").touch()
-    (master / "archive").symlink_to(own)
+    (master / ARCHIVE_FOLDER).symlink_to(own)
     with pytest.raises(ConfigError, match="is a link"):
         asyncio.run(archive(master, SystemClock(), take))
     assert (own / "photo").exists()
-    (master / "archive").unlink()
+    (master / ARCHIVE_FOLDER).unlink()
     asyncio.run(archive(master, SystemClock(), take))
 
 

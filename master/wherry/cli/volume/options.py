@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from wherry.client.kubeconfig import load
+from wherry.cli.access import load
 from wherry.client.rest import RestApi
 
 

@@ -24,7 +24,7 @@ from wherry.explain.views import AnyObject, Event
 from wherry.proxy.policy import isolation
 
 _IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
-_ENABLE: Final = "start an ingress controller; Wherry's is 'wherry up --enable ingress'"
+_ENABLE: Final = "start an ingress controller; Wherry's is --enable ingress, on every master"
 _WARNINGS: Final = {
     "InvalidAnnotation": ("Closed", "answers 503", "remove or correct that annotation"),
     "TooLarge": ("Closed", "is too large", "divide it into several Ingresses"),

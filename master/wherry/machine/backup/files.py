@@ -12,20 +12,9 @@ from typing import Any, Final
 
 from wherry.api.errors import ConfigError
 from wherry.machine.backup.contents import OUTSIDE, Flags, LastStart
+from wherry.machine.data_directory import SAVED
 from wherry.process.config_file import parse_config
 
-_OWN: Final = (
-    "pki",
-    "tokens.csv",
-    "join.token",
-    "admin.kubeconfig",
-    "cluster.yaml",
-    "machine.yaml",
-    "encryption.yaml",
-    "manifests",
-    "agent/pod-manifests",
-    "agent/registries.yaml",
-)
 _INPUT: Final = re.compile(
     r".*(file|config|certificate|key)|path|privateregistry|manifests|podmanifestpath|staticpodpath"
     r"|hollowrules"
@@ -60,7 +49,7 @@ class Collection:
         self.files: dict[str, bytes] = {}
         self.named: dict[str, str] = {}
         self.referring: list[str] = []
-        for name in _OWN:
+        for name in SAVED:
             if (directory / name).exists():
                 self._take(directory / name, name, "")
         self.flags: Flags = {

@@ -26,8 +26,10 @@ from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
 from wherry.machine.backup.contents import UNFINISHED
+from wherry.machine.backup.last_restore import note_restored
 from wherry.machine.backup.old_masters import refuse_majority
 from wherry.machine.backup.restore_plan import Restored, first_revision, is_outside, restored
+from wherry.machine.data_directory import REPLACED
 from wherry.machine.init import PRIVATE, parse_host
 from wherry.machine.layout import Host
 from wherry.machine.plan import at
@@ -39,8 +41,6 @@ from wherry.store.tools.files import held
 from wherry.store.tools.inspection import load
 
 _CA: Final = "pki/ca.crt"
-_WHOLE: Final = ("pki", "manifests")
-"""Replaced as a whole: a certificate of another authority, or a later manifest, must not stay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +112,7 @@ def _holds(path: Path, data: bytes) -> bool:
 def _replace(directory: Path, plan: Restored, origin: rebuild.Origin, host: Host) -> list[Path]:
     """Do steps 2 to 6; return where replaced files are."""
     store, marker = directory / "store", directory / UNFINISHED
-    for path in (store, *(directory / name for name in _WHOLE)):
+    for path in (store, *(directory / name for name in REPLACED)):
         if path.is_mount():
             raise ConfigError(
                 f"{path} is a mount point and cannot be moved aside: mount that disk at "
@@ -163,11 +163,12 @@ def _free_names(directory: Path) -> tuple[Path, Path]:
 def _put_files(directory: Path, files: Mapping[str, bytes], aside: Path) -> None:
     # The history goes on with a gap, unless it is another cluster's or on a disk of its own.
     same = _holds(directory / _CA, files.get(_CA, b"")) or (directory / "history").is_mount()
-    for name in _WHOLE if same else ("history", *_WHOLE):
+    for name in REPLACED if same else ("history", *REPLACED):
         if (directory / name).exists():
             _make(aside)
             (directory / name).rename(aside / name)
             sync_directory(aside)
+    note_restored(directory, [name for name in files if not (directory / name).exists()])
     for name, data in files.items():
         path = directory / name
         if _holds(path, data):

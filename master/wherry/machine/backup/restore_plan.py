@@ -12,15 +12,13 @@ import yaml
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
 from wherry.machine.backup.contents import LAST_START, OUTSIDE, Contents, Flags, LastStart
+from wherry.machine.data_directory import RESERVED
 from wherry.machine.layout import Host
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
 
 _LEAST_BUMP: Final = 1_000_000_000
 _NOT_CARRIED: Final = frozenset({"data-dir", "master", "apiserver", "ephemeral"})
-_RESERVED: Final = re.compile(
-    r"(store|store\.restoring|lock|restore\.unfinished|agent/storage)(/.*)?", re.DOTALL
-)
 _HEAD: Final = (
     "# Written by 'wherry restore': defaults of 'wherry up --data-dir' with this directory.\n"
 )
@@ -76,7 +74,8 @@ def restored(
         ConfigError: a file would lie in the store or among the volumes.
     """
     for name in files:
-        if _RESERVED.fullmatch(name) or any(str(up) in files for up in PurePath(name).parents):
+        reserved = any(map(PurePath(name).is_relative_to, RESERVED))
+        if reserved or any(str(up) in files for up in PurePath(name).parents):
             raise ConfigError(f"the archive holds {name!r}, which 'wherry backup' never saves")
     outside = {path: name for path, name in saved.named.items() if is_outside(saved, name)}
     copies = {} if in_place else {path: str(directory / name) for path, name in outside.items()}

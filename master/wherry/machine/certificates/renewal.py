@@ -18,7 +18,7 @@ from wherry.client.backoff import Backoff
 from wherry.machine.certificates.dates import span
 from wherry.machine.certificates.obtain import Objects, obtain
 from wherry.machine.certificates.pairs import Pairs
-from wherry.pki.certificates import BACKDATE_S
+from wherry.pki.certificates import BACKDATE_S, hosts
 from wherry.pki.request import validity
 from wherry.pki.subject import Subject
 
@@ -54,6 +54,7 @@ class Renewal:
         requester: `system:node:NAME`.
         clock: The date.
         rng: When exactly a certificate is due; jitter.
+        addresses: By file name; a certificate that lacks its address is due at once.
     """
 
     def __init__(
@@ -65,7 +66,9 @@ class Renewal:
         requester: str,
         clock: Clock,
         rng: Random,
+        addresses: Mapping[str, str] | None = None,
     ) -> None:
+        self._addresses = addresses or {}
         self._pairs = pairs
         self._subjects = subjects
         self._api = api
@@ -116,6 +119,9 @@ class Renewal:
     def _left_s(self, name: str) -> float:
         """Return how long until the certificate is due; one that cannot be read is due now."""
         try:
+            address = self._addresses.get(name)
+            if address and address not in hosts(self._pairs.read(name)):
+                return 0.0
             return due_s(self._pairs.read(name), self._chances[name]) - self._clock.now()
         except ValueError:
             return 0.0

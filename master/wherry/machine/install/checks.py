@@ -7,9 +7,9 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Final
 
+from wherry.machine.data_directory import is_in_use, is_ours
 from wherry.machine.install import packages, paths, provisioned
 from wherry.machine.install.facts import Facts, Wanted
-from wherry.machine.install.removal import is_ours
 
 _GIB: Final = 1 << 30
 _WRITTEN: Final = datetime(2026, 1, 1, tzinfo=UTC)
@@ -58,14 +58,15 @@ def _modules(wanted: Wanted, facts: Facts) -> _Found:
 
 
 def _ports(wanted: Wanted, facts: Facts) -> _Found:
-    if facts.installed.running:
-        return
-    if facts.holder:
+    if facts.holder and not facts.installed.running:
         yield True, f"{wanted.data_dir} is in use by {facts.holder}: stop that first"
         return
     for name, address, port in wanted.listeners:
-        if why := facts.taken.get(port):
-            remedy = f"stop the program that 'ss -ltnp sport = :{port}' names, or give --ports-from"
+        ours = facts.installed.running and port not in wanted.new_ports
+        if (why := facts.taken.get(port)) and not ours:
+            remedy = f"stop the program that 'ss -ltnp sport = :{port}' names"
+            if port not in wanted.addon_ports:
+                remedy += ", or give --ports-from"
             yield True, f"cannot listen on {address}:{port} ({name}): {why}; {remedy}"
 
 
@@ -118,8 +119,7 @@ def _space(wanted: Wanted, facts: Facts) -> _Found:
 
 def _data_dir(wanted: Wanted, facts: Facts) -> _Found:
     record, names = facts.installed.record, facts.installed.data
-    used = names & {"pki", "lock"} or facts.installed.ran_pods
-    if used or (record and Path(record.data_dir) == wanted.data_dir):
+    if is_in_use(names) or (record and Path(record.data_dir) == wanted.data_dir):
         return
     if taken := sorted(filter(is_ours, names)):
         harm = "Wherry uses these names, and 'wherry uninstall --purge' would delete them"

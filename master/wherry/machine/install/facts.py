@@ -5,10 +5,28 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 
+from wherry.machine.data_directory import OF_REAL_NODES
 from wherry.machine.install import paths
 from wherry.machine.install.firewall import Firewall
 from wherry.machine.install.packages import Manager, lacking
 from wherry.machine.install.record import Node, Record
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Trial:
+    """What `machine/trial.py` tries on a node.
+
+    Attributes:
+        endpoint: Of its container runtime.
+        runs_pod: False without Wherry's pod network: the owner installs another afterwards.
+        dns_address: The one that pods ask; "" without Wherry's DNS.
+    """
+
+    data_dir: Path
+    endpoint: str
+    runs_pod: bool
+    dns_address: str
+    cluster_domain: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,7 +35,11 @@ class Wanted:
 
     Attributes:
         settings: The new text of `config.yaml`; None leaves the file alone.
-        old_settings: Its text so far.
+        old_settings: Its text so far, with what is moved into it.
+        machine_file: The new text of `machine.yaml`; "" removes the file, None leaves it alone.
+        notes: Tell of settings that are moved or lost.
+        trial: None if there is nothing to try.
+        new_ports: Those of add-ons that did not run so far.
         node: None if the machine runs no pods.
         ranges: Those of pods and Services; empty until a joining machine has learned them.
         listeners: (name, address, port) of all TCP ports.
@@ -40,6 +62,10 @@ class Wanted:
     overlay: bool = True
     addons: tuple[str, ...] = ()
     addon_ports: tuple[int, ...] = ()
+    new_ports: tuple[int, ...] = ()
+    machine_file: str | None = None
+    notes: tuple[str, ...] = ()
+    trial: Trial | None = None
     mirror: str | None = None
     daily_backup: str | None = None
     firewall: bool | None = None
@@ -96,6 +122,7 @@ class Installed:
         files: The digest of each file that exists, of `paths.FILES` and of the record.
         present: Those of `paths.DIRECTORIES` and the data directory that exist.
         data: The names in the data directory.
+        own_files, others: Wherry's and the owner's files in folders that both may use.
         environments: The virtual environments in `paths.LIB`.
         releases: Which Wherry each of them has.
         unit: The text of `wherry.service`.
@@ -108,6 +135,8 @@ class Installed:
     files: Mapping[Path, str] = field(default_factory=dict)
     present: frozenset[Path] = frozenset()
     data: frozenset[str] = frozenset()
+    own_files: tuple[Path, ...] = ()
+    others: tuple[Path, ...] = ()
     environments: tuple[Path, ...] = ()
     releases: Mapping[Path, Release] = field(default_factory=dict)
     unit: str = ""
@@ -123,7 +152,7 @@ class Installed:
     @property
     def ran_pods(self) -> bool:
         """Tell whether a node with real containers has used the data directory."""
-        return bool(self.data & {"overlay", "proxy"})
+        return bool(self.data & OF_REAL_NODES)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

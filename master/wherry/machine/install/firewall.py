@@ -6,10 +6,9 @@ Each rule is spelled as its tool lists it, so that a rule of the owner's is reco
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Literal
 
-_TUNNEL_PORTS: Final = (8472, 51820)
-"""VXLAN and WireGuard."""
+from wherry.machine.ports import TUNNELS
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +48,7 @@ def needed(
                 yield Rule("ufw", f"{verb} {cidr}")
         return
     # firewalld filters in a table of its own, where the rules of overlay and DNS do not count.
-    tunnels = [(port, "udp") for port in _TUNNEL_PORTS if pods]
+    tunnels = [(port.number, "udp") for port in TUNNELS if pods]
     for port, protocol in [*((port, "tcp") for port in sorted(ports)), *tunnels]:
         source = f'rule family="ipv4" source address="{subnet}"'
         text = f'{source} port port="{port}" protocol="{protocol}" accept'

@@ -22,6 +22,7 @@ from wherry.machine.install.record import Record, digest, parse_record
 from wherry.machine.install.rules import nft_objects
 from wherry.machine.install.services import has_systemd, services_of
 from wherry.machine.install.software import find_software, release_of
+from wherry.machine.ownership import other_files, own_files
 
 _CAP_SYS_RESOURCE: Final = 24
 _MAIN_TABLE: Final = 254
@@ -55,6 +56,7 @@ def observe_installed(data_dir: Path) -> Installed:
     files = (*paths.FILES, *map(Path, record.files if record else ()))
     drop_ins = sorted(Path(f"{paths.UNIT}.d").glob("*.conf"))
     environments = tuple(sorted(paths.LIB.glob("[0-9a-f]" * 12)))
+    own = own_files(data_dir)
     return Installed(
         record=record,
         files={path: found for path in files if (found := digest_of(path))},
@@ -62,6 +64,8 @@ def observe_installed(data_dir: Path) -> Installed:
         data=frozenset(path.name for path in data_dir.glob("*")),
         environments=environments,
         releases={directory: release_of(directory) for directory in environments},
+        own_files=own,
+        others=other_files(data_dir, own),
         unit=read(paths.UNIT),
         overrides=tuple(p for p in drop_ins if re.search(r"(?m)^\s*ExecStart\s*=", read(p))),
         systemd=has_systemd(),
@@ -110,17 +114,6 @@ def observe(wanted: Wanted, now: float) -> Facts:
         forwards=read("/proc/sys/net/ipv4/ip_forward").strip() == "1",
         drop_ins={p: p.read_bytes() for p in paths.DROP_INS.glob("[!.]*.toml") if p.is_file()},
     )
-
-
-def default_address() -> str:
-    """Return the machine's IPv4 address on its default route, "" without one."""
-    with IPRoute() as kernel:
-        routes = kernel.get_routes(family=socket.AF_INET, table=_MAIN_TABLE)
-        defaults = [route for route in routes if not route["dst_len"] and route.get_attr("RTA_OIF")]
-        for route in sorted(defaults, key=lambda route: route.get_attr("RTA_PRIORITY") or 0):
-            for address in kernel.get_addr(family=socket.AF_INET, index=route.get_attr("RTA_OIF")):
-                return str(route.get_attr("RTA_PREFSRC") or address.get_attr("IFA_LOCAL"))
-    return ""
 
 
 def packaged_plugins() -> Path | None:

@@ -19,20 +19,17 @@ from wherry.machine.install import firewall, packages, paths, pods, software, st
 from wherry.machine.install.commands import ask, find, run, run_to_end, tail
 from wherry.machine.install.network import remove_network
 from wherry.machine.install.observe import digest_of, packaged_plugins, read
-from wherry.machine.install.readiness import Readiness
+from wherry.machine.install.readiness import Readiness, StartFailedError
 from wherry.machine.install.record import Record, digest, format_record
 from wherry.machine.install.services import has_systemd, services_of
 from wherry.machine.install.standby_dns import standby_dns
+from wherry.machine.trial import run_trial
 from wherry.process.files import atomic_write
 from wherry.process.health import not_ready
 
 _LOOK_S: Final = 0.5
 _LONGEST_PAUSE_S: Final = 20.0
 _RUNTIME_LOOKS: Final = 120
-
-
-class StartFailedError(ConfigError):
-    """What was started does not work, and waiting longer would not help."""
 
 
 class Performer:
@@ -223,7 +220,7 @@ class Performer:
         """Wait until the processes are ready.
 
         Raises:
-            StartFailedError: a service has ended, or a process keeps failing.
+            StartFailedError: a service has ended, a process keeps failing, or the trial fails.
             ConfigError: the time is over.
         """
         deadline = self._clock.monotonic() + self._timeout_s
@@ -254,6 +251,8 @@ class Performer:
             # On one slow core, systemctl would take the time that the processes need to start.
             time.sleep(min(max(_LOOK_S, 10 * (self._clock.monotonic() - began)), _LONGEST_PAUSE_S))
         self._standby.close()
+        if step.trial:
+            run_trial(step.trial, self._warn)
         for problem in running.problems.values():
             self._warn(problem)
 

@@ -43,9 +43,9 @@ from wherry.machine.install.steps import (
     WaitReady,
     Write,
 )
+from wherry.machine.machine_file import FILE_NAME
+from wherry.machine.ports import TCP
 
-_SHARED_PORTS: Final = ("secure", "grpc", "peer", "store-rpc", "agent")
-"""Those that other machines use."""
 _START: Final = Restart(paths.SERVICE, texts.UP)
 
 
@@ -77,8 +77,7 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
         steps.append(SaveSnapshot(upgrade.snapshot_file(wanted.data_dir)))
     if replaced:
         steps.append(RememberPrevious(str(replaced)))
-    if wanted.settings is not None:
-        steps.append(Write(paths.SETTINGS, wanted.settings, 0o600))
+    steps += _settings(wanted)
     for path, text, mode in (*_files(wanted, facts), *daily_backup.files(record)):
         steps += _write(Write(path, text, mode), installed, record)
     if wanted.daily_backup == "":
@@ -98,6 +97,17 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
     steps += daily_backup.start(wanted, record, installed)
     kept = (software.directory, replaced or Path(record.previous))
     return steps + [Remove(old) for old in installed.environments if old not in kept]
+
+
+def _settings(wanted: Wanted) -> Iterator[Step]:
+    """`config.yaml` comes first: a setting that moves is always in one of the two files."""
+    yield from map(Note, wanted.notes)
+    if wanted.settings is not None:
+        yield Write(paths.SETTINGS, wanted.settings, 0o600)
+    if wanted.machine_file:
+        yield Write(wanted.data_dir / FILE_NAME, wanted.machine_file)
+    elif wanted.machine_file == "":
+        yield Remove(wanted.data_dir / FILE_NAME)
 
 
 def _wait(
@@ -123,8 +133,9 @@ def _wait(
         back.append(Write(paths.SETTINGS, wanted.old_settings, 0o600))
         undone.append("the earlier settings are back")
     if not back:
-        return WaitReady(advice=advice)
-    return WaitReady((*back, _START, WaitReady(), *afterwards), "; ".join(undone), advice)
+        return WaitReady(advice=advice, trial=wanted.trial)
+    otherwise = (*back, _START, WaitReady(), *afterwards)
+    return WaitReady(otherwise, "; ".join(undone), advice, wanted.trial)
 
 
 def _earlier_program(installed: Installed, earlier: Path, before: Sequence[Step]) -> Iterator[Step]:
@@ -228,7 +239,8 @@ def _firewall(wanted: Wanted, facts: Facts, record: Record) -> list[Step]:
     subnets = [str(a.network) for _, a in facts.addresses if str(a.ip) == wanted.address]
     rules: list[firewall.Rule] = []
     if record.manages_firewall and subnets:
-        ports = [port for name, _, port in wanted.listeners if name in _SHARED_PORTS]
+        shared = {port.name for port in TCP if port.clients}
+        ports = [port for name, _, port in wanted.listeners if name in shared]
         ports += wanted.addon_ports
         subnet = subnets[0].removesuffix("/32")
         rules += firewall.needed(facts.firewall, subnet, ports, wanted.pod_ranges)

@@ -9,11 +9,17 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.api.errors import ConfigError
+
 FAILING_S: Final = 15.0
 """Gives the supervisor further tries, for a cause such as a port that is still in use."""
 _NEEDED: Final = ("store", "apiserver", "scheduler", "controller-manager", "agent", "proxy")
 """As for `wherry up`, any other process that keeps failing is only a warning."""
 _OF_PODS: Final = ("overlay", "dns")
+
+
+class StartFailedError(ConfigError):
+    """What was started does not work, and waiting longer would not help."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,16 +1,17 @@
 """The steps that take Wherry off a machine. Pure.
 
 A removal takes what the record names. The data directory may be a disk that holds other things too,
-so `--purge` removes only the names that Wherry uses there.
+so `--purge` removes only the names that Wherry uses there (`data_directory.py`). In folders such as
+`logs` and `certs.d` it removes Wherry's files, and the folder if that leaves it empty.
 """
 
 from collections.abc import Iterator
-from fnmatch import fnmatch
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.machine.data_directory import SHARED, is_ours
 from wherry.machine.install import paths
 from wherry.machine.install.facts import Installed
 from wherry.machine.install.record import Record
@@ -27,16 +28,8 @@ from wherry.machine.install.steps import (
     Stop,
     Unmount,
 )
+from wherry.machine.machine_file import FILE_NAME
 
-_DATA: Final = (
-    *("agent", "containerd", "dns", "overlay", "proxy", "logs", "run", "lock"),
-    *("store", "store.sock*", "snapshots", "history", "manifests", "pki", "encryption.yaml"),
-    *("store.restoring", "store.before-restore-*", "before-restore-*"),
-    *("store.recovering", "store.before-recovery-*", "store.rejoining", "store.before-rejoin-*"),
-    *("store.diverged-*", "archive", "restic-cache"),
-    *("admin.kubeconfig", "join.token", "tokens.csv", "apiservers", "stores", "masters"),
-    *("cluster.yaml", "machine.yaml", "last-*.json", "*.unfinished", ".*.tmp"),
-)
 _SETTINGS: Final = (paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.MIRROR)
 """Stay with the data, so that the next installation is the same cluster."""
 
@@ -90,29 +83,36 @@ def _node(record: Record, installed: Installed) -> Iterator[Step]:
 def _files(record: Record, installed: Installed, *, purge: bool) -> Iterator[Step]:
     for path in map(Path, record.files):
         found = installed.files.get(path)
-        if found is None or path in (paths.LAUNCHER, paths.COMMAND, *_SETTINGS):
+        stays = (paths.LAUNCHER, paths.COMMAND, *_SETTINGS, Path(record.data_dir, FILE_NAME))
+        if found is None or path in stays:
             continue
         if record.wrote(path, found):
             yield Remove(path)
         else:
             yield Note(f"keep {path}, which is not as Wherry wrote it")
     if purge:
-        yield from (Remove(path) for path in _SETTINGS[:2] if path in installed.files)
-        yield Remove(paths.CERTS)
+        for path in _SETTINGS:
+            if path in installed.files and (path == paths.SETTINGS or str(path) in record.files):
+                yield Remove(path)
 
 
 def _data(record: Record, installed: Installed) -> Iterator[Step]:
-    if "snapshots" in installed.data:
-        yield Note(f"snapshots go too, with any backup that is in {record.data_dir}/snapshots")
-    for name in sorted(filter(is_ours, installed.data)):
-        yield Remove(Path(record.data_dir, name))
+    data = Path(record.data_dir)
+    yield from map(Remove, installed.own_files)
+    tops = (data, paths.ETC)
+    folders = {up for path in installed.own_files for up in path.parents if up.parent in tops}
+    folders |= {data / name for name in installed.data & SHARED.keys()} | {paths.CERTS}
+    inner = {
+        up
+        for path in (*installed.own_files, paths.MIRROR)
+        for up in path.parents
+        if any(map(up.is_relative_to, folders))
+    }
+    yield RemoveEmpty(tuple(sorted(inner | folders, reverse=True)))
+    for name in sorted(filter(is_ours, installed.data - SHARED.keys())):
+        yield Remove(data / name)
     if not installed.other_kubelet:
         yield from (Remove(tree) for tree in paths.POD_TREES if str(tree) in record.directories)
-
-
-def is_ours(name: str) -> bool:
-    """Tell whether Wherry uses this name in its data directory."""
-    return any(fnmatch(name, pattern) for pattern in _DATA)
 
 
 def _what_stays(record: Record, installed: Installed, *, purge: bool) -> Iterator[Note]:
@@ -126,8 +126,8 @@ def _what_stays(record: Record, installed: Installed, *, purge: bool) -> Iterato
         yield Note(
             "to remove these too, run the command that installed Wherry with 'uninstall --purge'"
         )
-    elif others := sorted(name for name in installed.data if not is_ours(name)):
-        yield Note(f"these stay in {data}: {' '.join(others)}")
+    elif installed.others:
+        yield Note(f"these stay: {' '.join(map(str, installed.others))}")
     if record.node and record.node.endpoint != paths.OWN_ENDPOINT:
         yield Note(f"the runtime at {record.node.endpoint} stays, with its settings and images")
     if record.packages:

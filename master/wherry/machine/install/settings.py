@@ -1,5 +1,8 @@
 """The flags of `wherry up` that an installation keeps in `config.yaml`. Pure.
 
+`wherry up` reads `machine.yaml`, and then `config.yaml`, which wins (`combine`). `wherry install`
+moves all but the machine's identity from the first into the second, and adds its own flags (`merge`):
+
 kept                     given                     result
 enable: [ingress]        --enable dashboard        enable: [ingress, dashboard]
 kubelet-arg: [a=1, b=1]  --kubelet-arg a=2         kubelet-arg: [b=1, a=2]
@@ -8,16 +11,18 @@ address: 10.0.0.1        --address 10.0.0.2        address: 10.0.0.2
 """
 
 import re
-from collections.abc import Mapping, Sequence
-from typing import Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
 
 import yaml
 
-from wherry.machine.backup.contents import Flags
+from wherry.machine.backup.contents import OUTSIDE, Flags
 from wherry.machine.install import paths
 
 NOT_KEPT: Final = ("config", "ephemeral", "nodes", "runtime", "kubeconfig-context")
 """Flags of `wherry up` that make no sense for an installation."""
+IDENTITY: Final = ("role", "runtime", "name", "address", "apiserver")
+"""These stay in `machine.yaml`, so that another `wherry join` can change them."""
 _REPLACED: Final = ("role", "master", "apiserver")
 _HEAD: Final = "# Flags of 'wherry up'. After a change: sudo wherry install"
 
@@ -35,6 +40,30 @@ def merge(kept: Flags, given: Flags) -> Flags:
         else:
             merged[flag] = value
     return {flag: value for flag, value in merged.items() if value not in ("", [])}
+
+
+def combine(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the flags of two files: `above` wins, in a list of FLAG=VALUE for each FLAG alone."""
+    found = {**below, **above}
+    for flag in filter(_holds_arguments, below.keys() & above.keys()):
+        named = set(map(_name, above[flag]))
+        found[flag] = [*(each for each in below[flag] if _name(each) not in named), *above[flag]]
+    return found
+
+
+def overridden(below: Mapping[str, Any], above: Mapping[str, Any]) -> Iterator[str]:
+    """Name the settings of `below` that `combine` drops."""
+    found = combine(below, above)
+    for flag, value in below.items():
+        kept, spelled = found[flag], flag.replace("_", "-")
+        if isinstance(value, list):
+            yield from (f"{spelled} {each}" for each in value if each not in kept)
+        elif kept != value and (flag, kept) != ("address", "auto"):
+            yield f"{spelled} {value}"
+
+
+def _holds_arguments(flag: str) -> bool:
+    return flag.endswith(("-arg", "_arg"))
 
 
 def _name(item: str) -> str:
@@ -62,9 +91,9 @@ def complete(flags: Flags, *, address: str, joined: Mapping[str, object] | None)
 
     Args:
         flags: The merged settings.
-        address: The machine's address on its default route.
+        address: The default for a machine that has not joined.
         joined: What `machine.yaml` says of role, name and address, on a machine that has joined.
-            These stay there alone, so that another `wherry join` can change them.
+            These stay there alone.
     """
     found: Flags = {"runtime-endpoint": paths.OWN_ENDPOINT, **flags, "runtime": "cri"}
     found.setdefault("data-dir", str(paths.DATA))
@@ -72,7 +101,8 @@ def complete(flags: Flags, *, address: str, joined: Mapping[str, object] | None)
         found.setdefault("address", address)
     found = {flag: value for flag, value in found.items() if (joined or {}).get(flag) != value}
     certs = f"registry-config-path={paths.CERTS}"  # containerd 2 does not tell the agent
-    others = [each for each in as_list(found.get("kubelet-arg")) if each != certs]
+    restored = f"registry-config-path={found['data-dir']}/{OUTSIDE}{paths.CERTS}"  # only a copy
+    others = [each for each in as_list(found.get("kubelet-arg")) if each not in (certs, restored)]
     if found["runtime-endpoint"] == paths.OWN_ENDPOINT:
         others.insert(0, certs)
     return merge({**found, "kubelet-arg": others}, {})

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from wherry.machine.install import paths
-from wherry.machine.install.facts import Software
+from wherry.machine.install.facts import Software, Trial
 from wherry.machine.install.firewall import Rule
 from wherry.machine.install.packages import Manager
 from wherry.machine.install.record import Node, Record
@@ -122,11 +122,13 @@ class WaitReady:
         otherwise: The way back, if it ends or one of them keeps failing; not after a time-out.
         undone: Says in the error message what the way back has done.
         advice: Says how to go back by hand, while the new version is the installed one.
+        trial: Is run when they are ready; its failure counts like theirs.
     """
 
     otherwise: "tuple[Step, ...]" = ()
     undone: str = ""
     advice: str = ""
+    trial: Trial | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,6 +227,8 @@ def describe(step: Step) -> str:
             return f"enable and restart {service}"
         case Stop(service):
             return f"stop and disable {service}"
+        case WaitReady(trial=Trial()):
+            return "wait until the processes are ready, and then try a pod and DNS"
         case WaitReady():
             return "wait until the processes are ready"
         case EndPods(node, cgroups):

@@ -14,9 +14,10 @@ import msgspec
 import yaml
 
 from wherry.api.errors import ConfigError
+from wherry.machine.data_directory import ARCHIVE_FOLDER
 
 PASSWORD: Final = "RESTIC_PASSWORD"  # noqa: S105
-ARCHIVE: Final = "archive/wherry.tar"
+ARCHIVE: Final = f"{ARCHIVE_FOLDER}/wherry.tar"
 """In the data directory, while it is sent or fetched."""
 _HOST: Final = r"(?:\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 _USER: Final = r"(?:\w[\w.-]*@)?"

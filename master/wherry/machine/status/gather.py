@@ -13,9 +13,10 @@ from cryptography import x509
 from wherry.api.duration import parse_duration
 from wherry.client.endpoints import parse_endpoints
 from wherry.machine import lock
+from wherry.machine.advice import service_command
 from wherry.machine.backup.contents import LAST_START, UNFINISHED, LastStart
 from wherry.machine.backup.last_backup import read_last_backup
-from wherry.machine.install import paths
+from wherry.machine.directory import is_installed
 from wherry.machine.last_start import known_start, read_last_start
 from wherry.machine.masters import lists
 from wherry.machine.masters.cluster_file import ClusterFile
@@ -73,7 +74,7 @@ async def gather(directory: Path, now_s: float) -> Facts:
         certificates=certificates,
         missing=[file for file in needed if not (pki / file).exists()],
         last_exit=last_exit,
-        start_command=_start_command(directory) if last_exit else "",
+        start_command=_start_command(directory) if last_exit or is_installed(directory) else "",
         name=name,
         cluster_id=cluster_id,
         peer_port=cluster.ports["peer"],
@@ -169,11 +170,12 @@ def _last_exit(directory: Path) -> Exit | None:
 
 def _start_command(directory: Path) -> str:
     """Return the command of the last start that became ready, or else of the first."""
+    if is_installed(directory):
+        restored = lock.last_holder(directory).command == "wherry restore"
+        return "sudo wherry install" if restored else service_command("start")
     start = read_last_start(directory)
     if start is None:
         return ""
-    if start.flags.get("config") == str(paths.SETTINGS):
-        return f"systemctl start {paths.SERVICE}"
     words = ["wherry", "up", f"--data-dir={directory}"]
     for flag, value in start.flags.items():
         if isinstance(value, bool):

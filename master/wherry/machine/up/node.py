@@ -77,6 +77,10 @@ def why_not_certified(machine: Machine) -> str | None:
         return None
     with contextlib.suppress(OSError, ValueError):
         if machine.host.address not in hosts(Pairs(machine.pki).read(agent_identity(machine.host))):
+            if machine.detects_address:
+                return (
+                    f"the node waits for a certificate for its new address {machine.host.address}"
+                )
             return (
                 f"the node's certificate is not for {machine.host.address}, so 'kubectl logs' and "
                 f"'exec' fail; run 'wherry join' again with --address {machine.host.address}"
@@ -108,6 +112,7 @@ async def keep_node(machine: Machine, lists: LatestWrite, runtime: Runtime) -> N
         requester=subjects[agent].user,
         clock=runtime.clock,
         rng=runtime.rng,
+        addresses={agent: machine.host.address} if machine.detects_address else None,
     )
 
     # Endpoints name the masters that live: a list that a majority wrote has one of every later

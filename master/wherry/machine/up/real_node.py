@@ -1,30 +1,43 @@
-"""Keeps a plain `wherry up` from turning a real node into a hollow one.
+"""Keeps a `wherry up` that somebody types from replacing a real node, or an installed service.
 
 A hollow agent under the real node's name would report every pod as Running, with invented addresses.
 """
 
+import os
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
-from wherry.machine.directory import installed_directory
+from wherry.machine.advice import service_command
+from wherry.machine.data_directory import OF_REAL_NODES
+from wherry.machine.directory import is_installed
 from wherry.machine.install import paths
 from wherry.machine.last_start import read_last_start
 
 
-def refuse_default_runtime(directory: Path, *, is_node: bool) -> None:
-    """Check a start that names no `--runtime`.
+def refuse_installed(directory: Path, config: Path | None) -> None:
+    """Check a start with this `--config`.
 
     Raises:
-        ConfigError: the directory is that of an installation, or has run real containers.
+        ConfigError: the directory is that of an installation, and the settings are not.
     """
-    if directory == installed_directory() and paths.LAUNCHER.exists():
+    if is_installed(directory) and (config is None or config.resolve() != paths.SETTINGS.resolve()):
         raise ConfigError(
-            f"{directory} belongs to the installed service: start that with 'systemctl start "
-            f"{paths.SERVICE}', or change its flags with 'wherry install'"
+            f"{directory} belongs to the installed service: start that with "
+            f"'{service_command('start')}', or change its flags with 'sudo wherry install'; another "
+            "cluster needs its own --data-dir and --ports-from"
         )
+
+
+def refuse_default_runtime(directory: Path) -> None:
+    """Check the start of a node that names no `--runtime`.
+
+    Raises:
+        ConfigError: the directory has run real containers.
+    """
     start = read_last_start(directory)
-    if is_node and start is not None and start.flags.get("runtime") == "cri":
+    was_real = any(os.path.exists(directory / name) for name in OF_REAL_NODES)  # noqa: PTH110  # never raises
+    if was_real or (start is not None and start.flags.get("runtime") == "cri"):
         raise ConfigError(
-            f"{directory} has run real containers, and the default runtime is hollow: start with "
-            "the command that 'wherry status' prints, or give --runtime hollow"
+            f"{directory} has run real containers, and the default runtime is hollow: run 'sudo "
+            "wherry install', or give --runtime cri with its other flags, or --runtime hollow"
         )

@@ -26,6 +26,7 @@ from wherry.machine.plan import (
 from wherry.machine.problems import Problems
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.node import NodeRotation
+from wherry.machine.up.address import end_at_new_address
 from wherry.machine.up.api_address import ApiAddress
 from wherry.machine.up.node import connect_as_node, keep_node, why_not_certified
 from wherry.machine.up.prepare import prepare, remember_masters
@@ -116,6 +117,11 @@ async def supervise(
             group.create_task(supervisor.run())
             group.create_task(problems.run())
             group.create_task(peers.run())
+            if machine.detects_address:
+                address = host.address
+                group.create_task(
+                    end_at_new_address(address, machine.directory, machine.apiservers)
+                )
             if cluster is not None:
                 group.create_task(keep_issued(cluster, runtime.clock))
             if machine.is_worker:

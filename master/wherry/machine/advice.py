@@ -1,0 +1,38 @@
+"""Rewords advice about `wherry up` for a machine on which the installed service runs it."""
+
+import re
+from pathlib import Path
+from typing import Final
+
+from wherry.machine.directory import is_installed
+from wherry.machine.install import paths
+
+_PHRASES: Final = {
+    r"restart 'wherry up' (on [^;]*? with --)": r"run 'sudo wherry install' \1",
+    r"([Rr])estart 'wherry up'": r"\1un '{restart}'",
+    r"stop 'wherry up'": "run '{stop}'",
+    r"in the output of 'wherry up'": f"of 'journalctl -u {paths.SERVICE}'",
+    r"start it: wherry up --data-dir .*": "start it: sudo wherry install",
+    r"start it with the new --address": "run 'sudo wherry install' with the new --address",
+    r"start it with (--[^;]*)": r"run 'sudo wherry install \1'",
+}
+
+
+def service_command(verb: str) -> str:
+    """Return the command that starts or restarts the installed service."""
+    return (
+        f"sudo systemctl {verb} {paths.SERVICE}" if paths.UNIT.exists() else "sudo wherry install"
+    )
+
+
+def for_machine(text: str, directory: Path) -> str:
+    """Return a message as it is to be shown for this data directory."""
+    if not is_installed(directory):
+        return text
+    commands = {
+        "restart": service_command("restart"),
+        "stop": f"sudo systemctl stop {paths.SERVICE}",
+    }
+    for phrase, instead in _PHRASES.items():
+        text = re.sub(phrase, instead.format_map(commands), text)
+    return text

@@ -1,0 +1,23 @@
+"""`last-restore.json`: the files that restores have created, which a purge may therefore remove."""
+
+from collections.abc import Iterable
+from pathlib import Path
+
+import msgspec
+
+from wherry.machine.data_directory import LAST_RESTORE
+from wherry.process.files import atomic_write
+
+
+def note_restored(directory: Path, names: Iterable[str]) -> None:
+    """Add names in the data directory, before their files are written."""
+    every = sorted({*read_restored(directory), *names})
+    atomic_write(directory / LAST_RESTORE, msgspec.json.encode(every), mode=0o600)
+
+
+def read_restored(directory: Path) -> list[str]:
+    """Return the names; none if the file is missing or damaged."""
+    try:
+        return msgspec.json.decode((directory / LAST_RESTORE).read_bytes(), type=list[str])
+    except (OSError, msgspec.MsgspecError):
+        return []

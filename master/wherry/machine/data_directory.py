@@ -1,0 +1,136 @@
+"""The names in a data directory: what a backup saves, a restore writes and a purge removes. Pure.
+
+`scripts/docs` writes the rows that have a `content` into docs/public-interface.md.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from fnmatch import fnmatch
+from typing import Final
+
+ARCHIVE_FOLDER: Final = ".wherry-archive"
+"""Holds the masters' archive while it is sent or fetched, and is then removed as a whole."""
+LAST_RESTORE: Final = "last-restore.json"
+"""Lists the files that restores have written for flags and for `wherry backup --include`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """Files or folders of one purpose.
+
+    Attributes:
+        patterns: Their names in the data directory, as for a shell, with spaces between them.
+        content: For the manual; "" if the names are internal.
+        saved: A backup holds them.
+        replaced: A restore replaces the folder as a whole: a certificate of another authority, or
+            a later manifest, must not stay.
+        reserved: No backup has a file there.
+        own_files: If given, the owner may have files in this folder too, and only these are Wherry's.
+    """
+
+    patterns: str
+    content: str = ""
+    saved: bool = False
+    replaced: bool = False
+    reserved: bool = False
+    own_files: tuple[str, ...] = ()
+
+
+ENTRIES: Final = (
+    Entry("admin.kubeconfig", "the administrator's access", saved=True),
+    Entry("join.token", "what `wherry join` needs on another machine", saved=True),
+    Entry("tokens.csv", 'static bearer tokens: `token,user,uid,"group1,group2"`', saved=True),
+    Entry(
+        "machine.yaml",
+        "on a machine that joined or was restored: [flags](configuration.md#which-file-wins) of its "
+        "`wherry up`",
+        saved=True,
+    ),
+    Entry("cluster.yaml", "on masters: the list of all masters", saved=True),
+    Entry("encryption.yaml", "on a master that joined: the [keys](encryption.md)", saved=True),
+    Entry(
+        "pki",
+        "certificates and keys: `NAME.crt`, `NAME.key`; the authority is `ca.crt`",
+        saved=True,
+        replaced=True,
+    ),
+    Entry(
+        "manifests",
+        "files that a master [applies](configuration.md#manifests)",
+        saved=True,
+        replaced=True,
+    ),
+    Entry(
+        "logs",
+        "one file for each process",
+        own_files=tuple(
+            f"{process}.log{rotated}"
+            for process in (
+                *("store", "apiserver", "scheduler", "controller-manager", "addon-*"),
+                *("agent", "overlay", "proxy", "dns", "wherry", "wherry-containerd"),
+            )
+            for rotated in ("", ".1")
+        ),
+    ),
+    Entry(
+        "snapshots",
+        "scheduled [snapshots](backup.md) of the store",
+        own_files=("*-????????T??????Z-*.snap", ".*.snap.*.part"),
+    ),
+    Entry(
+        "history",
+        "this master's [history](history.md); it may be deleted at any time",
+        own_files=("history.db*",),
+    ),
+    Entry(
+        "store",
+        "the store's log and snapshots: [format](store.md#on-disk-byte-by-byte)",
+        reserved=True,
+    ),
+    Entry(
+        "agent/storage",
+        "**users' data**: the `local-path` [volumes](storage.md) of this node",
+        reserved=True,
+    ),
+    Entry("agent/pod-manifests", "the node's static pods", saved=True),
+    Entry(
+        "agent/registries.yaml", "the node's own [mirrors and logins](registries.md)", saved=True
+    ),
+    Entry(
+        "files",
+        "after a restore: files that flags name, as the encryption configuration",
+        own_files=("etc/wherry",),  # earlier releases wrote no LAST_RESTORE
+    ),
+    Entry(
+        "before-restore-* store.before-restore-* store.before-recovery-* store.before-rejoin-* "
+        "store.diverged-*",
+        "what a restore or a recovery has replaced; only a purge deletes them",
+    ),
+    Entry("before-upgrade.tar", "the backup that the last [upgrade](upgrades.md) has saved"),
+    Entry("lock store.restoring restore.unfinished", reserved=True),
+    Entry("join.unfinished recovery.unfinished store.recovering store.rejoining"),
+    Entry("containerd dns overlay proxy run restic-cache store.sock* apiservers stores masters"),
+    Entry(f"last-start.json last-backup.json {LAST_RESTORE} {ARCHIVE_FOLDER} .*.[0-9]*.tmp"),
+    Entry(".before-upgrade.tar.*.wherry-part"),
+)
+SAVED: Final = tuple(name for e in ENTRIES if e.saved for name in e.patterns.split())
+REPLACED: Final = tuple(name for e in ENTRIES if e.replaced for name in e.patterns.split())
+RESERVED: Final = tuple(name for e in ENTRIES if e.reserved for name in e.patterns.split())
+SHARED: Final = {e.patterns: e.own_files for e in ENTRIES if e.own_files}
+"""Folders in which a purge leaves the owner's files, with the patterns of Wherry's."""
+OF_REAL_NODES: Final = frozenset({"overlay", "proxy"})
+"""Only a node with real containers makes these."""
+_TOP_LEVEL: Final = {name.partition("/")[0] for e in ENTRIES for name in e.patterns.split()}
+_BESIDE_PKI: Final = {"admin.kubeconfig", "join.token", "machine.yaml", "apiservers", "lock"}
+
+
+def is_ours(name: str) -> bool:
+    """Tell whether Wherry uses this name at the top of its data directory."""
+    return any(fnmatch(name, pattern) for pattern in _TOP_LEVEL)
+
+
+def is_in_use(names: Collection[str]) -> bool:
+    """Tell whether Wherry has been in a directory; a `pki` or `proxy` beside others may be anyone's."""
+    ours = set(filter(is_ours, names))
+    unfinished = ours <= {"pki", "lock"} or any(name.endswith(".unfinished") for name in ours)
+    return unfinished or ("pki" in ours and bool(ours & _BESIDE_PKI))

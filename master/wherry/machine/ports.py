@@ -1,0 +1,78 @@
+"""The ports of a machine: what `wherry install` checks and opens, and the manual lists. Pure.
+
+An add-on adds its own by a file `ports` in its folder (`addons.py`).
+"""
+
+from dataclasses import dataclass
+from typing import Final, Literal
+
+
+@dataclass(frozen=True, slots=True)
+class Port:
+    """A port of one process.
+
+    Attributes:
+        name: One that ends with `-health` is on loopback.
+        number: The well-known one; `--ports-from` moves those of `TCP`.
+        process: As `plan.py` names it.
+        clients: Who uses it from elsewhere; "" keeps it closed in the firewall.
+        purpose: For the manual.
+    """
+
+    name: str
+    number: int
+    process: str
+    clients: str = ""
+    purpose: str = ""
+    protocol: Literal["TCP", "UDP"] = "TCP"
+
+
+TCP: Final = (
+    Port("secure", 6443, "apiserver", "users, pods", "the API: kubectl, client libraries"),
+    Port("grpc", 6444, "apiserver", "nodes", "the API for agents, overlay, proxies, DNS"),
+    Port("etcd", 2379, "store"),
+    Port("peer", 2380, "store", "masters", "replication of the store"),
+    Port("store-rpc", 2381, "store", "masters", "API servers whose own store is down"),
+    Port("store-health", 2382, "store"),
+    Port("apiserver-health", 6445, "apiserver"),
+    Port("scheduler-health", 10259, "scheduler"),
+    Port("controller-manager-health", 10257, "controller-manager"),
+    Port(
+        "agent",
+        10250,
+        "agent",
+        "masters, nodes, pods",
+        "`kubectl logs`, `exec`, `port-forward`; `wherry volume move`; metrics",
+    ),
+    Port("agent-health", 10248, "agent"),
+    Port("overlay-health", 10254, "overlay"),
+    Port("proxy-health", 10256, "proxy"),
+    Port("dns-health", 10258, "dns"),
+)
+"""As Kubernetes and etcd use them. The order is that of `--ports-from`, and must stay."""
+
+TUNNELS: Final = (
+    Port("vxlan", 8472, "overlay", "nodes", "VXLAN: packets between pods of two hosts", "UDP"),
+    Port("wireguard", 51820, "overlay", "nodes", "the same with WireGuard", "UDP"),
+    Port("wireguard6", 51821, "overlay", "nodes", "the same with WireGuard, for IPv6", "UDP"),
+)
+DNS: Final = tuple(
+    Port("dns", 53, "dns", "the node's own pods", "cluster DNS", protocol)
+    for protocol in ("UDP", "TCP")
+)
+
+
+def parse_ports(text: str, process: str) -> tuple[Port, ...]:
+    """Read an add-on's file `ports`: on each line a TCP port, and after `#` its purpose.
+
+    Raises:
+        ValueError: a word is no port.
+    """
+    found = []
+    for line in text.splitlines():
+        words, _, purpose = line.partition("#")
+        for word in words.split():
+            if not word.isdecimal() or not 0 < int(word) < 65536:
+                raise ValueError(f"{word!r} is no port number")
+            found.append(Port(process, int(word), process, "nodes", purpose.strip()))
+    return tuple(found)

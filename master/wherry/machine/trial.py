@@ -1,0 +1,156 @@
+"""Ends an installation with one pod that gets an address, and one DNS lookup from it.
+
+The pod is a sandbox that is made by the CRI. So it needs no image but the sandbox's and no right in
+the API, which a node lacks, and the runtime's own error comes back. The agent removes sandboxes
+that the API does not know. That cleans up after a killed installer, and it is one reason why a
+failed attempt is repeated.
+"""
+
+import asyncio
+import re
+import socket
+import tempfile
+import uuid
+from collections.abc import Callable
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Final
+
+from dnslib import RCODE, DNSError, DNSRecord
+
+from wherry.agent.probe.dial import inside
+from wherry.agent.runtime.config import POD_UID, CgroupDriver, PodRef, SandboxConfig
+from wherry.agent.runtime.cri.client import CriRuntime
+from wherry.agent.runtime.interface import RuntimeRefusedError
+from wherry.api.errors import ConfigError, UnavailableError, WherryError
+from wherry.machine import lock
+from wherry.machine.install.commands import ask
+from wherry.machine.install.facts import Trial
+from wherry.machine.install.readiness import StartFailedError
+
+_NAME: Final = "wherry-install-trial"
+_ATTEMPTS: Final = 8
+_PAUSE_S: Final = 2.0
+_ANSWER_S: Final = 3.0
+_PULL_FAILED: Final = re.compile(
+    r"failed to (resolve (reference|image)|do request|authorize|copy|fetch)|pull access denied"
+    r"|failed to (get sandbox|pull) image.*context (deadline exceeded|canceled)"
+)
+"""How containerd reports that a registry did not deliver; an image that cannot be unpacked differs."""
+
+
+def run_trial(trial: Trial, warn: Callable[[str], None]) -> None:
+    """Run the pod and the lookup; without the sandbox's image, warn and look the name up from here.
+
+    Raises:
+        StartFailedError: names the cause.
+        ConfigError: the runtime did not answer in time.
+    """
+    try:
+        warning = asyncio.run(_repeat(trial))
+    except WherryError as error:
+        kind = ConfigError if isinstance(error, UnavailableError) else StartFailedError
+        raise kind(f"{error}\nto go on without this trial: --no-trial") from error
+    if warning:
+        warn(warning)
+
+
+async def _repeat(trial: Trial) -> str:
+    for _ in range(_ATTEMPTS - 1):
+        _check_processes(trial.data_dir)
+        try:
+            return await _attempt(trial)
+        except WherryError:
+            await asyncio.sleep(_PAUSE_S)
+    return await _attempt(trial)
+
+
+def _check_processes(data_dir: Path) -> None:
+    """`wherry up` runs on while these fail, and an old CNI file would still give pods addresses."""
+    running = lock.holder(data_dir)
+    for name in ("overlay", "dns"):
+        if running and name in running.problems:
+            raise ConfigError(f"pods would have no {name}: {running.problems[name]}")
+
+
+async def _attempt(trial: Trial) -> str:
+    """Return a warning, "" if there is none."""
+    if not trial.runs_pod:
+        _resolve(trial, netns="")
+        return ""
+    async with CriRuntime(trial.endpoint) as runtime:
+        pod = PodRef("kube-system", _NAME, str(uuid.uuid4()))
+        systemd = await runtime.cgroup_driver() is CgroupDriver.SYSTEMD
+        parent = "system.slice" if systemd else "/"  # both exist, so no cgroup is left
+        config = SandboxConfig(pod, 0, _NAME, "", parent, labels={POD_UID: pod.uid})
+        try:
+            await runtime.run_sandbox(config)
+            sandbox = (await runtime.pod_status(pod)).sandbox
+            if sandbox is None or not sandbox.ip:
+                raise ConfigError("a pod has started, and has no address: see /etc/cni/net.d")
+            _resolve(trial, await runtime.network_namespace(sandbox.id))
+        except RuntimeRefusedError as error:
+            return await _explain(trial, runtime, error)
+        finally:
+            for made in (await runtime.pod_status(pod)).sandboxes:
+                await runtime.stop_sandbox(made.id)
+                await runtime.remove_sandbox(made.id)
+    return ""
+
+
+async def _explain(trial: Trial, runtime: CriRuntime, error: RuntimeRefusedError) -> str:
+    """Return the warning about a registry; raise `ConfigError` for any other cause."""
+    snapshots = Path(await runtime.image_directory())
+    if snapshots.name.endswith("overlayfs") and not _takes_overlays(snapshots):
+        kind = (ask("stat", "--file-system", "--format=%T", str(snapshots)) or "unknown").strip()
+        raise ConfigError(
+            f"no pod can start: overlayfs refuses the file system ({kind}) of {snapshots.parent}; "
+            "mount ext4 or xfs there, or run 'wherry uninstall' and choose another --data-dir"
+        ) from error
+    if not _PULL_FAILED.search(str(error)):
+        raise ConfigError(f"no pod can start: {error}") from error
+    _resolve(trial, netns="")
+    return (
+        "no pod was tried, and none can start until this node has the sandbox's image: give "
+        f"--registry-mirror, or load it with 'wherry image load' (see 'wherry docs registries'); {error}"
+    )
+
+
+def _takes_overlays(directory: Path) -> bool:
+    """Mount a writable overlay, as containerd does; the mount ends with its namespace."""
+    script = (
+        'cd "$1" && mkdir lower upper work merged && '
+        "mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work overlay merged && "
+        "touch merged/file"
+    )
+    try:
+        with tempfile.TemporaryDirectory(dir=directory.parent, prefix=_NAME) as scratch:
+            return ask("unshare", "--mount", "sh", "-c", script, "sh", scratch) is not None
+    except OSError:
+        return True  # a full disk, which the runtime's own error names
+
+
+def _resolve(trial: Trial, netns: str) -> None:
+    """Ask the cluster's DNS from a network namespace, "" for the machine's own."""
+    if not trial.dns_address:
+        return
+    name = f"kubernetes.default.svc.{trial.cluster_domain}"
+    who = "a pod" if netns else "this machine"
+    failed = f"{who} cannot resolve {name} at {trial.dns_address}"
+    see = f"see {trial.data_dir / 'logs' / 'dns.log'}"
+    family = socket.AF_INET6 if ":" in trial.dns_address else socket.AF_INET
+    record = "AAAA" if family == socket.AF_INET6 else "A"
+    try:
+        with inside(netns) if netns else nullcontext():
+            client = socket.socket(family, socket.SOCK_DGRAM)
+        with client:
+            client.settimeout(_ANSWER_S)
+            client.connect((trial.dns_address, 53))
+            client.send(DNSRecord.question(name, record).pack())
+            reply = DNSRecord.parse(client.recv(4096))
+    except (OSError, DNSError) as error:
+        raise ConfigError(
+            f"{failed} ({error}): a firewall must admit port 53 from pods; {see}"
+        ) from error
+    if not reply.rr:
+        raise ConfigError(f"{failed}, which answers {RCODE.get(reply.header.rcode)}: {see}")

@@ -1,0 +1,195 @@
+"""One source of settings, the machine's address, and the tables of ports and names."""
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from wherry.agent.images.registries import HEADER
+from wherry.api.errors import ConfigError
+from wherry.cli import up, up_settings
+from wherry.controllers.load_balancer.allocation import HOST_PORTS
+from wherry.machine import addons, lock, ports
+from wherry.machine.backup.contents import LastStart
+from wherry.machine.backup.last_restore import note_restored
+from wherry.machine.install import paths, steps
+from wherry.machine.install.checks import check
+from wherry.machine.install.facts import Facts, Installed, Software
+from wherry.machine.install.record import Record
+from wherry.machine.install.removal import plan_removal
+from wherry.machine.layout import Host
+from wherry.machine.ownership import other_files, own_files
+from wherry.machine.plan import PORTS, Machine, plan
+from wherry.machine.up.address import choose_address
+
+ROOT = Path(__file__).parents[3]
+JOINED = """\
+# Written by 'wherry join'
+role: [master]
+runtime: cri
+name: m2
+address: 198.51.100.2
+enable: [ingress]
+kube-apiserver-arg: [encryption-provider-config=/e.yaml]
+"""
+
+
+def wanted(directory: Path, flags: str = ""):
+    return up_settings.wanted(up_settings.parse([f"--data-dir={directory}", *flags.split()]))
+
+
+def write(directory: Path, *names: str) -> None:
+    for name in names:
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(name)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_up_reads_both_files_and_names_what_the_second_overrides(tmp_path, caplog, order):
+    (tmp_path / "machine.yaml").write_text("kubelet-arg: [a=1, b=1]\nname: x\nnodes: 3")
+    (tmp_path / "config.yaml").write_text("kubelet-arg: [b=2]\nname: y\nnodes: 3")
+    flags = [f"--data-dir={tmp_path}", f"--config={tmp_path}/config.yaml"][::order]
+    found = up.command.make_context("wherry up", flags).params
+    assert (found["kubelet_arg"], found["name"]) == (("a=1", "b=2"), "y")
+    assert re.findall(r"machine.yaml: (.*) has no effect", caplog.text) == [
+        "kubelet-arg b=1",
+        "name x",
+    ]
+
+
+def test_an_installation_adds_to_the_settings_that_a_master_got_when_it_joined(tmp_path):
+    (tmp_path / "machine.yaml").write_text(JOINED)
+    found = wanted(tmp_path, "--enable helm --kube-apiserver-arg audit-log-path=/a")
+    kept = yaml.safe_load(found.settings)
+    assert kept["enable"] == ["ingress", "helm"]
+    assert kept["kube-apiserver-arg"] == ["encryption-provider-config=/e.yaml", "audit-log-path=/a"]
+    assert set(yaml.safe_load(found.machine_file)) == {"role", "runtime", "name", "address"}
+    assert found.machine_file.startswith("# Written by 'wherry join'")
+    assert (found.address, found.node, found.trial) == ("198.51.100.2", None, None)
+
+
+def test_a_setting_of_the_machine_file_can_be_removed(tmp_path):
+    (tmp_path / "machine.yaml").write_text(JOINED)
+    found = wanted(tmp_path, "--enable=")
+    assert (found.addons, "enable" in found.settings + found.machine_file) == ((), False)
+
+
+def test_the_flags_of_a_restore_all_move_to_the_installation(tmp_path):
+    (tmp_path / "machine.yaml").write_text(
+        "name: m\naddress: 198.51.100.2\nkubelet-arg: [max-pods=50]\nruntime-endpoint: /other.sock"
+    )
+    with lock.locked(tmp_path, "wherry restore"):
+        pass
+    found = wanted(tmp_path, "--dns-arg upstream=198.51.100.3")
+    kept = yaml.safe_load(found.settings)
+    assert (kept["name"], kept["kubelet-arg"][-1], found.machine_file) == ("m", "max-pods=50", "")
+    assert found.own_runtime
+
+
+def test_what_an_installation_cannot_take_is_refused(tmp_path):
+    (tmp_path / "machine.yaml").write_text("nodes: 3")
+    with pytest.raises(ConfigError, match="cannot take nodes"):
+        wanted(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("flags", "kept"), [("", "auto"), ("--address 198.51.100.2", "198.51.100.2")]
+)
+def test_only_a_chosen_address_is_written_down(tmp_path, flags, kept):
+    assert yaml.safe_load(wanted(tmp_path, flags).settings)["address"] == kept
+
+
+@pytest.mark.parametrize(
+    ("last", "now"), [("127.0.0.7", "127.0.0.7"), ("198.51.100.2", "127.0.0.1")]
+)
+def test_an_address_is_detected_again_once_it_is_gone(tmp_path, last, now):
+    start = LastStart({"address": last}, str(tmp_path), "/")
+    (tmp_path / "last-start.json").write_bytes(msgspec.json.encode(start))
+    assert choose_address(tmp_path, ["127.0.0.1:6444"]) == now
+
+
+def test_real_pods_are_remembered_after_a_start_without_them(tmp_path):
+    (tmp_path / "overlay").mkdir()
+    done = CliRunner().invoke(up.command, ["--data-dir", str(tmp_path), "--address=198.51.100.2"])
+    assert "has run real containers" in str(done.exception)
+
+
+@pytest.mark.parametrize(
+    ("flags", "tried"),
+    [
+        ("", (True, "10.96.0.10", "cluster.local")),
+        ("--service-cidr 10.43.0.0/16 --kubelet-arg cluster-domain=a", (True, "10.43.0.10", "a")),
+        ("--disable dns", (True, "", "cluster.local")),
+        ("--kubelet-arg cluster-dns=169.254.20.10", (True, "", "cluster.local")),
+        ("--disable overlay", (False, "10.96.0.10", "cluster.local")),
+        ("--disable overlay,coredns", None),
+        ("--role master", None),
+    ],
+)
+def test_the_trial_leaves_out_what_the_machine_lacks(tmp_path, flags, tried):
+    trial = wanted(tmp_path, flags).trial
+    assert (trial and (trial.runs_pod, trial.dns_address, trial.cluster_domain)) == tried
+
+
+@pytest.mark.parametrize(
+    ("running", "ran", "refused"), [(False, True, True), (True, False, True), (True, True, False)]
+)
+def test_an_add_ons_port_is_checked_unless_the_add_on_has_it(tmp_path, running, ran, refused):
+    start = LastStart({"enable": ["mesh"] if ran else []}, str(tmp_path), "/")
+    (tmp_path / "last-start.json").write_bytes(msgspec.json.encode(start))
+    facts = Facts(software=Software(directory=tmp_path, python="python3"), now=1.8e9)
+    facts = replace(facts, installed=Installed(running=running), taken={15012: "in use"})
+    found = check(wanted(tmp_path, "--enable mesh"), facts)
+    assert any(each.check == "ports" and "addon-mesh" in each.message for each in found) == refused
+
+
+def test_the_example_firewall_and_the_load_balancer_know_every_port():
+    own = (*ports.TCP, *ports.TUNNELS, *ports.DNS)
+    further = [port for addon in addons.find(addons.installed()) for port in addon.ports]
+    example = (ROOT / "scripts/provision/firewall.nft").read_text()
+    for port in (port for port in (*own, *further) if port.clients):
+        assert re.search(rf"(?m)^ +[^#\n]*{port.protocol.lower()}[^#\n]* {port.number}\b", example)
+    for port in (*ports.TCP, *ports.TUNNELS):
+        assert port.number in HOST_PORTS[port.protocol], port
+
+
+def test_no_load_balancer_gets_an_add_ons_port(tmp_path):
+    host, mesh = Host("m", "198.51.100.2"), addons.find(["mesh"])
+    machine = Machine(host, tmp_path, PORTS, frozenset({"master"}), masters=(host,), addons=mesh)
+    (manager,) = (each for each in plan(machine) if each.name == "controller-manager")
+    assert "--service-lb-reserved-port=15012" in manager.arguments
+
+
+@pytest.mark.parametrize("text", ["http", "0", "70000", "80,81"])
+def test_what_is_no_port(text):
+    with pytest.raises(ValueError, match="is no port number"):
+        ports.parse_ports(text, "addon-x")
+
+
+def test_a_purge_takes_wherrys_files_and_names_the_owners(tmp_path):
+    data, certs = tmp_path / "data", tmp_path / "certs.d"
+    ours = ["logs/store.log", "logs/addon-mesh.log.1", "snapshots/m-20270115T030000Z-48.snap"]
+    ours += ["history/history.db", "files/etc/wherry/encryption.yaml", "pki/ca.key", "lock"]
+    restored = ["files/srv/audit.yaml", "policy.yaml"]
+    owners = ["logs/nginx.log", "snapshots/mine.snap", "files/srv/cv.pdf", "archive/wherry.tar"]
+    owners += ["last-year.json", "thesis.unfinished"]
+    write(data, *ours, *restored, *owners)
+    note_restored(data, restored)
+    write(certs, "mine/hosts.toml", "mine/ca.crt", "agents/wherry-a-ca.pem")
+    (certs / "agents/hosts.toml").write_bytes(HEADER)
+
+    own = own_files(data, certs)
+    names = frozenset(path.name for path in data.iterdir())
+    installed = Installed(data=names, own_files=own, others=other_files(data, own, certs))
+    planned = plan_removal(Record(data_dir=str(data)), installed, purge=True)
+    removed = [step.path for step in planned if isinstance(step, steps.Remove)]
+
+    files = (path for path in tmp_path.rglob("*") if path.is_file())
+    left = {path for path in files if not any(map(path.is_relative_to, removed))}
+    assert left == {*(data / name for name in owners), *(certs / "mine").iterdir()}
+    assert all(any(map(path.is_relative_to, installed.others)) for path in left)
+    assert paths.CERTS not in removed
