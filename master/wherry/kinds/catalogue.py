@@ -73,7 +73,7 @@ class Catalogue:
         self.add(*rows)
 
     def add(self, *rows: Resource) -> None:
-        """Serve more kinds."""
+        """Add kinds to those that the API server serves."""
         for row in rows:
             kind = row.kind
             self._rows[kind] = row
@@ -81,7 +81,7 @@ class Catalogue:
         self._changed()
 
     def remove(self, *rows: Resource) -> None:
-        """Serve these kinds no longer."""
+        """Remove kinds from those that the API server serves."""
         for row in rows:
             kind = row.kind
             del self._rows[kind], self._by_address[kind.group, kind.version, kind.plural]
@@ -114,12 +114,12 @@ class Catalogue:
         return row if row is not None and row.answered_by == by else None
 
     def find(self, api_version: str, kind: str) -> Resource | None:
-        """Return the row of an object's apiVersion and kind."""
+        """Return the served `Resource` for an object's apiVersion and kind, or None."""
         named = (row for row in self._ordered if row.kind.kind == kind)
         return next((row for row in named if row.kind.api_version == api_version), None)
 
     def of(self, kind: Kind) -> Resource:
-        """Return the row of a kind.
+        """Return the `Resource` that describes a served kind.
 
         Raises:
             KeyError: the kind is not served.

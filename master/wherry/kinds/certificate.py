@@ -27,7 +27,7 @@ DENIED: Final = "Denied"
 FAILED: Final = "Failed"
 _DECISIONS = (APPROVED, DENIED)
 _FINAL = (*_DECISIONS, FAILED)
-"""Conditions that can only be "True", and cannot be removed."""
+"""The conditions of a CertificateSigningRequest that can only be "True", and cannot be removed."""
 _LEAST_S = 600
 _USAGES = frozenset(
     {
@@ -131,7 +131,7 @@ class CertificateSigningRequestStrategy(Strategy):
 
 
 def validate_approval(new: Object, old: Object) -> list[Cause]:
-    """Return what is wrong with the conditions, and with the step from the old ones."""
+    """Check the conditions of an approval: each must be valid, and no final one may be removed."""
     return _each_condition(new) + _removed(new, old)
 
 

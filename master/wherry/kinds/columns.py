@@ -138,7 +138,7 @@ def selector_text(selector: Obj | None) -> str:
 
 
 def shortened(parts: list[str], most: int = 3) -> str:
-    """Return the first of many texts, and how many more there are."""
+    """Join the first `most` texts for a cell, and count the rest: `a,b,c + 2 more...`."""
     more, text = len(parts) - most, ",".join(parts[:most])
     return f"{text} + {more} more..." if more > 0 else text
 

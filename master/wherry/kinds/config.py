@@ -17,7 +17,7 @@ from wherry.kinds.schema.scalar import json_type
 from wherry.kinds.strategy import Object, Strategy
 
 MAX_BYTES = 1 << 20
-"""Size of all values together."""
+"""The size limit of all values of a ConfigMap or Secret together."""
 _TLS = "kubernetes.io/tls"
 _ACCOUNT = "kubernetes.io/service-account.name"
 _DOCKER = {

@@ -281,7 +281,7 @@ def _selectable(path: str, version: Object) -> Iterator[Cause]:
 
 
 def _ignored(version: Object) -> Iterator[str]:
-    """Yield what upstream accepts in a version, although it has no effect."""
+    """Yield warnings about the formats and columns of a definition's version that have no effect."""
     for _, schema in places("", _schema_of(version)):
         if (name := schema.get("format")) and not formats.is_known(schema.get("type", ""), name):
             yield f'unrecognized format "{name}"'
@@ -344,7 +344,7 @@ class CustomResourceDefinitionStrategy(Strategy):
     status_rules = Rules(("status.acceptedNames", _NAMES))
 
     def default(self, obj: Object) -> None:
-        """Add the storage version to the stored ones; the status may be shared with the old object."""
+        """Apply the defaults, and add the storage version to `status.storedVersions`."""
         super().default(obj)
         stored, name = obj["status"].get("storedVersions", []), status.storage_version(obj["spec"])
         if name not in stored and any(each["storage"] for each in obj["spec"].get("versions", ())):

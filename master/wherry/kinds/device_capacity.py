@@ -16,7 +16,7 @@ _BOTH = (
 
 
 def check_capacity(path: str, capacity: Object, *, shared: bool) -> list[Cause]:
-    """Check which amounts a request may take; only a `shared` device has such a policy."""
+    """Check a capacity's `requestPolicy`, which needs `allowMultipleAllocations`."""
     policy, at = capacity.get("requestPolicy"), f"{path}.requestPolicy"
     if policy is None:
         return []

@@ -76,7 +76,7 @@ def _expression(path: str, text: str) -> list[Cause]:
 
 
 def check_pool_name(path: str, name: str) -> list[Cause]:
-    """Check DNS subdomains that are separated by slashes."""
+    """Check the name of a device pool: DNS subdomains separated by slashes."""
     return short(253)(path, name) + [c for part in name.split("/") for c in SUBDOMAIN(path, part)]
 
 
@@ -91,7 +91,7 @@ def by_name(check: Check) -> Check:
 
 
 def check_raw(path: str, value: Any) -> list[Cause]:
-    """Check what only a driver understands: a JSON object that is not too large."""
+    """Check a driver's opaque parameters: a JSON object that is not too large."""
     if len(orjson.dumps(value)) > _MAX_BYTES:
         return [fields.too_long(path, _MAX_BYTES)]
     if isinstance(value, dict):

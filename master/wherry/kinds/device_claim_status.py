@@ -105,7 +105,7 @@ def _reported(claim: Object) -> list[Cause]:
 
 
 def drop_deallocated(new: Object, old: Object) -> None:
-    """Remove what drivers had reported about devices that the claim has just lost."""
+    """Remove the entries of `status.devices` for devices that the claim has just lost."""
     lost = set(map(_share, results_of(old))) - set(map(_share, results_of(new)))
     status = new.get("status", {})
     if kept := [each for each in status.pop("devices", ()) if _share(each) not in lost]:

@@ -81,7 +81,7 @@ def _one_place(path: str, struct: Object, if_none: str, if_several: str) -> list
 
 
 def _places(path: str, spec: Object) -> list[Cause]:
-    """Check that either the slice or each of its devices says, in one way, which nodes reach it."""
+    """Check that either a ResourceSlice or each of its devices has exactly one node selection."""
     wrong = _NODES_OF_SLICE(path, spec)
     wrong += _one_place(path, spec, _OF_SLICE, f"{_OF_SLICE}, but multiple fields are set")
     for index, device in enumerate(spec.get("devices", ())):

@@ -81,14 +81,14 @@ class DeviceClassStrategy(Strategy):
     )
 
     def warnings(self, obj: Object) -> list[str]:
-        """Warn of a field that the charts of drivers set, although claims work without it."""
+        """Warn that a DeviceClass's `extendedResourceName` is not supported."""
         if "extendedResourceName" not in obj.get("spec", {}):
             return []
         return ["spec.extendedResourceName: not supported; pods get these devices only by claims"]
 
 
 class ResourceSliceStrategy(Strategy):
-    """The devices of one node."""
+    """Validates a ResourceSlice, whose driver, node and pool are immutable."""
 
     generation = True
     rules = Rules(("spec", STRUCT, validate_slice))

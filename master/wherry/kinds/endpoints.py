@@ -179,7 +179,7 @@ class EndpointSliceStrategy(Strategy):
         return _of_type("", obj)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep the address type, and check the endpoints if they change."""
+        """Refuse a change of `addressType`, and check the endpoints if they change."""
         wrong = unchanged("", new, old, "addressType")
         if new.get("endpoints") == old.get("endpoints"):
             return wrong

@@ -57,7 +57,7 @@ class EventStrategy(Strategy):
             obj.setdefault("reportingInstance", source.get("host", ""))
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Require the object's namespace, and a reporter for events in the new form."""
+        """Check an Event's namespace against its object's, and the reporter of one with `eventTime`."""
         return _either_form(obj, "reportingComponent")
 
 

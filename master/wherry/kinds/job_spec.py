@@ -78,7 +78,7 @@ def _indexed(path: str, spec: Object) -> list[Cause]:
 
 
 def _policies(path: str, spec: Object) -> list[Cause]:
-    """Check when the job has failed or succeeded, and when a pod is replaced."""
+    """Check a Job's `podFailurePolicy`, `podReplacementPolicy` and `successPolicy`."""
     wrong: list[Cause] = []
     allowed = ["Failed", "TerminatingOrFailed"]
     if "podFailurePolicy" in spec:

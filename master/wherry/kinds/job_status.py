@@ -58,7 +58,7 @@ class _Step:
 
 
 def validate_job_status(new: Object, old: Object) -> list[Cause]:
-    """Return what is wrong with the status of `new`, and with the step to it, in upstream's order."""
+    """Return the errors in an update of a Job's status, in Kubernetes' order."""
     step = _Step(new, old)
     return [
         *not_negative("status", step.status, *_COUNTS),
@@ -129,7 +129,7 @@ def _completion_time(step: _Step) -> list[Cause]:
 
 
 def _announced(step: _Step) -> list[Cause]:
-    """Require FailureTarget or SuccessCriteriaMet first: the pods end before the Job does."""
+    """Require FailureTarget before Failed, and SuccessCriteriaMet before Complete."""
     wrong: list[Cause] = []
     if step.changes(_FAILED, "failedIndexes") and _FAILED in step.on and _FAILING not in step.on:
         detail = "cannot set Failed=True condition without the FailureTarget=true condition"

@@ -30,7 +30,7 @@ class NamespaceStrategy(Strategy):
         obj["status"] = {"phase": "Active"}
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep the finalizers: only the finalize subresource changes them."""
+        """Keep a Namespace's spec and status; only the `finalize` subresource changes its finalizers."""
         keep(new, old, "spec")
         keep(new, old, "status")
 

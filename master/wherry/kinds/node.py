@@ -47,13 +47,13 @@ class NodeStrategy(Strategy):
         return wrong + _cidrs("spec.podCIDRs", obj.get("spec", {}).get("podCIDRs", []))
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check the swap's capacity, under upstream's path."""
+        """Require a positive swap capacity in a new Node's status."""
         swap = obj.get("status", {}).get("nodeInfo", {}).get("swap", {}).get("capacity", 1)
         detail = "must be greater than zero"
         return [] if swap > 0 else [fields.invalid("nodeSwapStatus.capacity", swap, detail)]
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Let podCIDR and providerID be set once."""
+        """Refuse changes of a Node's `podCIDR` and `providerID` once they are set."""
         was, is_ = old.get("spec", {}), new.get("spec", {})
         wrong: list[Cause] = []
         before, now = _pod_cidrs(was), _pod_cidrs(is_)

@@ -26,7 +26,7 @@ _OPTIONS = {
     "vxlan": ("DirectRouting", "GBP", "Learning"),
     "wireguard": ("PSK", "ListenPort", "ListenPortV6", "Mode", "PersistentKeepaliveInterval"),
 }
-"""The backends, and those of their own options that have no default."""
+"""The overlay's backend types, each with those of its options that have no default."""
 _BACKEND = one_of(*_OPTIONS)
 _PREFIX = {4: "", 6: "IPv6"}
 _SUBNET_LEN = {4: 24, 6: 64}
@@ -84,7 +84,7 @@ class SubnetLeaseStrategy(Strategy):
 
 
 def _range(version: int, _: str, config: Object) -> list[Cause]:
-    """Check the network of one family, and how it is divided."""
+    """Check a NetworkConfig's pod network of one IP version, and its division into subnets."""
     prefix = _PREFIX[version]
     text = config.get(f"{prefix}Network")
     if version == 6 and not config.get("EnableIPv6"):

@@ -100,7 +100,7 @@ class Resource:
     categories: tuple[str, ...] = ()
     subresources: tuple[Subresource, ...] = ()
     field_selectors: tuple[str, ...] = ()
-    """Dotted paths served besides those of the metadata; see `selects`."""
+    """The fields that a field selector may name, besides those of the metadata; see `selects`."""
     unknown_field_words: str = "field label not supported: {path}"
     """The message for an unsupported field selector, if the kind has selectors of its own."""
     verbs: tuple[str, ...] = ALL_VERBS
@@ -109,9 +109,9 @@ class Resource:
     (kubernetes for Python) refuse the other one. Source: `ReturnDeletedObject` in kubernetes
     `pkg/registry/*/*/storage`."""
     stored_as: Kind | None = None
-    """The kind whose objects these are, in another version or group."""
+    """The kind as which these objects are stored, if that is of another version or group."""
     conversion: Conversion | None = None
-    """How the stored object becomes this kind's, and back."""
+    """Converts between this kind and the kind that it is stored as."""
     deprecated: str = ""
     """A warning with every request, for deprecated kinds (API lifecycle tags)."""
     answered_by: str = "registry"
@@ -155,7 +155,7 @@ class Resource:
         return self.storage_prefix.encode()
 
     def selects(self, path: str) -> bool:
-        """Tell whether a field selector may name a path.
+        """Tell whether a field selector on this kind may name the field at `path`.
 
         A cluster-scoped kind takes `metadata.namespace` only if it has no selectors of its own.
         """
@@ -173,7 +173,7 @@ class Resource:
         return self.unknown_field_words.format(path=path)
 
     def owns(self, key: bytes) -> bool:
-        """Tell whether a key below the prefix is one of this resource's own objects.
+        """Tell whether a store key below this resource's prefix belongs to one of its objects.
 
         `/coreos.com/network/` holds the network's configuration, and below it
         `subnets/` is another resource.

@@ -154,7 +154,7 @@ class ServiceStrategy(Strategy):
         return wrong
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Check what a load balancer reports."""
+        """Check a Service's `status.loadBalancer.ingress`."""
         path = "status.loadBalancer.ingress"
         ingress = new.get("status", {}).get("loadBalancer", {}).get("ingress", [])
         if ingress and new["spec"].get("type") != "LoadBalancer":
@@ -187,7 +187,7 @@ def _ends_validation(of_addresses: list[Cause]) -> bool:
 
 
 def is_checked(spec: Object) -> bool:
-    """Tell whether a load balancer asks nodes whether they have a pod of the Service."""
+    """Tell whether a Service needs a `healthCheckNodePort`: a LoadBalancer with Local traffic."""
     return spec.get("type") == "LoadBalancer" and spec.get("externalTrafficPolicy") == "Local"
 
 
@@ -199,7 +199,7 @@ def _drop_same(spec: Object, was: Object, *names_: str) -> None:
 
 
 def _node_ports(spec: Object, was: Object) -> None:
-    """Carry node ports over to the ports that remain, or drop them with the type that has them."""
+    """Keep the node ports of a Service's remaining ports, or drop them if its new type has none."""
     if was.get("type") not in _OUTSIDE:
         return
     now, before = _numbers(spec), _numbers(was)
@@ -269,7 +269,7 @@ def _port(at: str, port: Object, taken: set[str], *, named: bool) -> list[Cause]
 
 
 def _unique_ports(spec: Object) -> list[Cause]:
-    """Check that no port, and no port of the nodes, is there twice."""
+    """Check that a Service's ports and node ports are unique, and that a ClusterIP has no node port."""
     ports = list(enumerate(spec.get("ports", ())))
     wrong: list[Cause] = []
     if spec["type"] == "ClusterIP":

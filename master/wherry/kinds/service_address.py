@@ -56,7 +56,7 @@ def follow_address(spec: Object, was: Object) -> None:
 
 
 def keep_addresses(spec: Object, was: Object) -> None:
-    """Keep the addresses that an update does not mention; SingleStack releases the second one."""
+    """Keep the cluster IPs that an update omits; SingleStack releases the second one."""
     if "ExternalName" in (spec.get("type"), was.get("type")):
         return
     if "ipFamilyPolicy" not in spec:
@@ -190,7 +190,7 @@ def fit_families(spec: Object, configured: Collection[str]) -> list[Cause]:
 
 
 def validate_addresses_update(new: Object, old: Object) -> list[Cause]:
-    """Keep addresses and families; only SingleStack may release the second ones."""
+    """Refuse changes of cluster IPs and families; only SingleStack may release the second ones."""
     if "ExternalName" in (new.get("type"), old.get("type")):
         return []
     if is_headless(new) and is_headless(old):

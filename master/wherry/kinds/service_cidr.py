@@ -55,7 +55,7 @@ class ServiceCIDRStrategy(Strategy):
         return _ranges("spec", obj.get("spec", {}))
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Keep the ranges; a range of the other IP family may be added."""
+        """Refuse changes of a ServiceCIDR's ranges, except adding one of the other IP family."""
         now, was = (each.get("spec", {}).get("cidrs", []) for each in (new, old))
         if len(now) != len(was) and (len(was), len(now)) != (1, 2):
             return [fields.invalid("spec.cidrs", now, fields.IMMUTABLE)]

@@ -57,7 +57,7 @@ _CLAIM = Defaults(
 
 
 def _rolling(strategy: Object) -> None:
-    """Fill in the strategy. Only one without a type gets a `rollingUpdate`, as in Kubernetes."""
+    """Default a StatefulSet's `updateStrategy`; only one without a type gets a `rollingUpdate`."""
     if not strategy.get("type"):
         strategy["type"] = "RollingUpdate"
         strategy.setdefault("rollingUpdate", {})
@@ -66,7 +66,7 @@ def _rolling(strategy: Object) -> None:
 
 
 def _meant(spec: Object) -> Object:
-    """Return the spec with the `rollingUpdate` that the controller works with."""
+    """Return a StatefulSet's spec with the effective defaults of `rollingUpdate` filled in."""
     strategy = spec.get("updateStrategy", {})
     rolling = {"partition": 0, "maxUnavailable": 1} | strategy.get("rollingUpdate", {})
     return spec | {"updateStrategy": strategy | {"rollingUpdate": rolling}}
@@ -182,7 +182,7 @@ def _object(path: str, data: object) -> list[Cause]:
 
 
 class ControllerRevisionStrategy(Strategy):
-    """An old pod template, which is immutable."""
+    """Validates a ControllerRevision, whose `data` is immutable."""
 
     rules = Rules(("revision", NOT_NEGATIVE))
     fixed = ("data",)

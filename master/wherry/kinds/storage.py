@@ -136,7 +136,7 @@ def _topology_keys(path: str, driver: Object) -> list[Cause]:
 
 
 class CSINodeStrategy(Strategy):
-    """The drivers of one node."""
+    """Defaults and validates a CSINode, which lists the CSI drivers of one node."""
 
     unconditional_update = False
     rules = Rules(
@@ -178,7 +178,7 @@ def _one_source(path: str, source: Object) -> list[Cause]:
 
 
 def _inline(path: str, source: Object) -> list[Cause]:
-    """Check a volume that has no PersistentVolume: one of CSI, without what only binding needs."""
+    """Check a VolumeAttachment's `inlineVolumeSpec`: a CSI volume without the fields of binding."""
     if source.keys() != {"inlineVolumeSpec"}:
         return []
     spec, path = source["inlineVolumeSpec"], f"{path}.inlineVolumeSpec"
@@ -278,7 +278,7 @@ def _lower_name(path: str, name: str) -> list[Cause]:
 
 
 class VolumeAttributesClassStrategy(Strategy):
-    """Parameters of volumes that may change."""
+    """Validates a VolumeAttributesClass."""
 
     rules = Rules(
         ("driverName", REQUIRED, _lower_name),

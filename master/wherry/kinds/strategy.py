@@ -78,7 +78,7 @@ class Strategy:
         """Write the times that the server sets; called for a creation, an update and a status."""
 
     def work_ahead(self, new: Object, old: Object | None) -> Iterable[object]:  # noqa: ARG002
-        """Do the long work of a validation in steps, between which the server answers others."""
+        """Do a validation's long work ahead, in steps between which the server answers other requests."""
         return ()
 
     def validate(self, obj: Object) -> list[Cause]:
@@ -90,7 +90,7 @@ class Strategy:
         return []
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Return what is wrong with the step from `old`; `validate(new)` is called as well."""
+        """Return the errors in a change from `old` to `new`; `validate(new)` is called as well."""
         return [cause for path in self.fixed for cause in _changed(path, new, old)]
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
@@ -106,7 +106,7 @@ class Strategy:
 
 
 def keep(new: Object, old: Object, field: str) -> None:
-    """Give `new` the field as `old` has it."""
+    """Copy a field from `old` to `new`, or remove it if `old` lacks it."""
     if field in old:
         new[field] = old[field]
     else:

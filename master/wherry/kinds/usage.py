@@ -40,7 +40,7 @@ _NAMED_ALONE: Final = (
     kinds.RESOURCE_QUOTA,
     kinds.SECRET,
 )
-"""Kinds that are also counted under their plural, without `count/`."""
+"""The kinds that a ResourceQuota also counts under their plain plural, without `count/`."""
 
 
 def tracked(kind: Kind, names: Iterable[str]) -> list[str]:
@@ -77,7 +77,7 @@ def usage_of(kind: Kind, obj: Object, *, now: float) -> Usage:
 
 
 def _lives(pod: Object, now: float) -> bool:
-    """Tell whether a pod still takes resources: not if it ended, or should have."""
+    """Tell whether a pod counts for quotas: not if it has ended or its grace period is over."""
     if pod.get("status", {}).get("phase") in ("Succeeded", "Failed"):
         return False
     meta = pod["metadata"]
@@ -225,7 +225,7 @@ def _attributes_classes(claim: Object) -> list[str]:
 
 
 def _selects(wanted: Object, names: Sequence[str]) -> bool:
-    """Tell whether a selector takes one of the classes that an object names."""
+    """Tell whether a quota's scope selector matches one of the classes that an object names."""
     scope, operator = wanted["scopeName"], wanted["operator"]
     selector = selector_from({}, [(scope, operator, wanted.get("values", []))])
     return any(selector.matches({scope: name}) for name in names) or (
@@ -246,7 +246,7 @@ def _looks_abroad(affinity: Object) -> bool:
 
 
 def add(one: Mapping[str, str], more: Mapping[str, str], sign: int = 1) -> Usage:
-    """Return the sums, or with `sign=-1` the differences, by name."""
+    """Add two sets of resource amounts by name, or with `sign=-1` subtract the second."""
     total = dict(one)
     for name, amount in more.items():
         before = total.get(name, "0")

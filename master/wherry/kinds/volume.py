@@ -64,7 +64,7 @@ _SOURCES: Final = """
     cinder fc flexVolume azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk scaleIO
     local storageos csi
 """.split()  # noqa: SIM905
-"""Of several sources of a volume, the first in this order counts."""
+"""A PersistentVolume's sources in Kubernetes' order: if several are set, the first is validated."""
 _FINAL_LABELS: Final = {
     "failure-domain.beta.kubernetes.io/zone": "topology.kubernetes.io/zone",
     "failure-domain.beta.kubernetes.io/region": "topology.kubernetes.io/region",

@@ -116,7 +116,7 @@ _CLIENT = Rules(
 
 
 def check_client_config(path: str, config: Object) -> list[Cause]:
-    """Check where a webhook is reached."""
+    """Check a webhook's `clientConfig`, which needs exactly one of `url` and `service`."""
     if ("url" in config) != ("service" in config):
         return _CLIENT(path, config)
     return [fields.required(path, "exactly one of url or service is required")]
@@ -133,7 +133,7 @@ _WEBHOOK = Defaults(
 
 
 class WebhookConfigurationStrategy(Strategy):
-    """Webhooks that refuse objects."""
+    """Defaults and validates a ValidatingWebhookConfiguration; also the base for mutating ones."""
 
     generation = True
     unconditional_update = False
@@ -217,7 +217,7 @@ def _server(path: str, spec: Object) -> list[Cause]:
 
 
 class APIServiceStrategy(Strategy):
-    """Names the server of a group and version, from which its own name follows."""
+    """Validates an APIService, whose name must follow from its version and group."""
 
     unconditional_update = False
     status_metadata = ()

@@ -50,7 +50,7 @@ class Workload(Templated):
     first_status: ClassVar[Object] = {}
     """The status of a new object: typed clients expect the fields that Go always writes."""
     fixed: ClassVar[tuple[str, ...]] = ("spec.selector",)
-    """The selector is immutable: other pods would lose their controller."""
+    """A workload's selector is immutable: its pods would otherwise lose their controller."""
     counts: ClassVar[tuple[str, ...]] = ()
     """The status fields that must not be negative."""
     shares: ClassVar[tuple[str, ...]] = ()
@@ -59,7 +59,7 @@ class Workload(Templated):
     """How Kubernetes' error names the field that `availableReplicas` must not exceed."""
 
     def default(self, obj: Object) -> None:
-        """Fill in the kind's own fields, and the template's pod."""
+        """Apply the workload's own defaults, and those of its pod template."""
         super().default(obj)
         default_template(obj["spec"].setdefault("template", {}))
 
@@ -120,7 +120,7 @@ def refuse_empty_selector(selector: Object, word: str) -> Cause:
 
 
 def check_labels_selected(spec: Object, selector: Object | None) -> list[Cause]:
-    """Check that a selector that can be read selects the template's labels; None selects nothing."""
+    """Check that a valid selector matches the pod template's labels; None matches nothing."""
     if selector is not None and compile_selector(selector).matches(_labels(spec) or {}):
         return []
     return [fields.invalid("spec.template.metadata.labels", _labels(spec), _MISMATCH)]
@@ -132,7 +132,7 @@ def _labels(spec: Object) -> dict[str, str] | None:
 
 
 def _owned_by(owner: str) -> Check:
-    """Return the check of a template whose pods run for ever."""
+    """Return the check of a pod template that needs `restartPolicy: Always`."""
     return lambda path, template: validate_endless_template(path, template, owner)
 
 
@@ -160,7 +160,7 @@ class ReplicaSetStrategy(Workload):
     )
 
     def prepare_create(self, obj: Object) -> None:
-        """Leave a Deployment's template whole, with the gated fields that an earlier release stored.
+        """Prepare a ReplicaSet; one that a Deployment owns keeps the feature-gated fields of its template.
 
         Its controller would not recognise another template, and create ReplicaSets without end.
         """
@@ -329,7 +329,7 @@ def _daemon_update(path: str, strategy: Object) -> list[Cause]:
 
 
 class DaemonSetStrategy(Workload):
-    """A pod on every node that is selected."""
+    """Defaults and validates a DaemonSet."""
 
     first_status: ClassVar[Object] = {
         "currentNumberScheduled": 0,
@@ -364,7 +364,7 @@ class DaemonSetStrategy(Workload):
     )
 
     def default(self, obj: Object) -> None:
-        """Add the annotation that counts templates, too: the creator owns it, as in Kubernetes."""
+        """Apply the defaults and the template generation annotation, which the creator then owns."""
         super().default(obj)
         meta = obj.setdefault("metadata", {})
         meta["annotations"] = {_TEMPLATES: "0"} | meta.get("annotations", {})
@@ -388,7 +388,7 @@ class DaemonSetStrategy(Workload):
 
 
 def _templates(obj: Object) -> int:
-    """Return how many templates a DaemonSet has had; 1 where an earlier release did not count."""
+    """Return a DaemonSet's template generation; 1 if an earlier release did not record it."""
     noted = obj["metadata"].get("annotations", {}).get(_TEMPLATES, "")
     return max(int(noted), 1) if re.fullmatch("[0-9]{1,18}", noted) else 1
 

@@ -91,7 +91,7 @@ class Compiler:
                 self._variables.setdefault(name, DYN)
 
     def _define(self, name: str, text: str) -> None:
-        """Define a variable. Of two with one name, every expression reads the last."""
+        """Define one of a policy's `variables`; of two with the same name, the last one counts."""
         checked = self._definitions[name] = self.check(text, ANYTHING)
         self._variables[name] = checked.result
         if self._strict:

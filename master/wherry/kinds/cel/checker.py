@@ -171,7 +171,7 @@ class _Messages:
         } | target
 
     def read(self, typ: syntax_pb2.Type) -> Type:
-        """Return a type that the engine has deduced."""
+        """Convert a type that the CEL engine has deduced to a `Type`."""
         name = _PRIMITIVES.get(typ.primitive) or _TIMES.get(typ.well_known, "dyn")
         params: list[syntax_pb2.Type] = []
         match typ.WhichOneof("kind"):
@@ -229,7 +229,7 @@ class _Messages:
 
 
 def _follow_schemas(node: Expr, scope: Mapping[str, Type], types: dict[int, Type]) -> Type:
-    """Give each part of a variable the type of its schema, which knows maxItems and list types."""
+    """Type the selections from variables by their schemas, which know `maxItems` and list types."""
     operands = tree.children(node)
     if node.HasField("loop"):
         loop = node.loop

@@ -17,7 +17,7 @@ from wherry.wire.cel.syntax_pb2 import Expr
 PER_EVALUATION: Final = 1_000_000
 PER_OBJECT: Final = 10_000_000
 PER_MATCH: Final = 2_500_000
-"""For the match conditions of one webhook or policy."""
+"""The CEL cost budget for all `matchConditions` of one webhook or policy."""
 REQUEST_BYTES: Final = 3 * 1024 * 1024
 LOOP: Final = "loop"
 

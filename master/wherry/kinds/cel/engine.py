@@ -28,7 +28,7 @@ _AS_IN_GO: Final = (
     (re.compile(r"^divide by zero"), "division by zero"),
     (re.compile(r" not found in struct '[^']*'"), ""),
 )
-"""The messages that users know from Kubernetes are those of cel-go."""
+"""Rewrites cel-cpp's error messages to those of cel-go, which users know from Kubernetes."""
 _UNDECLARED: Final = re.compile(
     r":(\d+): undeclared reference to '(\w+)(\.[\w.]+)'(.*\n \| (.*)\n \| )\.*\^"
 )
@@ -63,7 +63,7 @@ def _message(error: object) -> str:
 
 @contextmanager
 def compiling() -> Iterator[None]:
-    """Turn what the library and protobuf say of an expression into a `CompileError`."""
+    """Turn errors of the CEL library and of protobuf inside the block into `CompileError`."""
     try:
         yield
     except (DecodeError, EncodeError, RecursionError) as error:

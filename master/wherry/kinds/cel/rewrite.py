@@ -31,7 +31,7 @@ _parsed = lru_cache(maxsize=512)(engine.parse)
 
 
 def copy(node: Expr) -> Expr:
-    """Return a tree that can be changed."""
+    """Return a deep copy of a CEL syntax tree."""
     return Expr.FromString(node.SerializeToString())
 
 
@@ -56,7 +56,7 @@ class Rewriter:
         """The CEL types that calls of `__unordered` refer to by index."""
 
     def rewrite(self, checked: Checked) -> Expr:
-        """Return the tree to run."""
+        """Return a checked expression's tree, rewritten so that the engine runs it as Kubernetes would."""
         root = self._tree(checked)
         replace(root, _for_python("A", [checked.result]), A=root)
         if not self._used:
@@ -144,7 +144,7 @@ class Rewriter:
 
 
 def _template(function: str, first: Type) -> str:
-    """Return the CEL text for a call that means something else for this type of operand."""
+    """Return replacement CEL for a call that the engine would run differently for this operand type."""
     if function == "_[_]" and EMPTY_BY_DEFAULT in first.schema:
         return "__1 in __0 ? NATIVE : {}"
     may_be_opaque = first.name[0].isupper() or (first.name == "dyn" and not first.schema)

@@ -136,7 +136,7 @@ class Rule:
 
 
 class RuleSet:
-    """Rules for the same value.
+    """The CEL rules of one schema node, evaluated together.
 
     Entering the engine costs more than a typical rule does, and nearly every object is valid. So
     the rules are first evaluated as conjunctions, and singly only where one is not true.
@@ -156,7 +156,7 @@ class RuleSet:
         return [*(c for c, _ in self._conjunctions), *(r for r in self.rules if r not in covered)]
 
     def in_doubt(self, activation: Activation, budget: Budget) -> list[Rule]:
-        """Return the rules that have to be evaluated singly."""
+        """Return the rules whose conjunction did not hold, and that must be evaluated one by one."""
         held: list[Rule] = []
         for conjunction, group in self._conjunctions:
             with suppress(ExpressionError):

@@ -11,7 +11,7 @@ from wherry.kinds.cel.types import Type, escape
 
 
 def concerns(operator: str, left: Type) -> bool:
-    """Tell whether an operator means something else for this type than it does in plain CEL."""
+    """Tell whether `+`, `==` or `!=` must respect the list type `set` or `map` of this operand."""
     if operator == "_+_":
         return left.list_type != "atomic"
     return operator in ("_==_", "_!=_") and _contains(left)
@@ -22,7 +22,7 @@ def _contains(typ: Type) -> bool:
 
 
 def apply(operator: str, typ: Type, left: Any, right: Any) -> Any:
-    """Return the result of an operator that `concerns` the type."""
+    """Evaluate `+`, `==` or `!=` by the semantics of the list types `set` and `map`."""
     if operator == "_+_":
         return list({_identity(item, typ): item for item in left + right}.values())
     return (_frozen(left, typ) == _frozen(right, typ)) == (operator == "_==_")

@@ -1,4 +1,4 @@
-"""Lets one iteration of a loop handle many elements. Pure.
+"""Unrolls CEL loops, so that one iteration of the engine handles many elements. Pure.
 
 The engine ends an evaluation after 10,000 iterations, and that cannot be configured. Kubernetes
 limits only the cost, which is enough for about 200,000. An expression that has met the engine's

@@ -1,4 +1,4 @@
-"""Values as the engine takes them. Pure.
+"""Converts JSON values to the forms that the CEL engine needs. Pure.
 
 The engine cuts a Python string at its first NUL, so a rule would see only the beginning of what is
 stored. Such strings, and bytes and times, are passed as protobuf's well-known types.

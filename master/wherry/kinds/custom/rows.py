@@ -128,7 +128,7 @@ def _status(obj: Object) -> Object:
 
 
 def stored_row(crd: Object) -> Resource:
-    """Return the row of the objects as they lie in the store, in any version. It is not served."""
+    """Return the unserved `Resource` through which a definition's stored objects are cached."""
     spec = crd["spec"]
     kind = _kind(spec, storage_version(spec))
     return Resource(kind, storage_prefix=f"/registry/{kind.group}/{kind.plural}/")

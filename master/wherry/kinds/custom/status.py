@@ -20,16 +20,17 @@ CLEANUP: Final = "customresourcecleanup.apiextensions.k8s.io"
 """The finalizer that keeps a definition until its objects are gone."""
 APPROVAL: Final = "api-approved.kubernetes.io"
 _RIVALS: Final = (("plural", "singular", "shortNames"), ("kind", "listKind"))
-"""Fields whose names must differ from each other's within a group."""
+"""The fields of a definition's `names` whose values must be unique within an API group, in two
+separate sets."""
 
 
 def storage_version(spec: Object) -> str:
-    """Return the version in which objects are written; "" in an invalid spec."""
+    """Return the name of a definition's storage version; "" if an invalid spec has none."""
     return next((v.get("name", "") for v in spec.get("versions", ()) if v.get("storage")), "")
 
 
 def is_established(crd: Object) -> bool:
-    """Tell whether the kind is served."""
+    """Tell whether a CustomResourceDefinition is Established, and so its kind is served."""
     return has_condition(crd, "Established")
 
 

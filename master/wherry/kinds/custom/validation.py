@@ -43,7 +43,7 @@ def canonical(value: Any) -> bytes:
 
 
 def same(one: Any, other: Any) -> bool:
-    """Compare JSON values; to Python alone, `true` equals 1."""
+    """Compare JSON values strictly; Python's `==` alone takes `true` for 1."""
     return bool(one == other) and canonical(one) == canonical(other)
 
 
@@ -158,7 +158,7 @@ def _array(schema: Schema, path: str, value: list[Any], old: Any) -> Iterator[Ca
 
 
 def _identity(item: Any, keys: list[str] | None) -> Any:
-    """Return what tells the elements of a set or a list of the type `map` apart."""
+    """Return the key by which an element of a `set` or `map` list must be unique."""
     if keys and isinstance(item, dict):
         return {key: item[key] for key in keys if key in item}
     return item

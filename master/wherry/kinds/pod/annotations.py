@@ -50,7 +50,7 @@ def _seccomp(path: str, profile: str) -> list[Cause]:
 
 
 def _is_cost(text: str) -> bool:
-    """Tell whether Go reads the text as an int32 that is written as a user would."""
+    """Tell whether a pod deletion cost is an int32 without a plus sign or leading zeros."""
     digits = text.removeprefix("-")
     if not digits.isascii() or not digits.isdecimal() or len(digits) > _LONG:
         return False
@@ -70,7 +70,7 @@ def _app_armor(path: str, name: str, profile: str, spec: Object) -> list[Cause]:
 
 
 def _profile_of(annotation: str) -> Object | None:
-    """Return the field that says what an AppArmor or seccomp annotation says."""
+    """Convert an AppArmor or seccomp annotation to the profile of the equivalent field."""
     if annotation.startswith("localhost/"):
         return {"type": "Localhost", "localhostProfile": annotation.removeprefix("localhost/")}
     return {"type": _TYPES[annotation]} if annotation in _TYPES else None

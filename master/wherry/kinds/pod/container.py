@@ -102,7 +102,7 @@ def _unique(path: str, container: Object, taken: set[str]) -> list[Cause]:
 
 
 def validate_common(path: str, container: Object, pod: Surroundings) -> list[Cause]:
-    """Return what is wrong with a container of any sort."""
+    """Check the fields that app, init and ephemeral containers have in common."""
     wrong = _IDENTITY(path, container)
     if "ports" in container:
         wrong += _ports(f"{path}.ports", container["ports"])
@@ -303,7 +303,7 @@ def check_field_ref(path: str, ref: Object, allowed: tuple[str, ...]) -> list[Ca
 
 
 def check_resource_ref(path: str, ref: Object, *, in_volume: bool = False) -> list[Cause]:
-    """Check a reference to a container's requests or limits; a volume must name the container."""
+    """Check a `resourceFieldRef`; in a volume it must name its container."""
     resource = ref.get("resource", "")
     huge = resource.startswith(("limits.hugepages-", "requests.hugepages-"))
     wrong: list[Cause] = []

@@ -28,7 +28,7 @@ def default_pod(spec: Object) -> None:
 
 
 def default_template(template: Object) -> None:
-    """Fill in a template. Its creationTimestamp means nothing, and old clients send it."""
+    """Default a pod template, and drop the `creationTimestamp` that old clients send."""
     template.setdefault("metadata", {}).pop("creationTimestamp", None)
     POD_SPEC.apply(template.setdefault("spec", {}))
 
@@ -43,7 +43,7 @@ def containers(spec: Object) -> Iterator[Object]:
 
 
 def pull_policy(image: str) -> str:
-    """Return Always for `:latest` and for no tag at all; IfNotPresent for the rest, wrong names too."""
+    """Return an image's default pull policy: Always for `:latest` or no tag, else IfNotPresent."""
     name = image.removesuffix(":latest")
     if ":" in name.rpartition("/")[2] or _IMAGE_ID.fullmatch(image):
         return "IfNotPresent"

@@ -66,7 +66,7 @@ def _resources_by_name(spec: Object, *lists: str) -> dict[str, Object]:
 
 
 def _devices(path: str, reports: list[Object], asked: Object | None) -> list[Cause]:
-    """Check the health of devices. `asked` are the container's resources, if the spec has it."""
+    """Check a container's reported device health; `asked` is its `resources`, if the spec has it."""
     wrong: list[Cause] = []
     for index, report in enumerate(reports):
         at, name = f"{path}[{index}]", report.get("name", "")
@@ -95,7 +95,7 @@ _MAPPING: Final = ("containerName", "resourceName", "requestName")
 
 
 def validate_extended_claim(path: str, status: Object, spec: Object) -> list[Cause]:
-    """Check which requests of a generated ResourceClaim stand for which extended resources."""
+    """Check a pod's `extendedResourceClaimStatus` against the resources that its containers request."""
     asked = _resources_by_name(spec, "initContainers", "containers")
     wrong = _CLAIM(path, status)
     seen: set[tuple[str, ...]] = set()

@@ -48,7 +48,7 @@ _NO_LIMIT = "Limit must be set for non overcommitable resources"
 
 
 def check_container_resource(path: str, name: str) -> list[Cause]:
-    """Check the name of what a container may ask for."""
+    """Check the name of a resource in a container's requests or limits."""
     wrong = check_resource_name(path, name)
     if "/" not in name:
         if name not in _CONTAINER and not name.startswith(HUGE):
@@ -84,7 +84,7 @@ def check_whole(path: str, name: str, shown: Any, amount: Fraction) -> list[Caus
 
 
 def may_overcommit(name: str) -> bool:
-    """Tell whether requests and limits may differ: not of huge pages and devices."""
+    """Tell whether a resource's request may be below its limit; not for huge pages and extended ones."""
     if name.startswith(HUGE):
         return False
     return "/" not in name or "kubernetes.io/" in name
@@ -143,7 +143,7 @@ def _claims(path: str, wanted: list[Object], claims: Collection[str]) -> list[Ca
 
 
 def _claimed_once(at: str, claim: Object, taken: set[str]) -> list[Cause]:
-    """Check that a claim, or one request of it, is not asked for twice."""
+    """Refuse a container's second reference to the same ResourceClaim or request."""
     name, request = claim["name"], claim.get("request", "")
     if name in taken:
         return [fields.duplicate(at, name)]

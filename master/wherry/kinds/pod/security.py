@@ -50,7 +50,7 @@ def each_container(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
 
 
 def validate_pod_security(path: str, spec: Object) -> list[Cause]:
-    """Check the pod's context. `path` is the spec's."""
+    """Check the pod-level `securityContext` of the spec at `path`."""
     context, at = spec.get("securityContext", {}), f"{path}.securityContext"
     wrong = check_id(at, context, "fsGroup", "runAsUser", "runAsGroup") if context else []
     for index, group in enumerate(context.get("supplementalGroups", ())):
@@ -86,7 +86,7 @@ def _sysctls(path: str, sysctls: list[Object], spec: Object) -> list[Cause]:
 
 
 def validate_container_security(path: str, context: Object, *, host_users: bool) -> list[Cause]:
-    """Check the context of one container."""
+    """Check a container's `securityContext`."""
     if not context:
         return []
     wrong = check_id(path, context, "runAsUser", "runAsGroup")

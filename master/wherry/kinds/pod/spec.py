@@ -55,7 +55,7 @@ def validate_template(path: str, template: Object) -> list[Cause]:
 
 
 def validate_endless_template(path: str, template: Object, owner: str) -> list[Cause]:
-    """Check a pod template of a workload whose pods are to run for ever."""
+    """Check the pod template of a workload that needs `restartPolicy: Always`."""
     wrong = validate_template(path, template)
     spec = template.get("spec", {})
     if spec.get("restartPolicy", "Always") != "Always":

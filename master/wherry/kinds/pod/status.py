@@ -117,7 +117,7 @@ def _claims(statuses: list[Object], spec: Object) -> list[Cause]:
 
 
 def _restarted(sort: str, status: Object, was: Object, spec: Object) -> list[Cause]:
-    """Refuse a status in which a container runs again that ended and may not restart."""
+    """Refuse a status that restarts a terminated container against its restart policy."""
     field = f"{sort}Statuses"
     policy = "Never" if sort == "ephemeralContainer" else spec.get("restartPolicy", "")
     if policy == "Always" or field not in was:

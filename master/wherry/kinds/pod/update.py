@@ -110,7 +110,7 @@ def _without_seconds(toleration: Object) -> frozenset[tuple[str, str]]:
 
 
 def _fixed(spec: Object, old: Object) -> Object:
-    """Return the immutable part of a spec, given the old one."""
+    """Return the immutable part of a pod's spec; scheduling gates in `old` leave more of it free."""
     fixed = {
         k: v
         for k, v in spec.items()

@@ -82,7 +82,7 @@ _BLOB = "https://{account-name}.blob.core.windows.net/{container-name}/{disk-nam
 
 
 def check_driver_name(path: str, name: str) -> list[Cause]:
-    """Check the name of a CSI driver: a subdomain, of whatever case, of 63 characters."""
+    """Check a CSI driver's name: a DNS subdomain in any case, of at most 63 characters."""
     wrong = [fields.too_long(path, 63)] if len(name) > 63 else []
     return wrong + [
         fields.invalid(path, name, why) for why in names.dns1123_subdomain(name.lower())
@@ -145,7 +145,7 @@ def _iscsi(unknown: str, *more: Row) -> Rules:
 
 
 def check_portal(path: str, name: str, source: Object) -> list[Cause]:
-    """Check that the names of a volume and its iSCSI portal fit into one name. `path` is the volume's."""
+    """Check that a volume's name and its iSCSI portal are short enough together."""
     portal = source.get("targetPortal", "")
     if "initiatorName" not in source or len(f"{name}:{portal}".encode()) <= _MAX_PORTAL:
         return []

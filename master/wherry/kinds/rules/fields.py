@@ -50,7 +50,7 @@ def required(field: str, detail: str = "") -> Cause:
 
 
 def invalid(field: str, value: Any, detail: str) -> Cause:
-    """Say that the value is not possible here."""
+    """Report a field's value as invalid."""
     return _cause("FieldValueInvalid", _with(f"Invalid value: {_quote(value)}", detail), field)
 
 
@@ -92,7 +92,7 @@ def too_many(field: str, count: int, most: int) -> Cause:
 
 
 def not_found(field: str, value: Any, detail: str = "") -> Cause:
-    """Say that nothing of this name is there."""
+    """Report that a field refers to something that does not exist."""
     return _cause("FieldValueNotFound", _with(f"Not found: {_quote(value)}", detail), field)
 
 

@@ -43,7 +43,7 @@ _PERCENT_TEXT: Final = (
 
 
 def not_negative(path: str, obj: Object, *names_: str) -> list[Cause]:
-    """Check that none of the numbers of `obj` that are there is below 0."""
+    """Refuse negative values in these fields of `obj`; absent fields pass."""
     return [
         fields.invalid(f"{path}.{name}", obj[name], NOT_NEGATIVE_TEXT)
         for name in names_
@@ -59,7 +59,7 @@ def in_range(path: str, value: int, least: int, most: int) -> list[Cause]:
 
 
 def check_token_lifetime(path: str, seconds: int) -> list[Cause]:
-    """Check for how many seconds a service account's token is asked for."""
+    """Check the `expirationSeconds` of a ServiceAccount token."""
     if seconds < _LEAST_TOKEN_S:
         return [fields.invalid(path, seconds, "may not specify a duration less than 10 minutes")]
     if seconds > _MAX_TOKEN_S:
@@ -102,7 +102,7 @@ def need(path: str, obj: Object, *names_: str) -> list[Cause]:
 
 
 def unchanged(path: str, new: Object, old: Object, *names_: str) -> list[Cause]:
-    """Check that an update leaves fields as they are; a field that is empty is no field."""
+    """Refuse changes of these fields; an empty value equals an absent one."""
     dot = f"{path}." if path else ""
     return [
         fields.invalid(f"{dot}{name}", new.get(name), fields.IMMUTABLE)
@@ -161,7 +161,7 @@ def check_ip(path: str, text: str) -> list[Cause]:
 
 
 def check_no_ip(path: str, host: str) -> list[Cause]:
-    """Check that what has to be a name is no IP address."""
+    """Refuse an IP address where a DNS name is required."""
     if parse_ip(host) is None:
         return []
     return [fields.invalid(path, host, "must be a DNS name, not an IP address")]
@@ -263,7 +263,7 @@ def check_domain_path(path: str, text: str) -> list[Cause]:
 
 
 def check_descending(path: str, text: str) -> list[Cause]:
-    """Check that a path is relative and does not climb."""
+    """Check that a file path is relative and has no `..`."""
     wrong: list[Cause] = []
     if text.startswith("/"):
         wrong.append(fields.invalid(path, text, "must be a relative path"))

@@ -239,7 +239,7 @@ def port_name(name: str) -> Sequence[str]:
 
 
 def warn_of_host_name(obj: Mapping[str, Any]) -> list[str]:
-    """Warn of a name that pods' names and host names begin with, where it is no label."""
+    """Warn of a workload's name that is no DNS label, since its pods' host names begin with it."""
     name = obj["metadata"].get("name", "")
     reasons = dns1123_label(name) if name else ()
     if not reasons:

@@ -55,7 +55,7 @@ _PATTERNS: Final = (
     r"^spec\.behavior\.\w+\.policies: Required",
 )
 _LATER: Final = re.compile("|".join(_PATTERNS))
-"""Causes of rules that release 8e0634af did not have, as `field: message`."""
+"""Matches the errors, as `field: message`, of rules that were added after release 8e0634af."""
 
 
 def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[Cause]:

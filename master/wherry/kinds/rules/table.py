@@ -39,19 +39,18 @@ _Seen = set[tuple[str, Any]]
 
 
 class Test:
-    """A check in two parts: does the value pass, and what is said if not."""
+    """A check made of a quick test of the value, and a function that builds the errors."""
 
     def __init__(self, passes: Callable[[Any], Any], refuse: Check) -> None:
         self.passes = passes
         self._refuse = refuse
 
     def __call__(self, path: str, value: Any) -> list[Cause]:
-        """Return what is wrong."""
         return [] if self.passes(value) else self._refuse(path, value)
 
 
 class Required(Test):
-    """Refuses an empty field, or only an absent one."""
+    """Requires a field to be set and, unless `may_be_empty`, not empty."""
 
     def __init__(self, detail: str = "", *, may_be_empty: bool = False) -> None:
         super().__init__(
@@ -60,7 +59,7 @@ class Required(Test):
 
 
 class Few(Test):
-    """Refuses a longer list."""
+    """Refuses a list with more than `most` entries."""
 
     def __init__(self, most: int) -> None:
         super().__init__(
@@ -314,7 +313,7 @@ def alone(what: str) -> Test:
 
 
 def said(detail: str = "") -> Test:
-    """Refuse a text of blanks only."""
+    """Return a test that requires a string with more than white space."""
     return Test(str.strip, lambda path, _: [fields.required(path, detail)])
 
 

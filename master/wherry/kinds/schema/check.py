@@ -309,7 +309,7 @@ def _zero(schema: dict[str, Any], definitions: Definitions) -> Any:
 
 
 class Schema:
-    """The checks of all kinds."""
+    """Type-checks and normalises objects by their OpenAPI definitions."""
 
     def __init__(self, definitions: Definitions, zeros: ZeroTable | None = None) -> None:
         self.definitions = definitions

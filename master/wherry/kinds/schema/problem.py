@@ -30,7 +30,7 @@ class MapKey(str):
 
 @dataclass(slots=True)
 class Report:
-    """What one walk over an object found."""
+    """The type errors and unknown fields that were found in one object."""
 
     problems: list[Problem] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)

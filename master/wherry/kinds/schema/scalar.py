@@ -135,7 +135,7 @@ def _parsed(text: str, layout: str = _LAYOUT) -> datetime:
 
 
 def _time_error(text: str, layout: str) -> str:
-    """Say where reading stopped, in the words of Go's `time.Parse`."""
+    """Return the error for an invalid time, in the words of Go's `time.Parse`."""
     quoted = f'parsing time "{text}"'
     rest = text
     for element, pattern in _RFC3339:

@@ -18,7 +18,8 @@ from importlib.resources import files
 from typing import NamedTuple
 
 _TOLD_APART = {"io.k8s.api.autoscaling.v2.HPAScalingRules": {"policies"}}
-"""Lists with `omitempty` that get a default if absent and are refused if empty, so they must stay."""
+"""Lists that are kept when empty despite `omitempty`: absent they get a default, but empty they
+are refused."""
 
 
 class Zeros(NamedTuple):
@@ -50,5 +51,5 @@ class ZeroTable:
 
 @cache
 def get_zeros() -> ZeroTable:
-    """Return the process's table, read at first use."""
+    """Return the table of how Go writes zero values, which is read at first use."""
     return ZeroTable(files("wherry.kinds.schema").joinpath("data/zeros.txt").read_text())

@@ -49,7 +49,7 @@ class Overload:
 
     @classmethod
     def parse(cls, signature: str) -> "Overload":
-        """Read a key of a `Table`."""
+        """Parse a signature such as `<Quantity>.add(int) Quantity`."""
         [(receiver, name, arguments, gives)] = _SIGNATURE.findall(signature)
         takes = tuple(_type(text) for text in (receiver, *arguments.split(", ")) if text)
         return cls(signature, name, bool(receiver), takes, _type(gives))
@@ -87,7 +87,7 @@ def _is_a(value: Any, typ: Type) -> bool:
 
 
 def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
-    """Return the function that tells whether `parse` takes its arguments: `isIP` for `ip`."""
+    """Turn a parser into a test of whether it succeeds, such as `isIP` from `ip`."""
 
     def test(*arguments: Any) -> bool:
         try:

@@ -11,7 +11,7 @@ _VERSION: Final = re.compile(rf"{_NUMBER}\.{_NUMBER}\.{_NUMBER}(?:-({_WORDS}))?(
 
 
 class _Version(NamedTuple):
-    """Ordered by precedence: a release follows its pre-releases, in which words follow numbers."""
+    """A semantic version, whose tuple order is semver's precedence."""
 
     major: int
     minor: int
