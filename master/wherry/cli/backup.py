@@ -6,8 +6,10 @@ from typing import Annotated
 
 import click
 
+from wherry.api.errors import ConfigError
 from wherry.api.quantity import format_size
 from wherry.client.clock import SystemClock
+from wherry.machine.advice import for_machine
 from wherry.machine.backup.save import save
 from wherry.machine.directory import default_directory
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
@@ -37,7 +39,10 @@ def command(flags: Flags) -> None:
     """
     file = Path(click.get_current_context().params["file"]).resolve()
     directory = (flags.data_dir or default_directory()).absolute()
-    contents = save(file, directory, flags.include, int(SystemClock().now()), _warn)
+    try:
+        contents = save(file, directory, flags.include, int(SystemClock().now()), _warn)
+    except ConfigError as error:
+        raise ConfigError(for_machine(str(error), directory)) from error
     click.echo(f"Saved master {contents.name} to {file} ({format_size(file.stat().st_size)}).")
     for path in contents.named:
         click.echo(f"It includes {path}.")

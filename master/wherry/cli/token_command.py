@@ -7,7 +7,7 @@ import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
-from wherry.machine.directory import installed_directory
+from wherry.machine.directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.new_token import create_token
 
@@ -42,7 +42,8 @@ def create(role: str, ttl: str, data_dir: Path | None, *, print_join_command: bo
         raise ConfigError(f"--ttl: {error}") from error
     if ttl_s <= 0:
         raise ConfigError(f"--ttl {ttl}: a token without an end cannot be made here")
-    token, address = create_token(data_dir or installed_directory() or paths.DATA, role, ttl_s)
+    directory = data_dir or (default_directory() if installed_directory() else paths.DATA)
+    token, address = create_token(directory, role, ttl_s)
     as_master = " --role master" if role == "master" else ""
     join = f"wherry join {token.text}{as_master} --server {address.url}"
     click.echo(join if print_join_command else token.text)

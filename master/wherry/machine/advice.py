@@ -11,6 +11,10 @@ _PHRASES: Final = {
     r"restart 'wherry up' (on [^;]*? with --)": r"run 'sudo wherry install' \1",
     r"([Rr])estart 'wherry up'": r"\1un '{restart}'",
     r"stop 'wherry up'": "run '{stop}'",
+    r"start 'wherry up' without that flag": (
+        f"take that flag out of {paths.SETTINGS} and run 'sudo wherry install'"
+    ),
+    r"to 'wherry up' as --": "to 'sudo wherry install' as --",
     r"in the output of 'wherry up'": f"of 'journalctl -u {paths.SERVICE}'",
     r"start it: wherry up --data-dir .*": "start it: sudo wherry install",
     r"start it with the new --address": "run 'sudo wherry install' with the new --address",
@@ -27,8 +31,11 @@ def service_command(verb: str) -> str:
 
 def for_machine(text: str, directory: Path) -> str:
     """Return a message as it is to be shown for this data directory."""
-    if not is_installed(directory):
-        return text
+    return for_service(text) if is_installed(directory) else text
+
+
+def for_service(text: str) -> str:
+    """Return a message with the commands of an installation."""
     commands = {
         "restart": service_command("restart"),
         "stop": f"sudo systemctl stop {paths.SERVICE}",

@@ -1,5 +1,6 @@
 """One source of settings, the machine's address, and the tables of ports and names."""
 
+import ast
 import re
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +15,7 @@ from wherry.api.errors import ConfigError
 from wherry.cli import up, up_settings
 from wherry.controllers.load_balancer.allocation import HOST_PORTS
 from wherry.machine import addons, lock, ports
+from wherry.machine.advice import for_service
 from wherry.machine.backup.contents import LastStart
 from wherry.machine.backup.last_restore import note_restored
 from wherry.machine.install import paths, steps
@@ -110,6 +112,16 @@ def test_an_address_is_detected_again_once_it_is_gone(tmp_path, last, now):
     start = LastStart({"address": last}, str(tmp_path), "/")
     (tmp_path / "last-start.json").write_bytes(msgspec.json.encode(start))
     assert choose_address(tmp_path, ["127.0.0.1:6444"]) == now
+
+
+def test_no_message_tells_the_owner_of_an_installation_to_start_wherry_up():
+    advises = re.compile(r"(?i)(start|stop) 'wherry up'|start it: wherry up|to 'wherry up' as")
+    sources = (p for p in (ROOT / "master/wherry/machine").rglob("*.py") if p.name != "advice.py")
+    nodes = (node for path in sources for node in ast.walk(ast.parse(path.read_text())))
+    texts = [str(node.value) for node in nodes if isinstance(node, ast.Constant)]
+    messages = list(filter(advises.search, texts))
+    assert len(messages) > 10
+    assert [text for text in map(for_service, messages) if advises.search(text)] == []
 
 
 def test_real_pods_are_remembered_after_a_start_without_them(tmp_path):
