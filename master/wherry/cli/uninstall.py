@@ -7,7 +7,7 @@ import click
 
 from wherry.cli import up_settings
 from wherry.client.clock import SystemClock
-from wherry.machine.install import daily_backup, paths, provisioned, steps
+from wherry.machine.install import paths, provisioned, steps
 from wherry.machine.install.commands import as_root
 from wherry.machine.install.observe import observe_installed, read, read_record
 from wherry.machine.install.perform import Performer
@@ -50,8 +50,7 @@ def command(purge: bool, keep_member: bool, dry_run: bool) -> None:
             performer.perform([steps.Stop(paths.SERVICE)])
             click.echo(f"move the store to {set_store_aside(data)}")
         installed = observe_installed(data)
-        planned = [*first, *daily_backup.stop(record, installed)]
-        planned += plan_removal(record, installed, purge=purge)
+        planned = [*first, *plan_removal(record, installed, purge=purge)]
         if dry_run:
             click.echo("\n".join([*map(steps.describe, planned), "--dry-run: nothing was changed"]))
         else:

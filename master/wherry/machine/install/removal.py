@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.machine.data_directory import SHARED, is_ours
-from wherry.machine.install import paths
+from wherry.machine.install import daily_backup, paths
 from wherry.machine.install.facts import Installed
 from wherry.machine.install.record import Record
 from wherry.machine.install.steps import (
@@ -36,7 +36,8 @@ _SETTINGS: Final = (paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.MIRROR)
 
 def plan_removal(record: Record, installed: Installed, *, purge: bool) -> list[Step]:
     """Return the steps, in order; the program itself goes last, so that it can be run again."""
-    steps: list[Step] = [Stop(paths.SERVICE), *_node(record, installed)]
+    steps: list[Step] = [Stop(paths.SERVICE), *daily_backup.stop(record, installed)]
+    steps += _node(record, installed)
     steps += [ChangeFirewall(rule, add=False) for rule in record.firewall]
     if record.node or record.firewall:
         steps.append(Remember(replace(record, node=None, firewall=())))
