@@ -15,7 +15,7 @@ from vmlib.layout import MASTER, Guest, Layout, nodes
 from vmlib.machine import Machine
 
 ROOT = Path(__file__).parents[2]
-PATIENCE = 6
+PATIENCE = 12
 """By how much an emulated machine may be slower than what the demo expects."""
 
 

@@ -24,6 +24,12 @@ OUTSIDE_ADDRESS: Final = "192.0.2.7"
 """A name that the machines' DNS server knows, as a company's own server would."""
 STATE: Final = "/var/lib/wherry"
 """Where provisioning keeps a machine's state."""
+SLOW_MASTER: Final = (
+    "--kube-scheduler-arg=no-leader-elect",
+    "--kube-controller-manager-arg=no-leader-elect",
+    "--kube-controller-manager-arg=node-monitor-grace-period=5m",
+)
+"""On an emulated processor a leader that fills its caches misses its Lease, and starts over for ever."""
 _REGISTRY_S: Final = 60
 _TOKEN: Final = "/tmp/join.token"  # noqa: S105, S108  # a file on the virtual machine, as in the Vagrantfile
 
@@ -124,7 +130,8 @@ def provision_master(layout: Layout, machine: Machine) -> None:
     Raises:
         LabError: provisioning failed.
     """
-    machine.provision("master.sh", _settings(machine.guest))
+    flags = SLOW_MASTER if machine.emulated else ()
+    machine.provision("master.sh", _settings(machine.guest), *flags)
     for file, name in ((layout.kubeconfig, "admin.kubeconfig"), (layout.token, "join.token")):
         file.touch(0o600)
         file.write_text(machine.run("cat", f"{STATE}/{name}"))

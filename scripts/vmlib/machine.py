@@ -47,6 +47,11 @@ class Machine:
         self._programs = Programs(layout)
         self._control = layout.run / f"{guest.name}.ssh"
 
+    @property
+    def emulated(self) -> bool:
+        """Whether QEMU translates its instructions."""
+        return self._how is qemu.EMULATION
+
     # --- power --------------------------------------------------------------
 
     def boot(
@@ -281,7 +286,7 @@ class Machine:
             self._logged("tar", "-C", PROJECT, "-x", "--no-same-owner", stdin=file.fileno())
         packed.unlink()
 
-    def provision(self, script: str, settings: Mapping[str, str]) -> None:
+    def provision(self, script: str, settings: Mapping[str, str], *flags: str) -> None:
         """Run one of scripts/provision, as the Vagrantfile does.
 
         Raises:
@@ -289,7 +294,7 @@ class Machine:
         """
         env = [f"{name}={value}" for name, value in settings.items()]
         self._connect()
-        self._logged("env", *env, "bash", f"{PROJECT}/scripts/provision/{script}")
+        self._logged("env", *env, "bash", f"{PROJECT}/scripts/provision/{script}", *flags)
 
     def _logged(self, *command: str, stdin: int | None = None) -> None:
         log = self._layout.log(f"{self.guest.name}-provision")

@@ -107,9 +107,7 @@ def test_debian_12_serves_an_ingress_reboots_and_is_left_as_it_was(layout: Layou
     machine = bare.start(layout, MASTER, "bookworm")
     cluster.add_image(layout, ingress.RECIPE)
     before = traces.snapshot(machine)
-    # On one emulated processor these two miss the deadline of their Lease, and keep starting over.
-    alone = [f"--kube-{name}-arg=no-leader-elect" for name in ("controller-manager", "scheduler")]
-    install(machine, *MIRROR, "--enable", "ingress", *alone)
+    install(machine, *MIRROR, "--enable", "ingress", *cluster.SLOW_MASTER)
     layout.kubeconfig.write_text(machine.run("cat", f"{cluster.STATE}/admin.kubeconfig"))
     on = Cluster(layout, [machine])
     checks.pods_run_on_every_node(on)
