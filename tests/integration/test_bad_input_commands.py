@@ -11,7 +11,7 @@ import pytest
 from support.clusters.hollow import HollowCluster, first_port, until
 from support.fork_server import DEADLINE_S, fork_server
 from support.pki.certificates import TestPki
-from wherry.cli.commands import SUBCOMMANDS
+from wherry.cli.about.commands import SUBCOMMANDS
 from wherry.client.clock import SystemClock
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.layout import Host

@@ -14,8 +14,8 @@ import click
 from click.shell_completion import CompletionItem
 
 from wherry.api.errors import WherryError
-from wherry.cli import help as help_text
-from wherry.cli.commands import HEADINGS, SUBCOMMANDS
+from wherry.cli.about import help as help_text
+from wherry.cli.about.commands import HEADINGS, SUBCOMMANDS
 
 _IMPORTED_OBJECTS: Final = 200_000
 """No garbage collection until so many objects exist. During imports it takes a tenth of the time,

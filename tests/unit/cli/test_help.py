@@ -11,9 +11,9 @@ from click.testing import CliRunner
 
 from support.released import ROOT
 from wherry.api.errors import ConfigError
-from wherry.cli import docs
-from wherry.cli.commands import HEADINGS
-from wherry.cli.help import FLAG_HEADINGS, examples, flag_rows
+from wherry.cli.about import docs
+from wherry.cli.about.commands import HEADINGS
+from wherry.cli.about.help import FLAG_HEADINGS, examples, flag_rows
 from wherry.cli.main import wherry
 
 PROCESSES = HEADINGS["Processes, which 'wherry up' starts"]
@@ -87,7 +87,7 @@ def test_completion_in_bash_imports_no_command(tmp_path):
         ["bash", "-c", script], env={"PATH": path}, capture_output=True, text=True
     )
     assert done.stdout == "status stack store\n"
-    assert "wherry.cli.commands" in done.stderr
+    assert "wherry.cli.about.commands" in done.stderr
     assert not re.search("grpc|wherry.machine", done.stderr)
 
 

@@ -37,7 +37,9 @@ HEADINGS: Final = {
     "Test operators": {
         "test": Entry("wherry.testing.command.test", "Run any program with a new cluster."),
         "sweep": Entry("wherry.testing.command.sweep", "Run a test with a fault at each write."),
-        "envtest": Entry("wherry.cli.envtest", "Stand in for etcd and kube-apiserver in Go tests."),
+        "envtest": Entry(
+            "wherry.testing.command.envtest", "Stand in for etcd and kube-apiserver in Go tests."
+        ),
     },
     "Maintain": {
         "backup": Entry(
@@ -70,8 +72,8 @@ HEADINGS: Final = {
         ),
     },
     "About Wherry": {
-        "docs": Entry("wherry.cli.docs", "Print a page of the manual."),
-        "version": Entry("wherry.cli.version", "Print Wherry's version and git revision."),
+        "docs": Entry("wherry.cli.about.docs", "Print a page of the manual."),
+        "version": Entry("wherry.cli.about.version", "Print Wherry's version and git revision."),
     },
 }
 SUBCOMMANDS: Final = {name: entry for group in HEADINGS.values() for name, entry in group.items()}
