@@ -56,6 +56,7 @@ def test_examples_have_only_their_commands_flags_and_all_required_ones(contexts)
             words = shlex.split(line.partition(context.command_path)[2].partition(" -- ")[0])
             used = {word for word in words if re.match("-+[a-z]", word)}
             assert used <= known, line
+            context.command.make_parser(context).parse_args(words)  # a flag has its value
             assert all(used.intersection(spellings) for spellings in required), line
 
 
