@@ -72,6 +72,7 @@ def test_a_change_of_settings_keeps_the_snapshot_and_the_earlier_copy() -> None:
     assert removed(found) == [OLDER]
     writes = [step for step in wait_of(found).otherwise if isinstance(step, steps.Write)]
     assert writes == [steps.Write(paths.SETTINGS, "old", 0o600)]
+    assert "--rollback" in wait_of(found).advice
 
 
 def test_the_way_back_replaces_the_program_and_no_data() -> None:

@@ -121,6 +121,9 @@ def _wait(
     advice = ""
     if replaced:
         advice = upgrade.why_no_way_back(installed, replaced, new.release, wanted.data_dir)
+    elif Path(record.previous) in installed.environments:
+        # This may be the second run of an upgrade that was interrupted, or has timed out.
+        advice = "if the last upgrade is the cause: sudo wherry install --rollback"
     if replaced and not advice:
         old = installed.release_of(replaced)
         advice = f"to go back to Wherry {old} in {replaced}: sudo wherry install --rollback"
