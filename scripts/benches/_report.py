@@ -4,6 +4,7 @@ import json
 import operator
 import os
 import resource
+import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -88,3 +89,18 @@ def wait_until(
             raise SystemExit(f"not within {within_s:.0f} s: {what}")
         time.sleep(every_s)
     return time.perf_counter() - began
+
+
+def wait_for_quiet() -> None:
+    """Wait at most 5 s for the removal of the last pods, which goes on in agent and kernel."""
+
+    def busy_s() -> float:
+        user, nice, system = Path("/proc/stat").read_text().split()[1:4]
+        return (int(user) + int(nice) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+    for _ in range(10):
+        before_s = busy_s()
+        time.sleep(0.5)
+        if busy_s() - before_s < 0.15:
+            return
+    sys.stderr.write("the machine stays busy: this pair is disturbed\n")

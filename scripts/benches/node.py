@@ -1,20 +1,21 @@
-"""A node with real containers: pod starts against bare CRI calls, CPU and memory. Needs root.
+"""A node with real containers, beside Kubernetes' kubelet and kube-proxy in one lab. Needs root.
 
-A lab of its own has two equal nodes. The second has no agent, and its containerd is called directly.
-CPU and memory are ratios to those of the first node's containerd, without shims and containers.
+With --bare, the second node has no agent, and its containerd is called directly. Then CPU and memory
+are ratios to those of the first node's containerd, without shims and containers.
 """
 
 import argparse
+import asyncio
 import json
-import os
 import statistics
 import sys
 import time
 from pathlib import Path
 
+import _node_peer
 import grpc
 from _bare_cri import COMMAND, IMAGE, BareCri
-from _report import Report, cpu_s, fine_cpu_s, rss_mb, wait_until
+from _report import Report, cpu_s, fine_cpu_s, rss_mb, wait_for_quiet, wait_until
 
 from lablib import bringup, teardown
 from lablib.kubectl import Kubectl, has_condition
@@ -103,21 +104,6 @@ def at_rest(report: Report, node: dict[str, int], containerd: int) -> None:
     report.add("agent with 30 pods, to containerd", memory / rss_mb(containerd), "x", MEMORY_GOAL)
 
 
-def wait_for_quiet() -> None:
-    """Wait at most 5 s for the removal of the last pods, which goes on in agent and kernel."""
-
-    def busy_s() -> float:
-        user, nice, system = Path("/proc/stat").read_text().split()[1:4]
-        return (int(user) + int(nice) + int(system)) / os.sysconf("SC_CLK_TCK")
-
-    for _ in range(10):
-        before_s = busy_s()
-        time.sleep(0.5)
-        if busy_s() - before_s < 0.15:
-            return
-    sys.stderr.write("the machine stays busy: this pair is disturbed\n")
-
-
 def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, turns: int) -> None:
     node, master = pids_of(layout, Role.NODE), pids_of(layout, Role.MASTER)
     containerd = node.pop("containerd")
@@ -167,14 +153,20 @@ def run(report: Report, layout: Layout, turns: int) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/bench node", description=__doc__)
     parser.add_argument("--json", type=Path)
-    parser.add_argument("--turns", type=int, default=3, help="the median of all pairs counts")
+    parser.add_argument("--small", action="store_true", help="a few pods, to try the benchmark")
+    parser.add_argument("--bare", action="store_true", help="compare with bare CRI calls instead")
+    parser.add_argument("--turns", type=int, default=3, help="of --bare; the median pair counts")
     flags = parser.parse_args()
     if flags.turns < 1:
         parser.error("--turns must be at least 1")
     report = Report("node")
-    layout = bringup.up(LAB, 1, 2, Runtime.CRI, Steps(consoles()[1]))
+    kubelets = () if flags.bare else (_node_peer.KUBELET,)
+    layout = bringup.up(LAB, 1, 2, Runtime.CRI, Steps(consoles()[1]), kubelets=kubelets)
     try:
-        run(report, layout, flags.turns)
+        if flags.bare:
+            run(report, layout, flags.turns)
+        else:
+            asyncio.run(_node_peer.measure(report, layout, small=flags.small))
     finally:
         teardown.destroy(LAB)
     return report.finish(flags.json)
