@@ -73,6 +73,19 @@ def test_killing_promises_a_restart_only_if_one_follows(field, policy, message) 
     play(scenario)
 
 
+@pytest.mark.parametrize(("period_s", "backs_off"), [(20, False), (1, True)])
+def test_a_back_off_after_a_failed_probe_counts_from_the_end_before(period_s, backs_off) -> None:
+    async def scenario(bench: Bench) -> None:
+        fail_probes(bench)
+        probe = PROBE | {"periodSeconds": period_s}
+        await bench.create("p", containers=[{"name": "c", "image": "i", "livenessProbe": probe}])
+        await bench.until(lambda pod: phase(pod) == "Running")
+        await bench.until(lambda pod: container(pod)["restartCount"] == 4)
+        assert bool(messages(bench, "BackOff")) == backs_off
+
+    play(scenario)
+
+
 def test_the_status_lists_the_mounts() -> None:
     async def scenario(bench: Bench) -> None:
         mounts = [

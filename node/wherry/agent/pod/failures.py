@@ -108,7 +108,7 @@ class CrashLoops:
                 or record.state is not ContainerState.EXITED
                 or record.id in self._told
                 or not will_restart(pod, record)
-                or restart_at(record, snapshot.now) <= snapshot.now
+                or restart_at(record, snapshot) <= snapshot.now
             ):
                 continue
             self._told.add(record.id)

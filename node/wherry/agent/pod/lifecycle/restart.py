@@ -19,6 +19,7 @@ has the number of its round in an annotation, so no state is needed besides the 
 
 from typing import Final
 
+from wherry.agent.pod.lifecycle.plan import Snapshot
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
 from wherry.agent.spec.views import Container, Pod
 
@@ -74,8 +75,18 @@ def superseded(pod: Pod, runtime: RuntimePod, record: ContainerRecord) -> bool:
     return record.round < current_round(pod, runtime)
 
 
-def restart_at(record: ContainerRecord, now: float) -> float:
-    """Return when the next attempt of a container that has ended may start."""
+def restart_at(record: ContainerRecord, snapshot: Snapshot) -> float:
+    """Return when the next attempt of a container that has ended may start.
+
+    The kubelet decides on a restart when a probe fails, while the container still runs, so it counts
+    the back-off from the end of the attempt before. With a back-off of 20 s, a container that fails
+    its liveness probe after a minute restarts at once.
+    """
+    now = snapshot.now
+    if record.id in snapshot.unhealthy:
+        ends = [each.finished_at for each in snapshot.runtime.attempts(record.name)[1:2]]
+        if ends and record.finished_at - ends[0] >= record.backoff_s:
+            return now
     if record.finished_at > now + MOST_BACKOFF_S:  # the clock has been set back since
         return now
     return record.finished_at + (0.0 if _reset(record) else record.backoff_s)

@@ -203,7 +203,7 @@ def _container_step(
         crashed = None
     if crashed is not None and _resized(snapshot, pod, container, crashed):
         crashed = None
-    not_before = restart_at(crashed, snapshot.now) if crashed is not None else 0.0
+    not_before = restart_at(crashed, snapshot) if crashed is not None else 0.0
     failure = snapshot.failures.get(name)
     if failure is not None:
         not_before = max(not_before, failure.retry_at)

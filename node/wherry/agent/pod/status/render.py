@@ -194,7 +194,7 @@ def _had_its_turn(of: _Subject) -> bool:
 def _ended_state(of: _Subject, record: ContainerRecord) -> Json:
     runtime = of.snapshot.runtime
     if not ended_for_good(of.pod, of.snapshot, of.container) and ending(of.snapshot) is None:
-        if restart_at(record, of.snapshot.now) > of.snapshot.now:
+        if restart_at(record, of.snapshot) > of.snapshot.now:
             message = crash_loop_message(of.container.name, of.pod, record.backoff_s)
             return {"waiting": {"reason": "CrashLoopBackOff", "message": message}}
         replaced = changed(of.container, record) and not will_restart(of.pod, record)
