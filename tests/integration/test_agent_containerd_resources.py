@@ -192,7 +192,9 @@ def test_a_pod_with_a_device_as_operators_see_it(play: Play) -> None:
         assert await sample(world, "/metrics", timed, operation_type="run_podsandbox")
         for series in ("kubelet_pod_worker_duration_seconds_count", "kubernetes_build_info"):
             assert await sample(world, "/metrics", series)
-        [stats] = orjson.loads((await world.ask("/stats/summary"))[1])["pods"]
+        summary = orjson.loads((await world.ask("/stats/summary"))[1])
+        [stats], memory = summary["pods"], summary["node"]["memory"]
+        assert 0 < memory["rssBytes"] < memory["usageBytes"] >= memory["workingSetBytes"]
         assert 8192 <= stats["volume"][0]["usedBytes"] < stats["ephemeral-storage"]["usedBytes"]
         config = orjson.loads((await world.ask("/configz"))[1])["kubeletconfig"]
         assert (config["podPidsLimit"], config["evictionHard"]["memory.available"]) == (77, "100Mi")

@@ -39,6 +39,15 @@ class Supply(NamedTuple):
     available: int
 
 
+class MemoryUse(NamedTuple):
+    """The machine's counters that match those of a cgroup; `usage_bytes` includes the page cache."""
+
+    usage_bytes: int = 0
+    rss_bytes: int = 0
+    page_faults: int = 0
+    major_page_faults: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class Filesystem:
     """A file system; blocks that are reserved for root are neither used nor available."""
@@ -66,6 +75,10 @@ class Machine(Protocol):
 
     def memory(self) -> Supply:
         """Return the machine's memory in bytes."""
+        ...
+
+    def memory_use(self) -> MemoryUse:
+        """Return how the memory is used."""
         ...
 
     def disk(self) -> Filesystem:
@@ -108,6 +121,10 @@ class HollowMachine:
     def memory(self) -> Supply:
         """Return all memory as available."""
         return Supply(self._info.memory_bytes, self._info.memory_bytes)
+
+    def memory_use(self) -> MemoryUse:
+        """Return no use."""
+        return MemoryUse()
 
     def disk(self) -> Filesystem:
         """Return an empty disk."""
@@ -162,6 +179,15 @@ class LinuxMachine:
     def memory(self) -> Supply:
         """Read the kernel's estimate, for which page cache counts as available."""
         return Supply(_meminfo("MemTotal"), _meminfo("MemAvailable"))
+
+    def memory_use(self) -> MemoryUse:
+        """Read /proc/meminfo and /proc/vmstat."""
+        return MemoryUse(
+            usage_bytes=_meminfo("MemTotal") - _meminfo("MemFree"),
+            rss_bytes=_meminfo("AnonPages"),
+            page_faults=_number_after("pgfault", "/proc/vmstat"),
+            major_page_faults=_number_after("pgmajfault", "/proc/vmstat"),
+        )
 
     def disk(self) -> Filesystem:
         """Read the file system."""

@@ -63,15 +63,20 @@ class StatsPages:
     async def _measure(self, containers: Sequence[ContainerStats]) -> NodeStats:
         machine, inspector = self._agent.machine, self._inspector
         placed = await self._placed(containers)
-        memory, disk = machine.memory(), machine.disk()
+        memory, use, disk = machine.memory(), machine.memory_use(), machine.disk()
         of_containers = sum(c.memory_working_set_bytes for c in containers)
+        working_set_bytes = max(memory.capacity - memory.available, of_containers)
         return NodeStats(
             name=self._agent.name,
             at=self._clock.now(),
             info=machine.info(),
             whole=CgroupStats(
                 cpu_ns=machine.cpu_usage_ns() or sum(c.cpu_usage_ns for c in containers),
-                working_set_bytes=max(memory.capacity - memory.available, of_containers),
+                usage_bytes=max(use.usage_bytes, working_set_bytes),
+                working_set_bytes=working_set_bytes,
+                rss_bytes=use.rss_bytes,
+                page_faults=use.page_faults,
+                major_page_faults=use.major_page_faults,
                 limit_bytes=memory.capacity,
             ),
             pods=[p for p in await inspector.pods(placed, containers) if p.containers],
