@@ -279,6 +279,10 @@ def test_attachments_follow_the_driver_and_those_of_users_stay() -> None:
         assert list(s.field(VOLUME_ATTACHMENT, "spec")) == ["own"]
         await s.delete(CSI_DRIVER, "disks.example.com")
         assert sorted(s.field(VOLUME_ATTACHMENT, "spec.nodeName").values()) == ["n1", "n2", "n9"]
+        await s.create(manifest(CSI_DRIVER, "disks.example.com", spec={"attachRequired": False}))
+        assert len(s.field(VOLUME_ATTACHMENT, "spec")) == 3, "a pod may be about to mount the disk"
+        await asyncio.sleep(130)
+        assert list(s.field(VOLUME_ATTACHMENT, "spec")) == ["own"]
 
     play(told)
 

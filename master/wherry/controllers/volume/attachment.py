@@ -126,7 +126,8 @@ class AttachDetachController:
             if each.metadata.name == attachment_name(source, each.spec.node_name)
         }
         required = (caches[CSI_DRIVER].get(source.driver) or CSIDriver()).spec.attach_required
-        desired = {use.pod.spec.node_name for use in uses if required}
+        used = {use.pod.spec.node_name for use in uses}
+        desired = used if required else set()
         unwanted = {node: before.get(node, env.now) for node in actual if node not in desired}
         if unwanted:
             self._unwanted[key] = unwanted
@@ -134,6 +135,7 @@ class AttachDetachController:
             Delete(ATTACHMENT, "", meta.name, meta.uid)
             for node, since in unwanted.items()
             if not (meta := actual[node].metadata).deleting
+            and not (node in used and _may_be_mounting(actual[node], env.now - since))
             and _may_detach(key, caches[NODE].get(node), env.now - since)
             and _may_detach(key, await live_node(env, node), env.now - since)
         ]
@@ -141,6 +143,14 @@ class AttachDetachController:
             claimed = [use for use in uses if caches[CLAIM].get(use.volume.claim_key)]
             actions += _attach(source, claimed, actual)
         return Result(actions, _RECHECK_S if unwanted else None)
+
+
+def _may_be_mounting(attachment: VolumeAttachment, waited_s: float) -> bool:
+    """Give a pod a minute to mount a disk whose CSIDriver no longer asks for attachments.
+
+    The driver itself may have been left as it was, and still need the disk attached.
+    """
+    return attachment.status.attach_error is None and waited_s < _RECHECK_S
 
 
 def _may_detach(disk: str, node: Node | None, waited_s: float) -> bool:

@@ -132,14 +132,14 @@ class CSIVolumes:
         await self._save(request.directory, replace(record, published=False))
         if record.attached:
             await self.plugins.report_use()
-            record = replace(record, publish_context=await self._attachment(request.pod, record))
-        self.plugins.use_changed()
+            record = await self._attached(request.pod, record)
         before, record = (
             replace(record, published=False),
             replace(record, called=True, published=False),
         )
         calls, target = await self._calls(request, record), Path(record.target)
         await self._save(request.directory, record)
+        self.plugins.use_changed()
         if record.staging:
             staging = Path(record.staging)
             await self._threads.call(staging, _make_directory, staging)
@@ -166,8 +166,8 @@ class CSIVolumes:
         self._records[directory] = record
         await asyncio.to_thread(_write, directory, record)
 
-    async def _attachment(self, pod: Pod, record: Record) -> dict[str, str]:
-        """Wait until the volume is attached to this node; return the driver's publish context.
+    async def _attached(self, pod: Pod, record: Record) -> Record:
+        """Wait until the volume is attached to this node, or a new CSIDriver does without that.
 
         If the node can take no further volume and the driver updates its limit, the pod fails: its
         successor is scheduled by the new limit.
@@ -175,12 +175,17 @@ class CSIVolumes:
         source = record.source
         name = attachment_name(source, self._node)
         for pause_s in ATTACH_POLLS_S:
+            if not record.called:
+                spec = await self.plugins.spec_of(source.driver)
+                record = replace(record, driver=spec, attached=spec.attach_required)
+            if not record.attached:
+                return record
             # The Node authorizer forbids an attachment that does not exist yet.
             with contextlib.suppress(NotFoundError, ForbiddenError):
                 raw = await self._api.get(VOLUME_ATTACHMENT, name)
                 found = msgspec.json.decode(raw, type=VolumeAttachment)
                 if found.status.attached and not found.metadata.deleting:
-                    return found.status.attachment_metadata
+                    return replace(record, publish_context=found.status.attachment_metadata)
                 if (error := found.status.attach_error) is not None:
                     updates = record.driver.node_allocatable_update_period_seconds
                     if updates and error.error_code == RESOURCE_EXHAUSTED:
