@@ -83,7 +83,7 @@ class FaultyDriver:
             kubectl.attempt("replace", "--raw", path, "-f", "-", stdin=json.dumps(each))
 
 
-class _Interceptor(grpc.ServerInterceptor):
+class _Interceptor(grpc.ServerInterceptor):  # type: ignore[type-arg]
     """Fails calls, and turns the paths of the node whose directory is `root` into the machine's."""
 
     def __init__(self, driver: FaultyDriver, root: Path) -> None:
