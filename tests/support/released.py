@@ -11,7 +11,7 @@ from support.programs import missing
 ROOT = Path(__file__).parents[2]
 FIRST = "487e1b78cd3392b4256a8c36459fede2f9b16a0d"
 LAST = "8e0634afa372d78cee9c328f097be491f84eca95"
-_GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
+_GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))
 
 
 def _require(revision: str) -> None:
@@ -25,7 +25,8 @@ def texts(revision: str, *paths: str) -> dict[str, str]:
     _require(revision)
     packed = subprocess.run([*_GIT, "archive", revision, *paths], capture_output=True, check=True)
     with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as tar:
-        return {file.name: tar.extractfile(file).read().decode() for file in tar if file.isfile()}
+        files = ((file.name, tar.extractfile(file)) for file in tar if file.isfile())
+        return {name: content.read().decode() for name, content in files if content}
 
 
 def archive(revision: str, file: Path) -> Path:
