@@ -77,8 +77,8 @@ class Performer:
                 pass
             case steps.Remember(record):
                 self._remember(record)
-            case steps.RememberPrevious(directory):
-                self._remember(replace(self._record, previous=directory))
+            case steps.RememberPrevious(previous):
+                self._remember(replace(self._record, previous=previous))
             case steps.SaveSnapshot(file):
                 self._save_snapshot(file)
             case steps.StandbyDns(arguments):
