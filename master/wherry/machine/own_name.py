@@ -49,12 +49,13 @@ def _of_master(directory: Path, wanted: str, address: str) -> tuple[str, str]:
     masters = read_masters(directory).masters
     if wanted in {each.name for each in masters}:
         return "", ""
-    stored = _in_store(directory / "store")
+    stored = name_in_store(directory / "store")
     here = [each.name for each in masters if each.address == address or len(masters) == 1]
     return stored, stored or next(iter(here), "")
 
 
-def _in_store(directory: Path) -> str:
+def name_in_store(directory: Path) -> str:
+    """Return the member whose log is in a store's directory; "" if it has no readable one."""
     if not directory.is_dir():
         return ""
     # Late: an ordinary start does not read the log, and `up` stays small while it runs.

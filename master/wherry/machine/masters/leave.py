@@ -14,6 +14,7 @@ from typing import Final
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.last_start import known_start
 from wherry.machine.masters.lists import read_masters
+from wherry.machine.own_name import name_in_store
 from wherry.machine.plan import at
 from wherry.pki.tls import client_context
 from wherry.process.files import sync_directory
@@ -37,10 +38,11 @@ async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -
     Raises:
         ConfigError: no majority answers, or the remaining masters would have none.
     """
-    cluster, name = read_masters(directory), known_start(directory).flags.get("name")
+    cluster = read_masters(directory)
+    name = name_in_store(directory / "store") or known_start(directory).flags.get("name")
     others = [master for master in cluster.masters if master.name != name]
     socket = directory / "store.sock"
-    if not (directory / "store").is_dir() or not (others or socket.exists()):
+    if not name or not (directory / "store").is_dir() or not (others or socket.exists()):
         return False
     endpoints = [at(master.address, cluster.ports["store-rpc"]) for master in others]
     tls = client_context(master_certificate(directory)) if others else None
