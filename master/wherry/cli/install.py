@@ -203,10 +203,7 @@ def _roll_back() -> NoReturn:
         installed = observe_installed(Path(record.data_dir) if record else paths.DATA)
         earlier = upgrade.rollback_target(installed)
     click.echo(f"go back to Wherry {installed.release_of(earlier)} in {earlier}")
-    command = [
-        *upgrade.command_of(earlier),
-        *(word for word in sys.argv[1:] if word != "--rollback"),
-    ]
+    command = upgrade.rollback_command(installed, earlier, sys.argv[1:])
     try:
         os.execv(command[0], command)  # noqa: S606  # no shell
     except OSError as error:

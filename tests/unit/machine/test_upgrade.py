@@ -110,6 +110,14 @@ def test_a_rollback_needs_an_earlier_copy(installed: Installed) -> None:
         upgrade.rollback_target(installed)
 
 
+def test_a_rollback_keeps_the_snapshot_from_before_the_upgrade() -> None:
+    given, installed = ["install", "--rollback", "--timeout=9"], running(NEW, OLD)
+    command = [*upgrade.command_of(OLD), "install", "--timeout=9"]
+    assert upgrade.rollback_command(installed, OLD, given) == command
+    installed = replace(installed, releases={OLD: Release("0.2.0")})
+    assert upgrade.rollback_command(installed, OLD, given) == [*command, "--no-snapshot"]
+
+
 def test_the_data_format_is_raised_with_the_stores_formats() -> None:
     """If this fails, earlier releases cannot read the store: raise DATA_FORMAT, too."""
     formats = (log_record.FORMAT, snapshot.FORMAT, MAGIC, len(get_args(entry.Command)))

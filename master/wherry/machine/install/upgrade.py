@@ -6,6 +6,7 @@ restore the snapshot.
 """
 
 import shlex
+from collections.abc import Sequence
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
@@ -65,3 +66,13 @@ def rollback_target(installed: Installed) -> Path:
     ):
         raise ConfigError(why)
     return earlier
+
+
+def rollback_command(installed: Installed, earlier: Path, arguments: Sequence[str]) -> list[str]:
+    """Return the earlier copy's `wherry install`, for our arguments.
+
+    It must not replace the snapshot from before the upgrade: the newer version may have damaged
+    objects since. The installer of 0.1.0 saves none, and lacks the flag.
+    """
+    command = [*command_of(earlier), *(word for word in arguments if word != "--rollback")]
+    return command if installed.release_of(earlier) == Release() else [*command, "--no-snapshot"]
