@@ -17,7 +17,7 @@ from lablib import state
 from support.clusters.lab import running_lab
 from wherry.agent.logs.archive import ArchivePolicy, LogArchive
 from wherry.agent.runtime.config import pod_ref
-from wherry.agent.runtime.log_files import MOST_LOG_BYTES, LogFiles
+from wherry.agent.runtime.log_files import MAX_LOG_BYTES, LogFiles
 from wherry.agent.spec.views import decode_pod
 from wherry.api.log_search import SECOND, format_nano_time
 from wherry.api.times import format_time
@@ -31,7 +31,7 @@ ROUNDS = 3
 def sample(rng: random.Random) -> list[str]:
     """Return the texts of one log file: access lines, of which a few are errors."""
     texts = []
-    for number in range(MOST_LOG_BYTES // 150):
+    for number in range(MAX_LOG_BYTES // 150):
         status = rng.choices((200, 404, 502), (990, 9, 1))[0]
         note = rng.choices(("served", "upstream Timeout", "panic"), (9994, 5, 1))[0]
         texts.append(

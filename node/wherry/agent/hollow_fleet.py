@@ -93,7 +93,7 @@ class HollowFleet:
         self._recorder = EventRecorder(api, clock, "kubelet", only or "hollow", rng=rng)
         self.runtimes = dict(runtimes or {})
         self.agents: dict[str, Agent] = {}
-        """Those of the nodes that run."""
+        """The agents of the nodes that are running, by node name."""
         self._new_agent: dict[str, Callable[[], Agent]] = {}
         self._tasks = asyncio.TaskGroup()
         self._running: dict[str, asyncio.Task[None]] = {}

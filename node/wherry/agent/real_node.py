@@ -62,7 +62,8 @@ from wherry.process.side_task import keep_running
 from wherry.system.memory import Turnover
 
 _STATUS_GATHER_S: Final = 0.0001
-"""A status waits one turn of the event loop, unless its pod is starting."""
+"""How long statuses are gathered: one turn of the event loop. That of a starting pod waits
+longer."""
 _POD_CHANGE_BYTES: Final = 32 << 10
 ALONE_S: Final = 15.0
 """After this time without a master, pods start without ServiceAccount tokens."""

@@ -13,7 +13,7 @@ from support.objects.agent import REF, exited, has
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
-from wherry.agent.runtime.log_files import MOST_LOG_BYTES, LogFiles, LogRotator, rotate
+from wherry.agent.runtime.log_files import MAX_LOG_BYTES, LogFiles, LogRotator, rotate
 from wherry.agent.runtime.logs import (
     CHUNK,
     LogOptions,
@@ -191,7 +191,7 @@ def test_a_log_that_cannot_be_reopened_stays_where_it_is(tmp_path: Path) -> None
         rotator = LogRotator(runtime, LogFiles(tmp_path), clock)
         path = tmp_path / "ns_p_u" / "c" / "0.log"
         path.parent.mkdir(parents=True)
-        path.write_bytes(b"x" * (MOST_LOG_BYTES + 1))
+        path.write_bytes(b"x" * (MAX_LOG_BYTES + 1))
         with pytest.raises(UnavailableError):
             await rotator.rotate_all()
         assert path.exists()

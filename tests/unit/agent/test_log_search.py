@@ -17,7 +17,7 @@ from support import virtual_loop
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.logs.archive import ArchivePolicy, LogArchive
 from wherry.agent.logs.description import describe, selection
-from wherry.agent.logs.records import MOST_LINE_BYTES, Pattern, Scanner, time_of
+from wherry.agent.logs.records import MAX_LINE_BYTES, Pattern, Scanner, time_of
 from wherry.agent.logs.retention import Kept, to_remove
 from wherry.agent.logs.search import BLOCK_BYTES, Search
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
@@ -220,8 +220,8 @@ def test_a_follower_waits_for_the_end_of_a_record_and_of_a_line(node: Node):
 
 
 def test_a_line_without_an_end_is_bounded():
-    found = Scanner(Pattern("")).scan(record(1, "x" * (MOST_LINE_BYTES // 2), "P") * 5)
-    assert [len(text) for _, _, text in found] == [MOST_LINE_BYTES] * 2
+    found = Scanner(Pattern("")).scan(record(1, "x" * (MAX_LINE_BYTES // 2), "P") * 5)
+    assert [len(text) for _, _, text in found] == [MAX_LINE_BYTES] * 2
 
 
 TEXTS = ["", "ERROR x", "an ERROR", "a^b", "5$", "F", "ä ]", "2023", "a\rb", "\\A"]

@@ -13,7 +13,7 @@ from wherry.api.errors import WherryError
 from wherry.client.backoff import exponential_s
 
 FIRST_BACKOFF_S: Final = 10.0
-MOST_BACKOFF_S: Final = 300.0
+MAX_BACKOFF_S: Final = 300.0
 PARALLEL_PULLS: Final = 3
 
 _REFERENCE: Final = re.compile(
@@ -129,7 +129,7 @@ class ImagePuller:
     def _failed(self, uid: str, name: str) -> None:
         old = self._backoffs.get((uid, name))
         earlier = 0 if old is None else old.failures
-        delay_s = exponential_s(earlier, first_s=FIRST_BACKOFF_S, most_s=MOST_BACKOFF_S)
+        delay_s = exponential_s(earlier, first_s=FIRST_BACKOFF_S, most_s=MAX_BACKOFF_S)
         self._backoffs[uid, name] = _Backoff(earlier + 1, self._clock.now() + delay_s)
 
     def retry_at(self, uid: str, name: str) -> float:

@@ -34,7 +34,7 @@ DESCRIPTION: Final = "pod.json"
 _PARTIAL: Final = "partial"
 _BLOCK: Final = 4096
 _LEVEL: Final = 3
-"""Of gzip; higher levels take several times as long, and a pod's deletion waits."""
+"""The level of gzip; higher ones take several times as long, and a pod's deletion waits."""
 
 
 @dataclass(frozen=True, slots=True)

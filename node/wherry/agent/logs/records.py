@@ -16,7 +16,7 @@ from wherry.api.errors import BadRequestError
 from wherry.api.log_search import SECOND
 from wherry.api.times import parse_time
 
-MOST_LINE_BYTES: Final = 1 << 20
+MAX_LINE_BYTES: Final = 1 << 20
 """A longer line is returned as several."""
 Found = tuple[int, bytes, bytes]
 """Time in nanoseconds, stream and text."""
@@ -103,7 +103,7 @@ class Scanner:
             _, stream, tag, text = parts
             if parted:
                 text = self._begun.pop(stream, (0, b""))[1] + text
-                if tag == b"P" and len(text) < MOST_LINE_BYTES:
+                if tag == b"P" and len(text) < MAX_LINE_BYTES:
                     self._begun[stream] = (at, text)
                     continue
             if self._pattern.matches(text):

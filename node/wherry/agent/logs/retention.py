@@ -11,8 +11,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-MOST_FILES: Final = 10_000
-"""Each search lists them."""
+MAX_FILES: Final = 10_000
+"""The most files in the archive, because each search lists them all."""
 
 
 class Kept(NamedTuple):
@@ -26,7 +26,7 @@ class Kept(NamedTuple):
 
 
 def to_remove(
-    files: Iterable[Kept], *, oldest: float, most_bytes: int, most_files: int = MOST_FILES
+    files: Iterable[Kept], *, oldest: float, most_bytes: int, most_files: int = MAX_FILES
 ) -> list[Kept]:
     """Return the files to delete; `oldest` is the earliest time of archiving that may stay."""
     ordered = sorted(files)

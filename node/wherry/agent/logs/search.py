@@ -36,7 +36,8 @@ _STEP_BLOCKS: Final = 64
 _STEP_LINES: Final = 2000
 _STEP_BYTES: Final = 1 << 20
 _ALL: Final = 1 << 62
-"""The offset of a file that was read to its end, and the size of one that no longer grows."""
+"""Stands for the offset in a file that was read to its end, and for the size of one that no
+longer grows."""
 _Files = list[tuple[Segment, LiveFile | None]]
 _Blocks = Generator[tuple[int, list[Found]], None, None]
 
@@ -51,7 +52,7 @@ class _Attempt:
 
 @dataclass(slots=True)
 class _Pod:
-    """`settled` is the listing of its archive at a time when it had no live files."""
+    """A pod in a search; `settled` lists its archived files once it has no live ones."""
 
     attempts: dict[tuple[str, int], _Attempt] = field(default_factory=dict)
     settled: list[str] | None = None

@@ -276,7 +276,7 @@ class Agent:
             self._update(pod)
 
     async def _wait_for_runtime(self) -> RuntimeVersion:
-        """Wait without a deadline: containerd is slow at boot, and somebody may repair it."""
+        """Wait for the runtime without a deadline: it is slow at boot, and somebody may repair it."""
         said = ""
         while True:
             try:

@@ -51,7 +51,8 @@ REPORT_S: Final = 300.0
 RETRY_S: Final = 2.0
 WORKERS: Final = 64
 GRID_S: Final = 0.5
-"""Beats of a process fall on multiples of this, so that the writes of its nodes share calls."""
+"""Heartbeats of a process fall on multiples of this time, so that the writes of its nodes share
+calls."""
 
 Observe = Callable[[], Awaitable[NodeState]]
 Json = dict[str, Any]

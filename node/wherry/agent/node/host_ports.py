@@ -14,7 +14,10 @@ from wherry.agent.spec.views import Pod
 
 
 class HostPorts(PodPlugin):
-    """`deleted` returns the pods that are gone from the API, and not yet from the node."""
+    """Holds a new pod back while a deleted one still has its host port.
+
+    `deleted` returns the pods that are gone from the API, and not yet from the node.
+    """
 
     def __init__(self, runtime: Runtime, deleted: Callable[[], Iterable[Pod]]) -> None:
         self._runtime = runtime

@@ -16,7 +16,7 @@ from wherry.api.times import format_micro_time, format_time
 
 Json = dict[str, Any]
 
-MOST_IMAGES: Final = 50
+MAX_IMAGES: Final = 50
 LEASE_S: Final = 40
 LEASE_NAMESPACE: Final = "kube-node-lease"
 FLAG_LABELS: Final = "wherry.io/node-labels"
@@ -165,7 +165,7 @@ def _features(features: RuntimeFeatures) -> Json:
 
 
 def _images(images: Sequence[Image]) -> list[Json]:
-    largest = sorted(images, key=lambda i: (-i.size_bytes, i.id))[:MOST_IMAGES]
+    largest = sorted(images, key=lambda i: (-i.size_bytes, i.id))[:MAX_IMAGES]
     return [
         {"names": [*i.digests, *i.tags], "sizeBytes": i.size_bytes}
         for i in largest

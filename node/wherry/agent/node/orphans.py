@@ -19,7 +19,10 @@ PERIOD_S: Final = 60.0
 
 
 class Orphans:
-    """`alive` returns the known pods by uid; until `synced` is set, no pod is an orphan."""
+    """Removes what deleted pods have left on the node.
+
+    `alive` returns the known pods by uid; until `synced` is set, no pod is an orphan.
+    """
 
     def __init__(
         self,

@@ -14,7 +14,7 @@ from wherry.agent.resources.allocatable import Offer, machine_offer
 from wherry.agent.resources.cgroups.values import NodeLimits
 from wherry.agent.resources.devices.allocator import DeviceAllocator
 from wherry.agent.resources.machine import Machine, MachineInfo
-from wherry.agent.runtime.log_files import MOST_LOG_BYTES, MOST_LOG_FILES, LogFiles, LogRotator
+from wherry.agent.runtime.log_files import MAX_LOG_BYTES, MAX_LOG_FILES, LogFiles, LogRotator
 from wherry.agent.spec.resources import STORAGE
 from wherry.agent.stats.inspector import LinuxInspector
 from wherry.agent.storage.node_storage import NodeStorage
@@ -33,8 +33,8 @@ class ResourceSettings:
     oom_group: bool = True
     eviction: EvictionPolicy = field(default_factory=EvictionPolicy)
     images: ImagePolicy = field(default_factory=ImagePolicy)
-    log_bytes: int = MOST_LOG_BYTES
-    log_files: int = MOST_LOG_FILES
+    log_bytes: int = MAX_LOG_BYTES
+    log_files: int = MAX_LOG_FILES
     log_archive: ArchivePolicy = field(default_factory=ArchivePolicy)
 
     def offer(self, info: MachineInfo) -> Offer:

@@ -25,7 +25,7 @@ from wherry.wire.pluginregistration import registration_pb2_grpc as rpc
 log = logging.getLogger(__name__)
 SCAN_S: Final = 1.0
 CALL_TIMEOUT_S: Final = 10.0
-MOST_RETRY_S: Final = 60.0
+MAX_RETRY_S: Final = 60.0
 
 _Socket = tuple[str, int, int]
 """Path, inode and time of modification: a restarted plugin has a new socket at the old path."""
@@ -81,7 +81,7 @@ class PluginWatcher:
                 await asyncio.sleep(SCAN_S)
 
     async def _keep_registered(self, path: str) -> None:
-        backoff = Backoff(None, first_s=SCAN_S, most_s=MOST_RETRY_S)
+        backoff = Backoff(None, first_s=SCAN_S, most_s=MAX_RETRY_S)
         while True:
             try:
                 with contextlib.ExitStack() as undo:

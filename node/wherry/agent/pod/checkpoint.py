@@ -31,7 +31,8 @@ from wherry.process.trouble import Trouble
 log = logging.getLogger(__name__)
 RETRY_S: Final = 10.0
 _LONGEST_NAME: Final = 236
-"""A file's name has 255 bytes, with suffix and the additions of `atomic_write`; longer ones are hashed."""
+"""Longer checkpoint names are hashed: a file name has 255 bytes, with the suffix and the
+additions of `atomic_write`."""
 _UNREADABLE: Final = (OSError, UnicodeDecodeError, msgspec.MsgspecError)
 T = TypeVar("T")
 SavedPod = tuple[Pod, Rejection | None]

@@ -44,11 +44,11 @@ CONTAINER_NAME: Final = "io.kubernetes.container.name"
 RESTART_COUNT: Final = "io.kubernetes.container.restartCount"
 MESSAGE_PATH: Final = "io.kubernetes.container.terminationMessagePath"
 MESSAGE_POLICY: Final = "io.kubernetes.container.terminationMessagePolicy"
-MOST_HOSTNAME: Final = 63
-MOST_NODENAME: Final = 64
+MAX_HOSTNAME: Final = 63
+MAX_NODENAME: Final = 64
 """The kernel's limit for a host name."""
-MOST_NAMESERVERS: Final = 3
-MOST_SEARCHES: Final = 32
+MAX_NAMESERVERS: Final = 3
+MAX_SEARCHES: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ def labels_of(pod: PodRef) -> dict[str, str]:
 
 def hostname(pod: Pod) -> str:
     """Return the pod's host name: its own or its name's first 63 characters."""
-    name = (pod.spec.hostname or pod.metadata.name)[:MOST_HOSTNAME].rstrip("-.")
+    name = (pod.spec.hostname or pod.metadata.name)[:MAX_HOSTNAME].rstrip("-.")
     return pod.spec.hostname_override or name
 
 
@@ -103,10 +103,10 @@ def sandbox_config(
     spec = pod.spec
     name = hostname(pod)
     if spec.set_hostname_as_fqdn and (full := domain_name(pod, settings.cluster_domain)):
-        if len(full) > MOST_NODENAME and not spec.host_network:
+        if len(full) > MAX_NODENAME and not spec.host_network:
             raise SandboxError(
                 f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too "
-                f"long ({MOST_NODENAME} characters is the max, {len(full)} characters requested)"
+                f"long ({MAX_NODENAME} characters is the max, {len(full)} characters requested)"
             )
         name = full
     resources, overhead = sandbox_resources(pod)
@@ -171,8 +171,8 @@ def _with_dns_config(pod: Pod, base: DnsSettings) -> DnsSettings:
     named = {option.partition(":")[0]: option for option in base.options}
     named |= {o.name: f"{o.name}:{o.value}" if o.value else o.name for o in extra.options}
     return DnsSettings(
-        _unique((*base.servers, *extra.nameservers))[:MOST_NAMESERVERS],
-        _unique((*base.searches, *extra.searches))[:MOST_SEARCHES],
+        _unique((*base.servers, *extra.nameservers))[:MAX_NAMESERVERS],
+        _unique((*base.searches, *extra.searches))[:MAX_SEARCHES],
         tuple(named.values()),
     )
 

@@ -20,9 +20,9 @@ from wherry.client.backoff import exponential_s
 
 PULL_FAILURE_SHOWN_S: Final = 1.0
 """How long the reason stays ErrImagePull before it becomes ImagePullBackOff."""
-MOST_BACKOFF_S: Final = 64.0
+MAX_BACKOFF_S: Final = 64.0
 _LONGEST_WAIT_S: Final = 600.0
-"""Longer than any back-off, that of pulls included."""
+"""Longer than any back-off; a retry that is due even later means that the clock was set back."""
 _CURABLE: Final = (
     "CreateContainerConfigError",
     "ContainerCreating",
@@ -57,7 +57,7 @@ class Failures:
         count = self._in_a_row.get(name, 0)
         self._in_a_row[name] = count + 1
         again = retry_at or self._clock.now() + exponential_s(
-            count, first_s=1.0, most_s=MOST_BACKOFF_S
+            count, first_s=1.0, most_s=MAX_BACKOFF_S
         )
         self._by_name[name] = Failure(reason, message, again)
 

@@ -34,7 +34,8 @@ from wherry.client.api import Api
 
 _ACCOUNT: Final = "kube-api-access-"
 _NODE: Final = NodeFacts("", "")
-"""The check discards the files and variables that it renders, so the node's facts may be empty."""
+"""Empty facts about the node are enough here, because the check discards the files and variables
+that it renders."""
 
 
 class RuledPodHost(HollowPodHost):

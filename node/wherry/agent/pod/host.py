@@ -50,10 +50,10 @@ from wherry.api.objects import Service
 from wherry.api.times import format_micro_time
 
 log = logging.getLogger(__name__)
-MOST_MESSAGE: Final = 4096
+MAX_MESSAGE: Final = 4096
 HOLLOW_POLL_S: Final = 1.0
-MOST_LOG_LINES: Final = 80
-MOST_LOG_MESSAGE: Final = 2048
+MAX_LOG_LINES: Final = 80
+MAX_LOG_MESSAGE: Final = 2048
 
 
 @dataclass(frozen=True, slots=True)
@@ -337,11 +337,11 @@ class LinuxPodHost:
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
         """Read the message file; by policy FallbackToLogsOnError the end of the log."""
         path = self._volumes.message_file(pod.metadata.uid, record.name, record.attempt)
-        text = await asyncio.to_thread(_read_end, path, MOST_MESSAGE)
+        text = await asyncio.to_thread(_read_end, path, MAX_MESSAGE)
         fallback = record.annotations.get(MESSAGE_POLICY) == "FallbackToLogsOnError"
         if not text and fallback and record.exit_code != 0:
             file = self._logs.path(pod_ref(pod), record.name, record.attempt)
-            text = await asyncio.to_thread(tail_of_log, file, MOST_LOG_LINES, MOST_LOG_MESSAGE)
+            text = await asyncio.to_thread(tail_of_log, file, MAX_LOG_LINES, MAX_LOG_MESSAGE)
         return text
 
     async def limit(self, pod: Pod, before: Pod) -> None:

@@ -49,9 +49,10 @@ from wherry.client.backoff import Backoff
 
 log = logging.getLogger(__name__)
 RETRY_S: Final = 2.0
-MOST_RETRY_S: Final = 30.0
+MAX_RETRY_S: Final = 30.0
 _ORDINARY: Final = (WherryError, OSError)
-"""Ordinary failures: no answer, a refusal, a missing file, a full disk."""
+"""The errors that are no bug, and are retried: no answer, a refusal, a missing file, a full
+disk."""
 _PASSES: Final = Histogram(
     "kubelet_pod_worker_duration_seconds", "Seconds of one pass for a pod.", ["operation_type"]
 ).labels("sync")
@@ -163,7 +164,7 @@ class PodWorker:
 
     async def run(self) -> None:
         """Work until the pod is gone."""
-        backoff, said = Backoff(None, first_s=RETRY_S, most_s=MOST_RETRY_S), ""
+        backoff, said = Backoff(None, first_s=RETRY_S, most_s=MAX_RETRY_S), ""
         async with self._tasks:
             while True:
                 self._wake.clear()
@@ -175,14 +176,15 @@ class PodWorker:
                 except _ORDINARY as error:
                     pod, retry_s = f"{self.ref.namespace}/{self.ref.name}", backoff.next_s()
                     line = f"pod {pod}: {error}; again in {retry_s:.0f} s"
-                    if said != (said := line):  # a lasting failure is not logged at each attempt
+                    if line != said:  # a lasting failure is not logged at each attempt
+                        said = line
                         log.warning("%s", line)
                     if self._pod is not None:
                         self._events.pod("Warning", "FailedSync", str(error))
                     wake_at = self._node.clock.now() + retry_s
                 except Exception:  # a bug that one pod meets must not stop the others
                     log.exception("pod %s/%s", self.ref.namespace, self.ref.name)
-                    wake_at = self._node.clock.now() + MOST_RETRY_S
+                    wake_at = self._node.clock.now() + MAX_RETRY_S
                 if self._removed:
                     break
                 await self._wait(wake_at)

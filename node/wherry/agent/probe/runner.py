@@ -29,8 +29,8 @@ from wherry.api.clock import Clock
 from wherry.api.dialing import dial_failure
 from wherry.api.errors import UnavailableError
 
-MOST_OUTPUT: Final = 10 * 1024
-MOST_REQUESTS: Final = 10
+MAX_OUTPUT: Final = 10 * 1024
+MAX_REQUESTS: Final = 10
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _STATUS: Final = re.compile(rb"HTTP/\d\.\d +(\d{3})\s")
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
@@ -40,7 +40,7 @@ class ProbeRunner(Protocol):
     """Runs one probe once."""
 
     dials: bool
-    """False where pods have made-up addresses, to which no probe or hook may connect."""
+    """Whether probes and hooks may connect to pods; False where pods have made-up addresses."""
 
     async def run(
         self, pod: Pod, container: Container, record: ContainerRecord, probe: Probe, pod_ip: str
@@ -54,7 +54,7 @@ class ProbeRunner(Protocol):
 
 
 class HollowProbeRunner:
-    """Every probe passes; a readiness probe only after a while, if an annotation or rule says so."""
+    """The probes of hollow pods, which pass; readiness only after a delay if a rule sets one."""
 
     dials = False
 
@@ -158,7 +158,7 @@ class LinuxProbeRunner:
             return ProbeResult(None, str(error))
         if result.exit_code == 0:
             return ProbeResult(success=True)
-        output = (result.stdout + result.stderr)[:MOST_OUTPUT]
+        output = (result.stdout + result.stderr)[:MAX_OUTPUT]
         return ProbeResult(False, output.decode(errors="replace"))
 
 
@@ -240,7 +240,7 @@ async def http_get(
     headers = [(h.name.title(), h.value) for h in action.http_headers]
     try:
         async with asyncio.timeout(timeout_s):
-            for _ in range(MOST_REQUESTS):
+            for _ in range(MAX_REQUESTS):
                 status, location = await _ask(urlsplit(url), headers, purpose, dialer)
                 if status not in _REDIRECTS or not location:
                     return status
@@ -249,7 +249,7 @@ async def http_get(
                 if urlsplit(location).netloc:
                     headers = [header for header in headers if header[0] != "Host"]
                 url = urljoin(url, location)
-        why = f"stopped after {MOST_REQUESTS} redirects"
+        why = f"stopped after {MAX_REQUESTS} redirects"
     except TimeoutError:
         why = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
     except ssl.SSLError as error:

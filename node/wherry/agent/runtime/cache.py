@@ -14,7 +14,7 @@ class RuntimeCache:
         self._made: list[str] = []
 
     def assume_empty(self) -> None:
-        """Skip the first read. If that is wrong, the runtime refuses the sandbox's name."""
+        """Skip the first read for a new pod; if it has a sandbox after all, the runtime refuses another."""
         self._changes_read = self._changes
 
     def outdate(self) -> None:

@@ -18,7 +18,7 @@ INIT_ANNOTATION: Final = "wherry.io/init-container"
 ROUND_ANNOTATION: Final = "wherry.io/restart-round"
 """On a container: how often all containers of its pod had been restarted (see the same file)."""
 ROOT_ID_ANNOTATION: Final = "wherry.io/root-id"
-"""On a sandbox: `Namespaces.root_id`."""
+"""On a sandbox: the host's id of the root in its user namespace (`Namespaces.root_id`)."""
 IDS_PER_POD: Final = 65536
 """How many user and group ids the user namespace of a pod has."""
 POD_NAME: Final = "io.kubernetes.pod.name"

@@ -217,7 +217,8 @@ class RuntimeFeatures:
     """The runtime's features; a runtime silently ignores the fields of a feature that it lacks."""
 
     handlers: Mapping[str, HandlerFeatures] = field(default_factory=dict)
-    """By name, "" for the default one. containerd lists them since 2.0."""
+    """The features of each runtime handler by name, "" for the default one; containerd lists
+    them since 2.0."""
     supplemental_groups_policy: bool = False
     image_volumes: bool = False
     image_sub_paths: bool = False

@@ -23,8 +23,8 @@ from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 10.0
-MOST_LOG_BYTES: Final = 10 << 20
-MOST_LOG_FILES: Final = 5
+MAX_LOG_BYTES: Final = 10 << 20
+MAX_LOG_FILES: Final = 5
 _LONGEST_STEM: Final = 255 - len(".log")
 
 
@@ -108,8 +108,8 @@ class LogRotator:
         runtime: Runtime,
         files: LogFiles,
         clock: Clock,
-        most_bytes: int = MOST_LOG_BYTES,
-        most_files: int = MOST_LOG_FILES,
+        most_bytes: int = MAX_LOG_BYTES,
+        most_files: int = MAX_LOG_FILES,
     ) -> None:
         self._runtime = runtime
         self._files = files
@@ -168,7 +168,7 @@ class LogRotator:
             raise
 
 
-def rotate(path: Path, stamp: str, most_files: int = MOST_LOG_FILES) -> Path:
+def rotate(path: Path, stamp: str, most_files: int = MAX_LOG_FILES) -> Path:
     """Rename a log away, delete the oldest beyond `most_files`, return the new name."""
     moved = path.with_name(f"{path.name}.{stamp}")
     # Names from a time when the clock was ahead would sort last, and outlive all newer files.

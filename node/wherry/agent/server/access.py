@@ -34,10 +34,11 @@ ACCESS_REVIEW: Final = Kind(
 AUTHENTICATED_S: Final = 120
 ALLOWED_S: Final = 300
 REFUSED_S: Final = 30
-MOST_CACHED: Final = 1024
+MAX_CACHED: Final = 1024
 _VERBS: Final = {"GET": "get", "HEAD": "get", "POST": "create", "PUT": "update"}
 _STREAMS: Final = ("exec", "attach", "portForward", "dial")
-"""They need `create` with any method: a WebSocket begins with GET, and `get` must not give a shell."""
+"""The routes that need the verb `create` with any method: a WebSocket begins with GET, and `get`
+must not give a shell."""
 _SUBRESOURCES: Final = {
     "stats": ("stats",),
     "metrics": ("metrics",),
@@ -112,6 +113,6 @@ class Access:
         status = status if status.get(yes) else {}
         self._cache.pop(key, None)
         self._cache[key] = (now + (keep_s if status else REFUSED_S), status)
-        if len(self._cache) > MOST_CACHED:
+        if len(self._cache) > MAX_CACHED:
             del self._cache[next(iter(self._cache))]
         return status

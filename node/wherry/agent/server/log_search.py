@@ -27,7 +27,7 @@ from wherry.http import Stream
 POLL_S: Final = 0.5
 HEARTBEAT_S: Final = 5.0
 THREADS: Final = 2
-"""For all searches together: volumes and checkpoints need the other threads of the pool."""
+"""How many threads all log searches share; volumes and checkpoints need the others of the pool."""
 _Batches = AsyncGenerator[Batch, None]
 
 

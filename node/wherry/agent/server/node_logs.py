@@ -54,7 +54,9 @@ def _listing(root: Path, path: Path) -> bytes | None:
         if not stat.S_ISDIR(os.fstat(opened).st_mode):
             return None
         with os.scandir(opened) as entries:
-            names = sorted(e.name + "/" * e.is_dir(follow_symlinks=False) for e in entries)
+            names = sorted(
+                f"{e.name}/" if e.is_dir(follow_symlinks=False) else e.name for e in entries
+            )
     finally:
         os.close(opened)
     links = [f'<a href="{quote(os.fsencode(name))}">{escape(name)}</a>' for name in names]

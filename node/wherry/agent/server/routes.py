@@ -69,7 +69,8 @@ log = logging.getLogger(__name__)
 LIMITS: Final = Limits(
     body_bytes=64 * 1024, connections=1000, in_flight=0, mutating_in_flight=0, drain_s=2.0
 )
-"""Logs and streams last for as long as the API server's clients like, so they are not counted."""
+"""The limits of the agent's server. Requests in flight are not counted: logs and streams last as
+long as their clients like."""
 _PROMETHEUS: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 

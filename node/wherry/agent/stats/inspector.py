@@ -30,7 +30,7 @@ from wherry.api.clock import Clock
 Placed = tuple[Pod, RuntimePod]
 REST: Final = 200
 """A walk over a pod's files is reused for this many times its duration: 0.5 % of a core."""
-MOST_REST_S: Final = 120.0
+MAX_REST_S: Final = 120.0
 
 
 class Inspector:
@@ -89,7 +89,7 @@ class Inspector:
 
 
 class LinuxInspector(Inspector):
-    """Also reads cgroups, interfaces and files."""
+    """Measures pods by the runtime's figures, and also by cgroups, interfaces and files."""
 
     def __init__(
         self,
@@ -138,7 +138,7 @@ class LinuxInspector(Inspector):
         logs = await asyncio.to_thread(_measure_each, self._logs.directory(pod_ref(pod)))
         files = Files(await self._volumes.usage(pod), logs)
         now = self._clock.monotonic()
-        self._files[uid] = (now + min((now - began) * REST, MOST_REST_S), files)
+        self._files[uid] = (now + min((now - began) * REST, MAX_REST_S), files)
         return files
 
     async def disk_use(self, cgroups: Sequence[str]) -> Mapping[str, DiskUse]:

@@ -16,7 +16,7 @@ _V1_IO: Final = {
     "blkio.throttle.io_serviced_recursive": {"Read": "rios", "Write": "wios"},
     "blkio.throttle.io_service_bytes_recursive": {"Read": "rbytes", "Write": "wbytes"},
 }
-"""What `io.stat` of cgroup v2 calls the rows of these files."""
+"""Maps the rows of cgroup v1's I/O files to their names in `io.stat` of cgroup v2."""
 
 
 class KernelCounters:

@@ -14,7 +14,7 @@ from wherry.api.clock import Clock
 
 LEAST_S: Final = 1.0
 """The shortest time between two samples, because counters are coarse."""
-MOST_S: Final = 60.0
+MAX_S: Final = 60.0
 """An older sample does not show current usage."""
 KEEP_S: Final = 10.0
 """A sample is kept for this long, so that frequent requests do not shorten the window."""
@@ -77,7 +77,7 @@ def _rate(before: int, after: int, window_s: float) -> int:
 
 def comparable(before: Sample | None, now: float, running: Sequence[ContainerStats]) -> bool:
     """Tell whether an earlier sample has the right age, and a counter of the same containers."""
-    if before is None or not LEAST_S <= now - before.at <= MOST_S:
+    if before is None or not LEAST_S <= now - before.at <= MAX_S:
         return False
     return {c.id for c in running} <= before.cpu_ns.keys()
 

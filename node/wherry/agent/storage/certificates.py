@@ -48,7 +48,8 @@ FIRST_ANSWER_S: Final = 3.0
 ANSWER_S: Final = 600.0
 """A request that has no answer after this time is made anew."""
 LOOK_S: Final = 60.0
-"""Timers do not notice a suspended machine or a clock that was set."""
+"""How often renewal times are checked, because timers do not notice a suspended machine or a
+clock that was set."""
 _BLOCK: Final = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
 T = TypeVar("T", TrustBundle, CertificateRequest)
 
@@ -100,7 +101,7 @@ class PodCertificates(PodPlugin):
         self._requests.add_listener(self._request_changed)
         self._watched: set[Kind] = set()
         self._slots: dict[str, dict[tuple[str, int], _Slot]] = {}
-        """By the pod's uid, then by volume and index of the source."""
+        """The pods' certificates by pod uid, and then by volume and index of the source."""
 
     async def run(self) -> None:
         """Own the watches and the renewals until cancelled."""
@@ -198,7 +199,7 @@ class PodCertificates(PodPlugin):
         return {each.spec.trust_bundle for each in self._of_signer(slot.wanted.signer_name)}
 
     async def _keep(self, slot: _Slot) -> None:
-        """Obtain the certificate, and each next one."""
+        """Obtain a pod's certificate, and renew it until cancelled."""
         await self._bundles.synced.wait()
         backoff = Backoff(self._rng, first_s=1.0, most_s=60.0)
         while True:

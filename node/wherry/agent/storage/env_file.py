@@ -11,7 +11,7 @@ from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.storage.tree import path_of, pinned
 from wherry.system.text import decode
 
-MOST_BYTES: Final = 1 << 20
+MAX_BYTES: Final = 1 << 20
 _LINE: Final = re.compile(r"[ \t]*+(?:([^\s=#][^\s=]*)='([^']*)'[ \t]*)?(?:#.*)?(?:\n|\Z)")
 
 
@@ -38,9 +38,9 @@ def _read(volume: Path, path: str) -> bytes:
                 raise ValueError("must not contain '..'")
             fd = held.enter_context(pinned(name, fd))
         status = os.fstat(fd)
-        if not stat.S_ISREG(status.st_mode) or status.st_size > MOST_BYTES:
-            raise ValueError(f"not a regular file of at most {MOST_BYTES} bytes")
-        return held.enter_context(path_of(fd).open("rb")).read(MOST_BYTES)
+        if not stat.S_ISREG(status.st_mode) or status.st_size > MAX_BYTES:
+            raise ValueError(f"not a regular file of at most {MAX_BYTES} bytes")
+        return held.enter_context(path_of(fd).open("rb")).read(MAX_BYTES)
 
 
 def _parse(text: str) -> dict[str, str]:

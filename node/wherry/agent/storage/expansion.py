@@ -59,7 +59,7 @@ class _Mounted:
     grow: Grow
     can_grow: Callable[[], bool]
     size_bytes: int
-    """What the file system has at least, as far as this node knows."""
+    """The least size that the file system is known to have."""
     failed: bool = False
     """The last attempt has failed for good."""
 

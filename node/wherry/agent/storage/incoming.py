@@ -13,7 +13,8 @@ from wherry.process.files import sync_directory
 from wherry.system.file_tree import DIRECTORY_FLAGS, Entry, TreeWriter, Type
 
 INCOMING: Final = ".incoming"
-"""In the directory of the volumes. The agent empties it when it starts."""
+"""The folder beside the volumes for trees that are being received; the agent empties it when it
+starts."""
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 _NO_REPLACE, _EXCHANGE = 1, 2
 _CURRENT_DIRECTORY: Final = -100

@@ -34,7 +34,7 @@ class Request:
 
     @property
     def source(self) -> Volume | PersistentVolumeSpec:
-        """The object whose field `hostPath` or `nfs` counts."""
+        """The pod's volume or its PersistentVolume's spec, whichever has the source, such as `nfs`."""
         return self.volume if self.persistent is None else self.persistent.spec
 
     @property

@@ -64,7 +64,7 @@ async def refuse_lost(api: Api, threads: VolumeThreads, request: Request) -> Non
 
 
 def _state(path: Path) -> Literal["missing", "empty", "half restored", "filled"]:
-    """Directories alone are no content: a new file system has one, and so has each subPath."""
+    """Classify a volume's content; directories alone count as empty, as in a new file system."""
     if not path.is_dir():
         return "filled" if path.exists() else "missing"
     if os.path.lexists(path / backup.WORK / "swapping"):

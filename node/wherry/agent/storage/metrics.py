@@ -18,7 +18,8 @@ _SECONDS: Final = Histogram(
     buckets=(0.1, 0.25, 0.5, 1, 2.5, 5, 10, 15, 25, 50, 120, 300, 600),
 )
 _ERRORS: Final = Counter("storage_operation_errors", "Operations on volumes that failed.", _BY)
-"""The kubelet has dropped it for the label `status`, but its dashboard still reads it."""
+"""Counts failed volume operations. The kubelet has dropped this metric for the label `status`,
+but its dashboard still reads it."""
 
 
 def plugin_name(directory: Path, request: Request | None) -> str:

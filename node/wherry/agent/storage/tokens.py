@@ -17,7 +17,7 @@ from wherry.api.times import parse_time
 from wherry.client.api import Api
 
 RENEW_AT: Final = 0.8
-MOST_AGE_S: Final = 86_400.0
+MAX_AGE_S: Final = 86_400.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class TokenSource:
         status = orjson.loads(raw)["status"]
         expires_at = parse_time(status["expirationTimestamp"])
         life_s = min(expires_at - now[0], wanted.expiration_seconds)
-        fresh = _Token(status, now, min(life_s * RENEW_AT, MOST_AGE_S))
+        fresh = _Token(status, now, min(life_s * RENEW_AT, MAX_AGE_S))
         self._tokens[key] = fresh
         return fresh.status
 

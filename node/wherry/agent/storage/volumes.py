@@ -51,7 +51,8 @@ _PLUGINS: Final = {
     "nfs": "kubernetes.io~nfs",
     "csi": "kubernetes.io~csi",
 }
-"""Directories, by the field of a volume or PersistentVolume that holds its source."""
+"""The kubelet's directory for each volume type, by the field of a volume or PersistentVolume
+that holds its source."""
 _GID: Final = "pv.beta.kubernetes.io/gid"
 _SUB_PATHS: Final = "volume-subpaths"
 
@@ -89,7 +90,8 @@ class Volumes:
         self._drivers = {_PLUGINS[field]: driver for field, driver in drivers.items()}
         self._ready: dict[str, dict[str, _Ready]] = {}
         self._asked: dict[str, dict[str, Request]] = {}
-        """By uid and volume: also those that could not be set up."""
+        """The volumes that were asked for, by pod uid and volume name, including those that
+        could not be set up."""
 
     def pod_dir(self, uid: str) -> Path:
         """Return `<root>/pods/<uid>`."""

@@ -30,7 +30,7 @@ from wherry.controllers.volume.provisioning.lifecycle import lifecycle
 NAME: Final = "csi-controller"
 RETRY_S: Final = 5.0
 _NODE_ID: Final = "csi.alpha.kubernetes.io/node-id"
-_MOST_MESSAGE: Final = 1024
+_MAX_MESSAGE: Final = 1024
 
 
 def csi_controllers(name: str, endpoint: str) -> tuple[Controller, ...]:
@@ -68,7 +68,7 @@ class Attacher:
         except BackendError as error:
             failure = {
                 "time": format_time(env.now),
-                "message": str(error)[:_MOST_MESSAGE],
+                "message": str(error)[:_MAX_MESSAGE],
                 "errorCode": RESOURCE_EXHAUSTED if isinstance(error, WrongNodeError) else None,
             }
             return Result([patch_status(ATTACHMENT, meta, {field: failure})], RETRY_S, RETRY_S)

@@ -39,14 +39,16 @@ log = logging.getLogger(__name__)
 CLEANUP_S: Final = 30.0
 """How long an evicted pod may take beyond its grace period before the next one is chosen."""
 SETTLE_S: Final = 2.0
-"""containerd deletes the files of a container or image after it has answered."""
+"""The pause before measuring again: containerd deletes the files of a container or image after
+it has answered."""
 LIMITS_EVERY: Final = 3
 """Limits on local storage are checked in every third period: the check costs an idle node CPU."""
 _EVICTIONS: Final = [
     Gauge(name, "Evicted pods.", ["eviction_signal"])
     for name in ("kubelet_evictions", "kubelet_evictions_total")
 ]
-"""The kubelet's name and our earlier one. A `Counter` cannot have a name without `_total`."""
+"""The count of evictions under the kubelet's name and our earlier one; gauges, since a `Counter`
+must end in `_total`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,7 +69,8 @@ DEFAULTS: Final = {
     "imagefs.inodesFree": Amount(50_000, 5),
     "pid.available": Amount(100),
 }
-"""The kubelet's percentages with a cap: a laptop with 60 GB free of 1 TB runs pods (ADR 93)."""
+"""The default hard eviction thresholds: the kubelet's percentages with a cap, so that a laptop
+with 60 GB free of 1 TB runs pods (ADR 93)."""
 
 
 @dataclass(frozen=True, slots=True)

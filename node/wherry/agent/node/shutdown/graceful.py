@@ -30,7 +30,8 @@ RETRY_S: Final = 30.0
 REPORT_S: Final = 1.0
 """The time for the last statuses to reach an API server; else they are written after the reboot."""
 SPARE_S: Final = 5.0
-"""What logind is to wait beyond the grace period, for `LEAST_GRACE_S` and `REPORT_S`."""
+"""How much longer than the grace period logind is asked to wait, to cover `LEAST_GRACE_S` and
+`REPORT_S`."""
 _MESSAGE: Final = "Pod was terminated in response to imminent node shutdown."
 
 

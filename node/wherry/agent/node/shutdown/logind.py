@@ -14,7 +14,8 @@ TIMEOUT_S: Final = 30.0
 POLL_S: Final = 30.0
 """How often logind is asked without a signal, in case one was missed."""
 DROP_IN: Final = Path("/run/systemd/logind.conf.d/wherry.conf")
-"""Gone after a reboot; an owner's file of this name in /etc replaces it."""
+"""The drop-in that raises logind's delay. It is gone after a reboot; an owner's file of this
+name in /etc replaces it."""
 _RELOAD_LOOKS: Final = 10
 _MANAGER: Final = (
     "org.freedesktop.login1",

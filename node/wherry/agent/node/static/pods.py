@@ -19,7 +19,7 @@ from wherry.api.errors import ConfigError
 
 log = logging.getLogger(__name__)
 POLL_S: Final = 2.0
-MOST_BYTES: Final = 1 << 20
+MAX_BYTES: Final = 1 << 20
 FILE_ANNOTATION: Final = "wherry.io/config.file"
 _SUFFIXES: Final = (".yaml", ".yml", ".json", ".manifest")
 
@@ -100,11 +100,11 @@ class StaticPods:
             if not path.is_file():
                 return _File(None, None, ["is no regular file, or a link to a missing one"])
             with path.open("rb") as file:
-                data = file.read(MOST_BYTES + 1)
+                data = file.read(MAX_BYTES + 1)
         except OSError as error:
             return _File(None, None, [f"cannot be read: {error.strerror}"])
-        if len(data) > MOST_BYTES:
-            return _File(None, None, [f"longer than {MOST_BYTES} bytes"])
+        if len(data) > MAX_BYTES:
+            return _File(None, None, [f"longer than {MAX_BYTES} bytes"])
         if name in self._read and self._read[name].data == data:
             return self._read[name]
         warnings: list[str] = []

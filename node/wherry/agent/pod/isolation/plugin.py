@@ -23,7 +23,8 @@ from wherry.api.kinds import RUNTIME_CLASS
 from wherry.client.api import Api
 
 ROOT_IDS: Final = range(0x7000_0000, 0x7FFE_0000, IDS_PER_POD)
-"""Above the ids that /etc/subuid and systemd's containers get, and below 2**31."""
+"""The host ids for the root of pods' user namespaces: above those of /etc/subuid and systemd's
+containers, and below 2**31."""
 
 
 def has_apparmor() -> bool:

@@ -25,7 +25,7 @@ from wherry.agent.spec.views import Container, Pod
 
 RESTART_ALL: Final = "RestartAllContainers"
 FIRST_BACKOFF_S: Final = 10.0
-MOST_BACKOFF_S: Final = 300.0
+MAX_BACKOFF_S: Final = 300.0
 RESET_AFTER_S: Final = 600.0
 """After a run of this length the next crash counts as the first."""
 LOST_REASON: Final = "Unknown"
@@ -87,7 +87,7 @@ def restart_at(record: ContainerRecord, snapshot: Snapshot) -> float:
         ends = [each.finished_at for each in snapshot.runtime.attempts(record.name)[1:2]]
         if ends and record.finished_at - ends[0] >= record.backoff_s:
             return now
-    if record.finished_at > now + MOST_BACKOFF_S:  # the clock has been set back since
+    if record.finished_at > now + MAX_BACKOFF_S:  # the clock has been set back since
         return now
     return record.finished_at + (0.0 if _reset(record) else record.backoff_s)
 
@@ -98,7 +98,7 @@ def next_backoff_s(record: ContainerRecord | None) -> float:
         return 0.0
     if _reset(record) or not record.backoff_s:
         return FIRST_BACKOFF_S
-    return min(record.backoff_s * 2, MOST_BACKOFF_S)
+    return min(record.backoff_s * 2, MAX_BACKOFF_S)
 
 
 def _reset(record: ContainerRecord) -> bool:

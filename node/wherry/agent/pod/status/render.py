@@ -28,7 +28,7 @@ from wherry.api.times import format_time
 
 Json = dict[str, Any]
 
-MOST_MESSAGE: Final = 4096
+MAX_MESSAGE: Final = 4096
 LOST_EXIT_CODE: Final = 137
 
 
@@ -255,7 +255,7 @@ def terminated(record: ContainerRecord, observed: Observed) -> Json:
     }
     message = observed.messages.get(record.id) or record.message
     if message:
-        state["message"] = message[:MOST_MESSAGE]
+        state["message"] = message[:MAX_MESSAGE]
     return state
 
 

@@ -32,7 +32,7 @@ from wherry.client.workqueue import WorkQueue
 
 log = logging.getLogger(__name__)
 _decode = Decoder(Meta)
-MOST_RETRY_S: Final = 10.0
+MAX_RETRY_S: Final = 10.0
 _STARTING_S: Final = 2.0
 """How long the status of a pod that is being started waits for a newer one, at least."""
 
@@ -64,7 +64,7 @@ class StatusWriter:
         self._writers = writers
         self._api = api
         self._gather_s = gather_s
-        self._queue = WorkQueue(rng, most_delay_s=MOST_RETRY_S)
+        self._queue = WorkQueue(rng, most_delay_s=MAX_RETRY_S)
         self._entries: dict[str, _Entry] = {}
         self._mirrors: dict[str, str] = {}
 

@@ -38,7 +38,8 @@ class Allocation(msgspec.Struct, frozen=True):
 
 class _Checkpoint(msgspec.Struct):
     resources: list[str] = []
-    """The resources that had a plugin; their pods wait for the plugin instead of starting without."""
+    """The resources that have had a plugin; their pods wait for the plugin instead of starting
+    without devices."""
     allocations: list[Allocation] = []
 
 

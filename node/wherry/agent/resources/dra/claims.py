@@ -36,7 +36,7 @@ _NO_CDI: Final = (
 
 class _Device(msgspec.Struct):
     requests: list[str]
-    """Empty if the device is for all requests."""
+    """The claim's requests that the device is for; empty means all."""
     cdi_ids: list[str]
 
 
@@ -57,7 +57,8 @@ class ResourceClaims(PodPlugin):
         self._runtime = runtime
         self._records: dict[str, _Record] = {}
         self._prepared: set[str] = set()
-        """The claims that this process prepared: files outlive a reboot, prepared devices do not."""
+        """The claims that this process has prepared; their files outlive a reboot, but prepared
+        devices do not."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         for path in self._directory.glob("*.json"):
             try:
@@ -159,7 +160,7 @@ class ResourceClaims(PodPlugin):
         return self._directory / f"{uid}.json"
 
     def _save(self, record: _Record) -> None:
-        """Write without a thread: one would go on writing after the caller is cancelled."""
+        """Save a claim's record without a thread, which could go on writing after a cancellation."""
         self._directory.mkdir(mode=0o750, parents=True, exist_ok=True)
         atomic_write(self._path(record.claim.uid), msgspec.json.encode(record), mode=0o600)
         self._records[record.claim.uid] = record

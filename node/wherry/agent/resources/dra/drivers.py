@@ -62,7 +62,7 @@ class Drivers:
         await self._call(driver, "NodeUnprepareResources", claim)
 
     async def _call(self, driver: str, method: str, claim: ObjectReference) -> Any:
-        """Call without a generated stub, whose path would fit only one of the two services."""
+        """Call a DRA driver without a generated stub, which would fit only one of its two services."""
         plugin = self.find(driver)
         service = next(each for each in _SERVICES if each in plugin.versions)
         request, response = getattr(pb, f"{method}Request"), getattr(pb, f"{method}Response")

@@ -14,7 +14,7 @@ from wherry.wire.cri import runtime_pb2 as pb
 from wherry.wire.cri import runtime_pb2_grpc as rpc
 
 QUICK_TIMEOUT_S: Final = 10.0
-MOST_SETTLE_S: Final = 0.6
+MAX_SETTLE_S: Final = 0.6
 _OWN_DEADLINE: Final = "Deadline Exceeded"
 """gRPC's message when a call times out in the client; containerd's own timeouts have longer ones."""
 _STARTING: Final = "server is not initialized yet"
@@ -79,7 +79,7 @@ async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bo
     container running, and nothing would wake it again. Returns False if it takes too long.
     """
     delay_s = 0.002
-    while delay_s < MOST_SETTLE_S:
+    while delay_s < MAX_SETTLE_S:
         try:
             if not await _alive(runtime, subject):
                 return True

@@ -62,7 +62,7 @@ class PodReader:
         return [runtime_pod(*entry) for entry in found.values()]
 
     async def add(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
-        """See `Runtime.pod_status_after`."""
+        """Return `known` with the new sandbox or containers in `made`, reading only those."""
         sandboxes, containers = list(known.sandboxes), list(known.containers)
         for new in made:
             if known.sandbox is None:
@@ -82,7 +82,7 @@ class PodReader:
         ]
 
     async def network_namespace(self, sandbox_id: str) -> str:
-        """See `Runtime.network_namespace`; CRI has no field for it, but containerd shows its OCI spec."""
+        """Return the path of a sandbox's network namespace, from containerd's OCI spec; CRI lacks it."""
         if sandbox_id not in self._namespaces:
             info = (await self._sandbox_status(sandbox_id, verbose=True)).info.get("info", "{}")
             spec = orjson.loads(info).get("runtimeSpec") or {}

@@ -38,7 +38,7 @@ class HollowFlags:
         )
 
     def arguments(self, *, has_hollow_nodes: bool) -> tuple[str, ...]:
-        """Check the flags, and return them again.
+        """Check the flags, and return them as arguments for `wherry agent`.
 
         Raises:
             ConfigError: the file cannot be used, or the flags would have no effect.

@@ -9,9 +9,11 @@ from wherry.api.errors import UnavailableError
 
 MISSING_PREFIX: Final = "does-not-exist/"
 USER: Final = 65532
-"""Of every image, as `nonroot` of distroless ones: pods with runAsNonRoot alone can start."""
-MOST_IMAGES: Final = 256
-"""Beyond this the oldest is forgotten: a hollow node has no disk that would fill."""
+"""The user of every hollow image, as `nonroot` of distroless ones, so that pods with only
+runAsNonRoot can start."""
+MAX_IMAGES: Final = 256
+"""The most images that a hollow node remembers; it has no disk whose filling would remove old
+ones."""
 
 
 class HollowImages:
@@ -32,7 +34,7 @@ class HollowImages:
         digest = f"{path}{slash}{last.partition(':')[0]}@{_sha256(image)}"
         pulled = Image(_sha256(digest), (image,), (digest,), size_bytes=1 << 20, uid=USER)
         self._images |= dict.fromkeys((pulled.id, image, digest), pulled)
-        if len(self._images) > 3 * MOST_IMAGES:
+        if len(self._images) > 3 * MAX_IMAGES:
             await self.remove_image(next(iter(self._images.values())).id)
         return pulled.id
 

@@ -59,7 +59,7 @@ def group_of(config: SandboxConfig) -> Group:
 
 @dataclass(slots=True)
 class _Use:
-    """`each_s`: CPU time of a container that runs from the beginning on, until `at`."""
+    """A group's shared load; `each_s` is the CPU time, until `at`, of a container that always ran."""
 
     cpus: float = 0.0
     running: int = 0

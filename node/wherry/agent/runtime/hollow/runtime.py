@@ -58,7 +58,8 @@ class _Box:
     sandbox: Sandbox
     config: SandboxConfig
     address: str
-    """Taken until the sandbox is stopped, even if it has died."""
+    """The sandbox's address, which stays taken until the sandbox is stopped, even if it has
+    died."""
     containers: dict[str, ContainerRecord] = field(default_factory=dict)
     resources: dict[str, Resources] = field(default_factory=dict)
     settings: dict[str, dict[str, str]] = field(default_factory=dict)

@@ -194,7 +194,8 @@ class CSIPlugins:
                     self._drivers_outdated = False
                     await self._report_drivers(node)
             except (UnavailableError, StatusError) as error:
-                if said != (said := str(error)):
+                if str(error) != said:
+                    said = str(error)
                     log.warning("CSI drivers and volumes are not reported yet: %s", error)
                 self._drivers_changed()
                 await asyncio.sleep(RETRY_S)

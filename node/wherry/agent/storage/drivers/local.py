@@ -85,7 +85,7 @@ class LocalDriver(BuiltInDriver):
 
 
 async def _has_grown(_size_bytes: int) -> bool:
-    """A directory or a raw device has no file system that the node could grow; its owner does that."""
+    """Report success: a directory or raw device has no file system that the node could grow."""
     return True
 
 

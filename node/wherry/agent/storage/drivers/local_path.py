@@ -22,7 +22,7 @@ from wherry.client.informer import Informer
 from wherry.client.workqueue import WorkQueue
 
 log = logging.getLogger(__name__)
-MOST_RETRY_S: Final = 30.0
+MAX_RETRY_S: Final = 30.0
 
 
 class LocalPathDirectories:
@@ -85,7 +85,7 @@ class Reclaimer:
         self._nodes = nodes
         self._names = frozenset(names)
         self._directories = directories
-        self._queue = WorkQueue(rng, most_delay_s=MOST_RETRY_S)
+        self._queue = WorkQueue(rng, most_delay_s=MAX_RETRY_S)
         nodes.add_listener(self._node_changed)
 
     def _node_changed(self, old: Node | None, new: Node | None) -> None:
