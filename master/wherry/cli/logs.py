@@ -34,7 +34,8 @@ from wherry.client.rest import RestApi
 from wherry.explain.rest_reader import RestReader
 
 TIMEOUT_S: Final = 60.0
-"""Longer than the API server waits for an agent, whose failure it can describe better."""
+"""The timeout of a log search: longer than the API server waits for an agent, whose failure it
+can describe better."""
 _MOST_TAIL: Final = 10**9
 
 

@@ -38,7 +38,7 @@ class AbortFlags(Flags):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenFlags(Flags):
-    """Of every rotation."""
+    """The flags that every `wherry rotate` command has."""
 
     timeout: Annotated[
         str,
@@ -49,7 +49,7 @@ class TokenFlags(Flags):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyFlags(TokenFlags):
-    """Of the rotations that nodes and pods take part in."""
+    """The flags of the rotations that nodes and pods take part in."""
 
     skip_node: Annotated[
         tuple[str, ...], "Do not wait for this node; repeat for each.", Flag(metavar="NAME")

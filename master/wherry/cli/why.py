@@ -25,7 +25,7 @@ from wherry.explain.rest_reader import RestReader
 from wherry.explain.survey import format_survey, survey, survey_json
 
 _EXIT_CODES: Final = {BROKEN: 3, WAITING: 4}
-"""1 and 2 are those of errors and of wrong usage."""
+"""The exit codes for `--exit-code`; 1 and 2 are taken by errors and wrong usage."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -65,7 +65,7 @@ async def _status(directory: Path, clock: Clock) -> dict[str, Any]:
 
 
 async def _archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitable[str]]) -> None:
-    """Only the add-on `backup` asks, so the import is late."""
+    """Make and send the master's archive; the import is late, since only the add-on `backup` asks."""
     from wherry.machine.recovery.nightly import archive
 
     await archive(directory, clock, send)

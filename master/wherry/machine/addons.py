@@ -32,7 +32,7 @@ from wherry.system.text import read_text
 
 log = logging.getLogger(__name__)
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*")
-"""Fits into the names of modules, files and API objects."""
+"""A valid name of an add-on, which must fit into the names of modules, files and API objects."""
 _ON: Final = "# `wherry up --enable {name}` writes this file at each start.\n"
 _ON_BEFORE: Final = "# `wherry up --{name}` writes this file at each start.\n"
 """The first line in releases that had only `--ingress`."""

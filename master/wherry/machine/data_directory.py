@@ -119,7 +119,7 @@ RESERVED: Final = tuple(name for e in ENTRIES if e.reserved for name in e.patter
 SHARED: Final = {e.patterns: e.own_files for e in ENTRIES if e.own_files}
 """Folders in which a purge leaves the owner's files, with the patterns of Wherry's."""
 OF_REAL_NODES: Final = frozenset({"overlay", "proxy"})
-"""Only a node with real containers makes these."""
+"""The folders of the data directory that only a node with real containers makes."""
 _TOP_LEVEL: Final = {name.partition("/")[0] for e in ENTRIES for name in e.patterns.split()}
 _BESIDE_PKI: Final = {"admin.kubeconfig", "join.token", "machine.yaml", "apiservers", "lock"}
 

@@ -26,8 +26,8 @@ _ADDON_HEALTH: Final = 10270
 """The /readyz of the first add-on's process; the others follow."""
 _NODE: Final = ("overlay", "agent", "proxy", "dns")
 _DISPENSABLE: Final = ("overlay", "dns")
-"""Whatever stops these processes, a wrong flag apart, lies in the machine or in the cluster, and may
-need the API server and the agent to be mended."""
+"""The processes whose failure does not end `wherry up`: its cause may need the API server and
+the agent to be mended."""
 
 
 def ports_from(first: int) -> dict[str, int]:
@@ -49,7 +49,7 @@ class Addon:
     image: str
     """Stands for `$image` in its manifests."""
     has_process: bool
-    """Its folder has a `master.py`."""
+    """Whether the add-on runs a process on the masters: its folder has a `master.py`."""
     ports: tuple[Port, ...] = ()
     """The TCP ports of that process which other machines use."""
 
@@ -80,9 +80,9 @@ class Machine:
     cluster_cidr: str = CLUSTER_CIDR
     service_cidr: str = SERVICE_CIDR
     ipv6_address: str = ""
-    """Of a node in a dual-stack cluster."""
+    """The IPv6 address of a node in a dual-stack cluster."""
     detects_address: bool = False
-    """It runs with `--address auto`."""
+    """Whether the machine runs with `--address auto`."""
     sans: tuple[str, ...] = ()
     """Further names and addresses of the API server, of a lone master."""
     api_address: str = ""

@@ -49,7 +49,8 @@ TCP: Final = (
     Port("proxy-health", 10256, "proxy"),
     Port("dns-health", 10258, "dns"),
 )
-"""As Kubernetes and etcd use them. The order is that of `--ports-from`, and must stay."""
+"""The TCP ports, numbered as in Kubernetes and etcd. Their order is that of `--ports-from`, and
+must stay."""
 
 TUNNELS: Final = (
     Port("vxlan", 8472, "overlay", "nodes", "VXLAN: packets between pods of two hosts", "UDP"),

@@ -48,17 +48,14 @@ class Members:
     places: Mapping[str, tuple[int, int]]
 
     def names(self) -> list[str]:
-        """See `Reader`."""
         return sorted(self.places)
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
-        """See `Reader`."""
         start, length = self.places[name]
         left = max(0, length - offset)
         return os.pread(self.file.fileno(), left if size < 0 else min(size, left), start + offset)
 
     def size(self, name: str) -> int:
-        """See `Reader`."""
         return self.places[name][1]
 
 

@@ -7,7 +7,8 @@ import msgspec
 FORMAT: Final = 1
 LAST_START: Final = "last-start.json"
 UNFINISHED: Final = "restore.unfinished"
-"""Exists while `wherry restore` runs; a start would begin another cluster, or mix two."""
+"""The marker file of a running `wherry restore`; a start meanwhile would begin another cluster,
+or mix two."""
 BEFORE_UPGRADE: Final = "before-upgrade.tar"
 """The archive that `wherry install` saves. It has keys, so it is not among the snapshots."""
 OUTSIDE: Final = "files"

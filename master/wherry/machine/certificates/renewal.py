@@ -25,7 +25,8 @@ from wherry.pki.subject import Subject
 log = logging.getLogger(__name__)
 EARLIEST, LATEST = 0.7, 0.9
 LOOK_S: Final = 3600.0
-"""Longest time between two checks, because clocks and files may be changed by hand."""
+"""The longest time between two checks of the certificates, because clocks and files may be
+changed by hand."""
 _LEAST_S: Final = 1.0
 
 
@@ -45,7 +46,7 @@ def due_s(certificate: bytes, chance: float) -> float:
 
 
 class Renewal:
-    """See the module.
+    """Renews a node's certificates through the API server before they expire.
 
     Args:
         pairs: The certificates.

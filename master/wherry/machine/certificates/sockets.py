@@ -12,7 +12,7 @@ class RenewedSockets:
         self._tls = tls
 
     async def dial(self, endpoint: str, handler: Handler) -> Connection:
-        """See `Network`."""
+        """Connect to a store, reading the certificate files anew for each connection."""
         try:
             context = None if unix_path(endpoint) else client_context(self._tls)
         except ConfigError as error:
@@ -20,5 +20,5 @@ class RenewedSockets:
         return await Sockets(client_tls=context).dial(endpoint, handler)
 
     async def listen(self, endpoint: str, accept: Accept) -> Listener:
-        """See `Network`; only on Unix sockets."""
+        """Listen on a Unix socket; this network has no certificate for serving TLS."""
         return await Sockets().listen(endpoint, accept)

@@ -13,7 +13,7 @@ from wherry.machine.install.facts import Facts, Wanted
 
 _GIB: Final = 1 << 30
 _WRITTEN: Final = datetime(2026, 1, 1, tzinfo=UTC)
-"""This code did not exist before, so an earlier clock is wrong."""
+"""A date before this code was written; a clock that is earlier must be wrong."""
 _Found = Iterator[tuple[bool, str]]
 """Whether the installation must stop, and the message."""
 
@@ -197,4 +197,4 @@ CHECKS: Final[dict[str, Callable[[Wanted, Facts], _Found]]] = {
     "runtime": _runtime,
     "unit": _unit,
 }
-"""By the name that `--ignore-check` takes."""
+"""The installer's checks, by the name that `--ignore-check` takes."""

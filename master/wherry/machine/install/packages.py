@@ -32,12 +32,13 @@ _PACKAGES: Final = {
     "restic": ("restic", "restic"),
 }
 _OF_ADDONS: Final = {"backup": "restic"}
-"""What an add-on runs on the masters."""
+"""The program that each add-on runs on the masters."""
 PROGRAMS: Final = tuple(_PACKAGES)
 _OPTIONAL: Final = ("wg", VENV, AUTHORITIES, "modprobe", "kubectl", "restic")
 _APT: Final = ("apt-get", "-q", "-o", "DPkg::Lock::Timeout=300")
 _HAS_KUBECTL: Final = ("debian",)
-"""Ubuntu has it as a snap, Fedora under a name for each version."""
+"""The distributions with a package `kubectl`; Ubuntu has it as a snap, Fedora under a name for
+each version."""
 
 
 def distribution(os_release: str) -> tuple[str, Manager | None]:

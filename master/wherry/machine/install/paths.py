@@ -29,9 +29,9 @@ QUIET_MOUNTS: Final = UNIT.with_name(r"run-wherry\x2dcontainerd-.mount.d") / "qu
 """A drop-in for all mounts below `RUN`."""
 MODULES: Final = Path("/etc/modules-load.d/wherry.conf")
 OLD_SYSCTL: Final = Path("/etc/sysctl.d/90-wherry.conf")
-"""Written by the provisioning scripts of earlier releases."""
+"""The sysctl file that the provisioning scripts of earlier releases wrote."""
 LOGIND_DROP_IN: Final = Path("/run/systemd/logind.conf.d/wherry.conf")
-"""Written by the agent, so that a shutdown waits for pods."""
+"""The logind setting that the agent writes, so that a shutdown waits for pods."""
 
 RUN: Final = Path("/run/wherry-containerd")
 SOCKET: Final = RUN / "containerd.sock"
@@ -43,7 +43,7 @@ CNI_CONF: Final = Path("/etc/cni/net.d")
 CNI_FILE: Final = CNI_CONF / "10-wherry.conflist"
 CNI_ADDRESSES: Final = Path("/var/lib/cni/networks/wherry")
 PACKAGED_CNI: Final = (Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
-"""Of Debian and its derivatives; of Fedora."""
+"""Where packaged CNI plugins lie: on Debian and its derivatives, and on Fedora."""
 
 KUBELET: Final = Path("/var/lib/kubelet")
 POD_TREES: Final = (KUBELET, Path("/var/log/pods"), Path("/var/log/containers"))

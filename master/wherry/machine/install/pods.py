@@ -19,7 +19,8 @@ from wherry.machine.install.observe import read
 from wherry.machine.install.services import has_systemd
 
 GRACE_S: Final = 30.0
-"""Between SIGTERM and SIGKILL: the default of terminationGracePeriodSeconds."""
+"""How long containers have between SIGTERM and SIGKILL: the default of
+`terminationGracePeriodSeconds`."""
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 _LOOKS: Final = 600
 _LOOK_S: Final = 0.1

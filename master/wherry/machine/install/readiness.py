@@ -12,9 +12,11 @@ from typing import Final
 from wherry.api.errors import ConfigError
 
 FAILING_S: Final = 15.0
-"""Gives the supervisor further tries, for a cause such as a port that is still in use."""
+"""How long a process may keep failing before the start counts as failed; the cause may be a port
+that is still in use."""
 _NEEDED: Final = ("store", "apiserver", "scheduler", "controller-manager", "agent", "proxy")
-"""As for `wherry up`, any other process that keeps failing is only a warning."""
+"""The processes whose failure fails the installation; as for `wherry up`, that of any other is
+only a warning."""
 _OF_PODS: Final = ("overlay", "dns")
 
 

@@ -31,7 +31,7 @@ from wherry.machine.install.steps import (
 from wherry.machine.machine_file import FILE_NAME
 
 _SETTINGS: Final = (paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.MIRROR)
-"""Stay with the data, so that the next installation is the same cluster."""
+"""The settings files that stay with the data, so that the next installation is the same cluster."""
 
 
 def plan_removal(record: Record, installed: Installed, *, purge: bool) -> list[Step]:

@@ -22,7 +22,7 @@ from wherry.machine.install import paths
 NOT_KEPT: Final = ("config", "ephemeral", "nodes", "runtime", "kubeconfig-context")
 """Flags of `wherry up` that make no sense for an installation."""
 IDENTITY: Final = ("role", "runtime", "name", "address", "apiserver")
-"""These stay in `machine.yaml`, so that another `wherry join` can change them."""
+"""The flags that stay in `machine.yaml`, so that another `wherry join` can change them."""
 _REPLACED: Final = ("role", "master", "apiserver")
 _HEAD: Final = "# Flags of 'wherry up'. After a change: sudo wherry install"
 

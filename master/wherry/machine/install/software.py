@@ -28,7 +28,7 @@ from wherry.system import release
 
 EXTRAS: Final = ("explain", "dashboard", "alerts")
 _COMPLETE: Final = "complete"
-"""Written last."""
+"""The marker file of a finished virtual environment, which is written last."""
 _RELEASE: Final = Path("wherry/system", release.FILE.name)
 _SCHEMAS: Final = "kubernetes-json-schema"
 """A folder of the extra `explain`, with 17,000 files and 100 MB that Wherry does not read."""

@@ -31,15 +31,15 @@ class Server(Protocol):
     local_address: str
 
     def unverified(self) -> Objects:
-        """See `RestServer`."""
+        """Return a client that does not verify the server, to fetch the cluster's CA."""
         ...
 
     def by_token(self, ca: bytes, token: str) -> Objects:
-        """See `RestServer`."""
+        """Return a client that verifies the server by `ca`, and authenticates with a token."""
         ...
 
     def by_certificate(self, ca: bytes, certificate: Path, key: Path) -> Objects:
-        """See `RestServer`."""
+        """Return a client that verifies the server by `ca`, and authenticates with a certificate."""
         ...
 
 

@@ -28,10 +28,11 @@ REQUIRED: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "tokens.csv", "join
 ENCRYPTION_FILE: Final = "encryption.yaml"
 OPTIONAL: Final = (ENCRYPTION_FILE,)
 SHARED: Final = "shared.json"
-"""Flags and names (`wherry.machine.shared.handover`); it is not written as a file."""
+"""The entry with the masters' shared flags and names (`wherry.machine.shared.handover`); it is
+not written as a file."""
 MANIFESTS: Final = "manifests"
 PUBLIC: Final = frozenset({"pki/ca.crt"})
-"""All others are written for root alone."""
+"""The files that every user may read; all others are written for root alone."""
 CLUSTER: Final = "cluster.yaml"
 STORE_ID: Final = "store.sock.cluster"
 """The store's cluster id (`wherry.store.rpc.pin`)."""

@@ -113,7 +113,7 @@ def _join_master(
 
 
 def _refuse_in_use(directory: Path, name: str) -> None:
-    """Only a node may join again while it runs, under its name: it reloads its certificates."""
+    """Refuse to join while the directory is in use, except for a running node under its own name."""
     running = lock.holder(directory)
     if running and ("master" in running.roles or running.name != (name or _host_name())):
         raise ConfigError(lock.in_use(directory, running))

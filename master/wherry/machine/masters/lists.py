@@ -11,7 +11,8 @@ from wherry.machine.plan import Machine
 from wherry.process.files import atomic_write
 
 UNFINISHED: Final = "join.unfinished"
-"""Exists while `wherry join --role master` runs; a start would then begin another cluster."""
+"""The marker file of a running `wherry join --role master`; a start meanwhile would begin
+another cluster."""
 
 
 def read_masters(directory: Path) -> ClusterFile:

@@ -31,7 +31,8 @@ log = logging.getLogger(__name__)
 LOOK_S: Final = 3.0
 """How often the members are read, and so how soon a new master is noticed."""
 _SURE: Final = 3
-"""Reads without this member before it counts as removed: replacing its disk removes it briefly."""
+"""How many member lists must lack this member before it counts as removed; replacing its disk
+removes it briefly."""
 _SURE_IF_ALONE: Final = 15
 """The same by the word of a lone member. That may have been rolled back to its time alone, and then
 answers until this machine's store has started and stopped it."""
@@ -41,15 +42,15 @@ class Store(Protocol):
     """The part of `StoreClient` that is about members."""
 
     async def members(self, *, serializable: bool = False) -> tuple[MemberInfo, ...]:
-        """See `StoreClient`."""
+        """Return the store's members; with `serializable`, as one store knows them."""
         ...
 
     async def change_members(self, change: Change) -> tuple[MemberInfo, ...] | MemberError:
-        """See `StoreClient`."""
+        """Change the store's members; return the new list, or the refusal."""
         ...
 
     async def close(self) -> None:
-        """See `StoreClient`."""
+        """Close the connections to the store."""
         ...
 
 

@@ -50,7 +50,7 @@ class RemoteStores:
         self._pin = ClusterPin(cluster)
 
     async def members(self, cluster: ClusterFile) -> tuple[Sequence[MemberInfo], set[str]]:
-        """See `Stores`; the list of a majority, or without one that of any store."""
+        """Return the store's members as a majority knows them, or else as any one store does."""
         port = cluster.ports["store-rpc"]
         endpoints = [at(master.address, port) for master in cluster.masters]
         try:

@@ -18,7 +18,7 @@ from wherry.machine.data_directory import ARCHIVE_FOLDER
 
 PASSWORD: Final = "RESTIC_PASSWORD"  # noqa: S105
 ARCHIVE: Final = f"{ARCHIVE_FOLDER}/wherry.tar"
-"""In the data directory, while it is sent or fetched."""
+"""Where the masters' archive lies in the data directory while it is sent or fetched."""
 _HOST: Final = r"(?:\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 _USER: Final = r"(?:\w[\w.-]*@)?"
 _FORMS: Final = {

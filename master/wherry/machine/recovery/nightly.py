@@ -13,7 +13,7 @@ from wherry.machine.recovery.file import ARCHIVE
 
 
 async def archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitable[str]]) -> None:
-    """See `Master.archive`.
+    """Write this master's archive, and pass its path to `send`.
 
     Raises:
         ConfigError: nothing was sent, or what was sent lacks something that a restore needs.

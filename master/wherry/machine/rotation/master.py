@@ -40,7 +40,8 @@ BUSY_S: Final = 0.5
 _SERVING: Final = b"/registry/masterleases/"
 """The API servers' keys, from which they write the Service's endpoints (`serving/bootstrap.py`)."""
 _LEAVE_S: Final = 10.0
-"""API servers write the endpoints every 5 s; the rest is for the proxies of busy nodes."""
+"""How long traffic gets to leave an API server: endpoints are written every 5 s, and the rest is
+for the proxies of busy nodes."""
 _PROBE: Final = Subject("wherry:rotation-probe")
 
 
@@ -55,7 +56,7 @@ class _Record(msgspec.Struct, frozen=True):
 
 
 class MasterRotation:
-    """See the module.
+    """Performs the steps of a key or certificate rotation on one master.
 
     Args:
         machine: This master.

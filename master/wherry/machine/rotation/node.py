@@ -41,7 +41,7 @@ async def annotate(api: Api, node: str, annotations: dict[str, str | None]) -> N
 
 
 class NodeRotation:
-    """See the module.
+    """Performs the steps of a key or certificate rotation on one node.
 
     Args:
         machine: This node.

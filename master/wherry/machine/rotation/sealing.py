@@ -26,10 +26,10 @@ from wherry.pki.trust import read
 
 T = TypeVar("T", bound=msgspec.Struct)
 _PURPOSE: Final = b"wherry rotation\0"
-"""Stands before all that is signed, so that no signature fits a certificate."""
+"""The prefix of everything that a rotation signs, so that no such signature fits a certificate."""
 _KEY_BYTES: Final = 32
 _NONCE: Final = bytes(12)
-"""Each AES key encrypts one message."""
+"""A fixed nonce is safe here, because each AES key encrypts only one message."""
 
 
 def sign(value: msgspec.Struct, ca_key: bytes) -> bytes:

@@ -31,7 +31,7 @@ class Credential(StrEnum):
 
 
 class Step(StrEnum):
-    """See the module."""
+    """The steps of a rotation, in their order."""
 
     PREPARE = "prepare"
     TRUST = "trust"
