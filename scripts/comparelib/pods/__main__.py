@@ -154,9 +154,11 @@ async def compare(layout: Layout, options: argparse.Namespace) -> int:
             second = await run(number, spec, 2) if first and options.again else first
             lasting = [line for line in first if line in second]
             counts["differ" if lasting else "raced" if first else "alike"] += 1
+            if counts.total() % 50 == 0:
+                print(f"{counts.total()} pods are done", file=sys.stderr, flush=True)
             new = [line for line in lasting or first if re.sub(r"\d", "", line) not in printed]
             printed.update(re.sub(r"\d", "", line) for line in new)
-            if new:
+            if new or lasting:
                 title = f"\npod {number}" + ("" if lasting else ", in its first run only")
                 print(f"{title}: {json.dumps(spec)}", *new, sep="\n    ", flush=True)
 
