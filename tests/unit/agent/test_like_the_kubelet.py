@@ -171,6 +171,20 @@ def test_a_deleted_pod_no_longer_waits_for_its_image(first, field, reason) -> No
     play(scenario)
 
 
+def test_a_deletion_during_a_sidecars_post_start_hook_initializes_nothing() -> None:
+    async def scenario(bench: Bench) -> None:
+        hook = {"postStart": {"sleep": {"seconds": 20}}}
+        sidecar = {"name": "s", "image": "i", "restartPolicy": "Always", "lifecycle": hook}
+        await bench.create("p", initContainers=[sidecar])
+        await bench.api.patch(POD, "p", b'{"metadata":{"finalizers":["a.test/b"]}}', "default")
+        await until(lambda: messages(bench, "Started"))
+        await bench.api.delete(POD, "p", "default")
+        ended = await bench.until(lambda pod: phase(pod) == "Failed")
+        assert container(ended)["state"] == {"waiting": {"reason": "PodInitializing"}}
+
+    play(scenario)
+
+
 def test_a_busy_runtime_has_a_minute_to_begin_an_exec_probe() -> None:
     async def slow(_request, timeout: float):
         await asyncio.wait_for(asyncio.sleep(60), timeout)

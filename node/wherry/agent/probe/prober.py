@@ -92,7 +92,7 @@ class Prober:
         for container_id, (container, _) in running.items():
             if container_id not in self._seen:
                 self._seen.add(container_id)
-                self._adopt(pod, container, container_id)
+                self._adopt(pod, container, container_id, stop=stop)
         wanted = self._wanted(pod, runtime, stop=stop)
         for key in [k for k in self._tasks if k not in wanted]:
             self._tasks.pop(key).cancel()
@@ -110,10 +110,13 @@ class Prober:
             last = {c.id for c in runtime.containers if c is newest(runtime, c.name)}
             self.unhealthy = {i: why for i, why in self.unhealthy.items() if i in last}
 
-    def _adopt(self, pod: Pod, container: Container, container_id: str) -> None:
+    def _adopt(self, pod: Pod, container: Container, container_id: str, *, stop: bool) -> None:
         statuses = (*pod.status.container_statuses, *pod.status.init_container_statuses)
         before = next((s for s in statuses if s.container_id.endswith(f"//{container_id}")), None)
-        if container.startup_probe is None or (before is not None and before.started):
+        # The end of a pod may have interrupted the postStart hook.
+        if (container.startup_probe is None and not stop) or (
+            before is not None and before.started
+        ):
             self._started.add(container_id)
         self._ready[container_id] = container.readiness_probe is None or (
             before is not None and before.ready
