@@ -77,6 +77,8 @@ def _server(rng: Random, port: int) -> str:
 
 def _job(rng: Random, role: str) -> str:
     says = rng.choice(["", "echo one; echo two; ", "echo done >/dev/termination-log; "])
+    if role == "sidecar":  # or it is chance whether a node sees it run, and goes on
+        says += "sleep 3; "
     return f"{says}exit {rng.choice([0, 0, 0, 0, 1] if role == 'init' else [0, 0, 1, 42, 255])}"
 
 
@@ -96,11 +98,16 @@ def _probes(rng: Random, port: int) -> Json:
         {"grpc": {"port": CLOSED_PORT}},
     ]
     timing = {"periodSeconds": 3, "timeoutSeconds": 5, "failureThreshold": 2}
-    return {
+    probes: Json = {
         kind: rng.choice(failing if rng.random() < 0.4 else passing) | timing
         for kind, share in (("startupProbe", 0.2), ("livenessProbe", 0.25), ("readinessProbe", 0.4))
         if rng.random() < share
     }
+    # The kubelet's gRPC probe fails only at its timeout, so a kill would come at another time.
+    for kind in ("startupProbe", "livenessProbe"):
+        if "grpc" in probes.get(kind, ()):
+            probes[kind] = {"tcpSocket": {"port": CLOSED_PORT}} | timing
+    return probes
 
 
 def _hooks(rng: Random) -> Json:

@@ -30,9 +30,9 @@ _VARYING = [
 ]
 _RACE = re.compile(
     # A probe before the server listens, and a probe of a container that is being stopped.
-    r"probe failed: .*:808\d.*(connection refused|connection reset|EOF|deadline exceeded|i/o timeout)"
-    r"|probe errored.*(CONTAINER_EXITED|stopped|deleted|not found|NotFound|Canceled|setns|init process)"
-    r"|probe failed: $"
+    r"probe failed: .*:808\d.*(connection refused|connection reset|EOF|deadline exceeded)"
+    r"|probe errored.*(CONTAINER_EXITED|stopped|deleted|not found|NotFound|Canceled|setns|paused|namespace path|init process)"
+    r"|probe failed: (.*i/o timeout)?$"
 )
 _PULL_STATES = ("ErrImagePull", "ImagePullBackOff")
 
