@@ -68,7 +68,7 @@ def test_every_command_knows_the_installation_and_a_purge_leaves_the_owners_file
 
     for command in ("status", "token create", "backup /srv/m.tar", "why", "history", "stack ls"):
         sh(master, f"wherry {command}")
-    for command in ("status", "why", "token create"):
+    for command in ("status", "why", "backup /tmp/m.tar"):
         assert "with sudo" in refused(master, f"runuser -u nobody -- wherry {command}")
     assert "no current context" in refused(master, "KUBECONFIG=/missing wherry why")
 
