@@ -44,8 +44,12 @@ def parse_flags(
     if not isinstance(file.value, dict | None):
         raise ValueError("expected a mapping of flags to values")  # noqa: TRY004  # a file's content is no type of ours
     given = [(line, key.lstrip("-").replace("_", "-"), value) for line, key, value in file.entries]
-    if unknown := sorted({key for _, key, _ in given} - set(options)):
-        raise ValueError(f"no such flag: {', '.join(unknown)}")
+    if unknown := [(line, key) for line, key, _ in given if key not in options]:
+        for line, key in unknown:
+            if "\xa0" in key:  # YAML takes it for a letter of the key
+                raise ValueError(f"line {line} has a no-break space: use a plain one")
+        named = ", ".join(f"{key} (line {line})" for line, key in unknown)
+        raise ValueError(f"no such flag: {named}")
     found: dict[str, Any] = {}
     for line, key, value in given:
         option, negated = options[key]
