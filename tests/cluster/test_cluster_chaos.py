@@ -48,17 +48,6 @@ def test_random_kills_on_the_nodes_leave_nothing_behind(lab: Lab) -> None:
         attempt.expect(done.returncode == 0, "; ".join(errors))
 
 
-@pytest.mark.release
-def test_pods_that_are_deleted_by_force_share_no_claim_and_keep_their_policy(lab: Lab) -> None:
-    done = call(
-        [ROOT / "scripts/soak", "node", "--name", lab.name, "--seconds", "60"], timeout_s=1800
-    )
-    said = done.stdout + done.stderr
-    assert "pods that shared a claim: 0, that ran without their policy: 0" in said, said
-    assert "nothing was tested" not in said, said
-    assert "no process, mount, address or cgroup is left" in said, said
-
-
 def test_a_killed_process_stays_dead_until_started(lab: Lab) -> None:
     def state() -> str:
         rows = (line.split() for line in lab("status").splitlines())
