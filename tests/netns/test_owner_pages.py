@@ -1,0 +1,263 @@
+"""Every command of the pages for owners, as printed, on installed Debian systems with systemd.
+
+Each test ends with `Page.check`, which fails for a command that it has neither typed nor excepted.
+"""
+
+import json
+import re
+from collections.abc import Callable
+
+import pytest
+
+from lablib.shell import in_netns, run
+from lablib.waiting import until
+from support.clients.manual import steps
+from support.systems.installed import MARKS, SHARE, Machines
+from support.systems.installed import machines as machines
+from support.systems.pages import Page, eventually
+from support.systems.system import System
+from vmlib.layout import MASTER, REGISTRY, Guest
+
+pytestmark = [pytest.mark.netns, *MARKS, pytest.mark.needs("skopeo")]
+
+M1, M2, M3 = (Guest(f"m{number}", 10 + number) for number in (1, 2, 3))
+SOCKET = "--socket=/var/lib/wherry/store.sock"
+SERVICE = {"wherry up*": "the service runs it; tests/netns/test_masters*.py type it"}
+PIPX = {"pipx run ...": "the test of machines.md runs it; here an unpacked wheel stands for it"}
+
+
+def wait(condition: Callable[[], object], what: str) -> None:
+    until(condition, what, timeout_s=300, interval_s=2)
+
+
+def write(system: System, path: str, text: str) -> None:
+    system.run("sh", "-c", 'umask 077; mkdir -p "${0%/*}"; cat > "$0"', path, stdin=text)
+
+
+def members(master: System) -> dict[str, str]:
+    """Return the id of each voter, by its name."""
+    rows = (
+        line.split(", ")
+        for line in master.run("wherry", "store", "member", "list", SOCKET).splitlines()
+    )
+    return {name: number for number, _, name, _, learner in rows if learner == "false"}
+
+
+def has_voters(master: System, *names: str) -> None:
+    wait(lambda: sorted(members(master)) == list(names), f"the voters {names}")
+
+
+def note(master: System, name: str) -> None:
+    """Write to the store, which takes a majority."""
+    manifest = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}})
+    wait(lambda: master.kubectl("apply", "--validate=false", "-f-", stdin=manifest), "a write")
+
+
+def notes(master: System) -> set[str]:
+    listed = eventually(master, "get", "configmaps", "-ojsonpath={.items[*].metadata.name}")
+    return set(listed.split()) - {"kube-root-ca.crt"}
+
+
+def run_pod(master: System, name: str, image: str = "busybox") -> None:
+    eventually(master, "run", name, f"--image={image}", "--restart=Never", "--", "echo", "it runs")
+    assert eventually(master, "logs", name) == "it runs\n"
+
+
+def move(system: System, address: str) -> None:
+    old = f"{system.guest.address}/24"
+    script = f"ip addr del {old} dev eth0; ip addr add {address}/24 dev eth0; ip route add default via 192.168.56.1"
+    system.run("sh", "-ec", script)
+
+
+def status(system: System) -> str:
+    return system.attempt("wherry", "status").stdout
+
+
+def daily_backup(page: Page, m1: System) -> None:
+    m1.run("ln", "-s", str(SHARE / "nas"), "/mnt/nas")
+    m1.run("mkdir", str(SHARE / "nas"))
+    page.block(m1, **{"m1-Sun.tar": m1.run("date", "+m1-%a.tar").strip()})
+    assert "wherry-backup.timer is active" in status(m1)
+    assert "03:30:00" in m1.run(
+        "systemctl", "show", "wherry-backup.timer", "-pNextElapseUSecRealtime"
+    )
+
+    page.section = "Every day"
+    m1.run("mv", str(SHARE / "nas"), str(SHARE / "gone"))
+    assert m1.attempt("systemctl", "start", "wherry-backup").returncode
+    assert "No such file or directory" in page.type(m1, "wherry status", code=1)
+    page.type(m1, "journalctl")
+    m1.run("mv", str(SHARE / "gone"), str(SHARE / "nas"))
+    page.block(m1, 1)
+    assert status(m1).startswith("OK")
+    write(m1, "/var/lib/wherry/last-backup.json", '{"file": "old.tar", "savedAt": 1700000000}')
+    assert "nothing was saved for" in page.type(m1, "wherry status", code=1)
+    page.block(m1, 1)
+    m1.run("systemctl", "stop", "wherry-backup.timer")
+    assert "is stopped" in page.type(m1, "wherry status", code=1)
+    page.type(m1, "wherry install --daily-backup ''")
+    assert status(m1).startswith("OK")
+    assert "wherry-backup" not in m1.run("sh", "-c", "systemctl list-timers; ls -R /etc/systemd")
+
+
+def test_backup(machines: Machines) -> None:
+    page, pipx = Page("backup.md"), machines.installer()
+    m1 = machines.site.boot(M1)
+    drop_in = '[plugins."io.containerd.grpc.v1.cri"]\nmax_concurrent_downloads = 7\n'
+    write(m1, "/etc/wherry/containerd.toml.d/mine.toml", drop_in)
+    machines.install(m1)
+    daily_backup(page, m1)
+
+    def save_snapshot(before: str) -> None:
+        note(m1, before)
+        page.section = "Save a snapshot now"
+        page.block(m1)
+        note(m1, "lost")
+
+    save_snapshot("one")
+    page.section = "Restore one master"
+    page.block(m1)
+    assert notes(m1) == {"one"}
+
+    m2, m3 = (machines.join(m1, guest, "master", "node") for guest in (M2, M3))
+    has_voters(m1, "m1", "m2", "m3")
+    save_snapshot("three")
+    page.section = "Restore three masters"
+    m1.run("cp", "/root/now.snap", str(SHARE))
+    for master in (m1, m2, m3):
+        page.type(master, "systemctl stop")
+    for master in (m1, m2, m3):
+        master.run("sh", "-c", f"cp {SHARE}/now.snap /root; rm -rf /var/lib/wherry/store.old")
+        page.block(master, **{"--name m1": f"--name {master.guest.name}"})
+    for master in (m1, m2, m3):
+        page.type(master, "systemctl start wherry")
+    assert notes(m3) == notes(m1) == {"one", "three"}
+
+    page.section = "Back up a master"
+    page.block(m1)
+    m2.run("sh", "-c", "systemctl stop wherry; rm -r /var/lib/wherry/store.old")
+    m1.destroy()
+    m3.destroy()
+
+    page.section = "Restore a backup"
+    m1 = machines.site.boot(M1)
+    m1.run("ln", "-s", str(SHARE / "nas"), "/mnt/nas")
+    page.block(m1, pipx=pipx)
+    assert notes(m1) == {"one", "three"}
+    m1.kubectl("delete", "node", "m2", "m3")
+    run_pod(m1, "through-the-mirror")
+    assert "max_concurrent_downloads = 7" in m1.run("cat", "/etc/wherry/containerd.toml")
+
+    page.section = "Bring the other masters back"
+    page.block(m2, TOKEN=page.type(m1, "wherry token create").strip())
+    has_voters(m1, "m1", "m2")
+    m2.run("wherry", "uninstall", "--purge")
+    m2.destroy()
+
+    # In place, with another address.
+    node = machines.join(m1, Guest("node", 14))
+    page.type(m1, "wherry backup /mnt")
+    page.section = "Restore a backup"
+    page.type(m1, "systemctl stop")
+    move(m1, "192.168.56.21")
+    page.type(m1, "wherry restore /mnt", more="--address 192.168.56.21")
+    page.type(m1, "wherry install")
+    page.type(node, "wherry install --apiserver", NEW="192.168.56.21")
+    m1.kubectl("cordon", "m1")
+    run_pod(m1, "on-the-node")
+    page.check(
+        {**SERVICE, **PIPX, "wherry join": "not for installed machines; test_masters*.py type it"}
+    )
+
+
+def example(page: Page) -> str:
+    return re.search(r"```yaml\n(.*?)```", page.text, re.DOTALL)[1]
+
+
+def test_registries(machines: Machines) -> None:
+    page, master = Page("registries.md"), machines.site.boot(MASTER)
+    master.install(mirror=False, installer=machines.installer())
+
+    page.section = "Without a registry"
+    for file, source, name in (
+        ("pause.tar", "pause:3.9", "registry.k8s.io/pause:3.9"),
+        ("shop.tar", "library/busybox", "shop:1"),
+    ):
+        places = (
+            f"docker://{REGISTRY}/{source}",
+            f"docker-archive:{machines.outside(SHARE / file)}:{name}",
+        )
+        copy = ["skopeo", "copy", "--insecure-policy", "--src-tls-verify=false", *places]
+        run(in_netns(machines.site.layout.netns, copy))
+        master.run("cp", str(SHARE / file), "/root")
+        page.type(master, f"wherry image load {file}")
+    run_pod(master, "shop", "shop:1")
+
+    page.section = "Mirrors, private authorities, plain HTTP"
+    write(master, "/root/registries.yaml", example(page))
+    master.run("cp", "/var/lib/wherry/pki/ca.crt", "/root")
+    page.block(master)
+    hosts = "/etc/wherry/certs.d/docker.io/hosts.toml"
+    wait(lambda: "cache.example.org" in master.run("cat", hosts), "the mirror")
+    assert "InvalidRegistryConfig" not in page.type(master, "kubectl describe node")
+    page.type(master, "wherry install")
+    page.check(
+        {"docker *": "no Docker here: skopeo writes the same archives; `login` only names a file"}
+    )
+
+
+def test_encryption(machines: Machines) -> None:
+    page, master = Page("encryption.md"), machines.found("--snapshot-interval=0")
+    master.kubectl("create", "secret", "generic", "old", "--from-literal=password=in-clear-4711")
+    search = ("grep", "-rlaE", "in-clear-4711|aW4tY2xlYXItNDcxMQ", "/var/lib/wherry/store")
+    assert master.run(*search)
+
+    page.section = "Turn it on"
+    secret = page.type(master, "head -c").strip()
+    write(master, "/etc/wherry/encryption.yaml", example(page).replace("THE-SECRET", secret))
+    assert "Done" in page.block(master, 0)
+    assert "Done" in page.block(master, 1)
+    assert master.attempt(*search).returncode == 1
+    assert "/etc/wherry/encryption.yaml" in page.type(master, "wherry backup", more="keys.tar")
+    page.type(master, "wherry status")
+    assert "secret/old replaced" in page.type(master, "kubectl get secrets")
+
+    page.section = "When a key is missing"
+    other = (
+        example(page)
+        .replace("key1", "key2")
+        .replace("THE-SECRET", page.type(master, "head -c").strip())
+    )
+    write(master, "/etc/wherry/encryption.yaml", other)
+    page.type(master, "wherry install --kube-apiserver-arg unsafe")
+    page.type(master, "apt install", more="--yes")
+    log = master.run("cat", "/var/lib/wherry/logs/apiserver.log")
+    lost = set(re.findall(r"/registry/secrets/([\w.-]+)/([\w.-]*\w)", log))
+    assert ("default", "old") in lost
+    for namespace, name in lost:
+        assert page.type(master, "cd ", NAMESPACE=namespace, NAME=name) == "1\n"
+    master.run("sed", "-i", "/unsafe-skip/d", "/etc/wherry/config.yaml")
+    page.type(master, "wherry install")
+    master.kubectl("create", "secret", "generic", "old")
+    page.check({**SERVICE, "etcdctl *": "`compact` and `defrag` are for a real etcd"})
+
+
+def test_upgrades(machines: Machines) -> None:
+    page, master = Page("upgrades.md"), machines.found()
+    for begin in ("version", "get clusterrole ", "get clusterrolebindings", "get storageclass"):
+        page.type(master, f"kubectl {begin}")
+    master.kubectl("create", "clusterrolebinding", "wherry:upgrade", "--clusterrole=cluster-admin")
+    page.type(master, "kubectl delete")
+    page.type(master, "wherry status")
+    transcripts = (step.command for step in steps(page.text))
+    names = ("install", "uninstall", "backup", "secrets-encrypt", "rotate ca", "why", "image")
+    page.check(
+        {
+            **SERVICE,
+            **dict.fromkeys(transcripts, "test_upgrade_installed.py runs all transcripts"),
+            **{f"wherry {name}": "only names the command" for name in names},
+            "kubectl logs": "only names the command",
+            "scripts/*": "for a developer's machine",
+            "sudo ./scripts/chaos/upgrade": "for a lab; tests/cluster runs it",
+        }
+    )
