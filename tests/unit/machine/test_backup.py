@@ -185,7 +185,7 @@ def test_every_flag_with_a_path_is_saved_or_known_not_to_be():
         if isinstance(option.type, click.Path) and not names_input(option.opts[0])
     }
     others = {"--audit-log-path", "--registry-config-path", "--resolv-conf"}
-    others.add("--manifests-masters")  # `wherry up` writes that file at each start
+    others |= {"--manifests-masters", "--leader-elect-masters"}  # `wherry up` writes that file
     assert {flag for flag in not_saved if not flag.endswith("-dir")} == others
 
 
