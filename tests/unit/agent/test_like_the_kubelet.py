@@ -42,6 +42,29 @@ def test_each_container_has_its_own_events() -> None:
     play(scenario)
 
 
+def test_a_successor_starts_as_soon_as_the_host_port_is_free() -> None:
+    async def scenario(bench: Bench) -> None:
+        server = {"name": "c", "image": "i", "ports": [{"containerPort": 80, "hostPort": 80}]}
+        await bench.create("old", containers=[server])
+        await asyncio.sleep(5)
+        may_stop, stop = asyncio.Event(), bench.runtime.stop_container
+
+        async def slow_stop(*arguments, **keywords):
+            await may_stop.wait()
+            await stop(*arguments, **keywords)
+
+        bench.runtime.stop_container = slow_stop
+        await bench.api.delete(POD, "old", "default", grace_s=0)
+        await bench.create("new", containers=[server])
+        await asyncio.sleep(70)  # the next attempt is due at 127 s
+        assert phase(await bench.pod("new")) == "Pending"
+        may_stop.set()
+        await asyncio.sleep(5)
+        assert phase(await bench.pod("new")) == "Running"
+
+    play(scenario)
+
+
 def test_many_warnings_do_not_hide_that_a_container_was_stopped() -> None:
     async def scenario(bench: Bench) -> None:
         fail_probes(bench)

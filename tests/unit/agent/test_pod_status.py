@@ -207,6 +207,18 @@ def test_what_was_never_found_does_not_wait_for_ever() -> None:
     assert state(rendered) == ("terminated", "ContainerStatusUnknown")
 
 
+@pytest.mark.parametrize("settled", [True, False])
+def test_a_finished_pod_keeps_the_status_of_its_removed_container(settled: bool) -> None:
+    ended = {
+        "terminated": {"exitCode": 137, "reason": "Error", "finishedAt": "2026-01-01T00:00:00Z"}
+    }
+    name = pod().spec.containers[0].name
+    before = {"name": name, "state": ended, "containerID": "containerd://1", "imageID": "sha256:2"}
+    of = pod(status={"phase": "Failed", "reason": "Evicted", "containerStatuses": [before]})
+    (after,) = status(of, has(), settled=settled)["containerStatuses"]
+    assert before.items() <= after.items()
+
+
 def test_an_end_is_an_end() -> None:
     of = pod(status={"phase": "Failed", "reason": "Evicted", "message": "m"})
     rendered = status(of, has(), settled=True)

@@ -341,6 +341,8 @@ class Agent:
         await worker.run()
         self._workers.pop(worker.ref.uid, None)
         self._pleg.forget(worker.ref.uid)
+        for other in self._workers.values():
+            other.other_pod_removed()
 
     async def _forget_unbound(self) -> None:
         """End pods of the checkpoint that the API server's first list does not have."""

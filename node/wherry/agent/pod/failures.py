@@ -75,6 +75,12 @@ class Failures:
         """Remove failures that the change of a ConfigMap or Secret may have repaired."""
         self._by_name = {n: f for n, f in self._by_name.items() if f.reason not in _CURABLE}
 
+    def retry_sandbox(self) -> bool:
+        """End the back-off of a sandbox that could not be made; tell whether there was one."""
+        if failure := self._by_name.get(""):
+            self._by_name[""] = replace(failure, retry_at=self._clock.now())
+        return failure is not None
+
     def failed_pulls(self) -> Iterator[tuple[str, float]]:
         """Yield each container in ErrImagePull, and when ImagePullBackOff replaces that reason."""
         for name, failure in self.all.items():

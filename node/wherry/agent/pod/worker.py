@@ -162,6 +162,11 @@ class PodWorker:
         self._failures.references_changed()
         self.wake()
 
+    def other_pod_removed(self) -> None:
+        """Try the sandbox again now: that pod may have had a host port or claim that this one needs."""
+        if self._failures.retry_sandbox():
+            self.wake()
+
     async def run(self) -> None:
         """Work until the pod is gone."""
         backoff, said = Backoff(None, first_s=RETRY_S, most_s=MAX_RETRY_S), ""

@@ -233,6 +233,7 @@ class ContainerStatus(View, frozen=True, kw_only=True):
     started: bool | None = None
     restart_count: int = 0
     container_id: str = msgspec.field(name="containerID", default="")
+    image_id: str = msgspec.field(name="imageID", default="")
     state: dict[str, Any] = {}
     last_state: dict[str, Any] = {}
     resources: ResourceRequirements | None = None

@@ -155,6 +155,8 @@ def _status(of: _Subject) -> Json:
     }
     if record is not None:
         status["containerID"] = f"{of.observed.runtime_name}://{record.id}"
+    elif before is not None and before.container_id and "terminated" in state:
+        status |= {"containerID": before.container_id, "imageID": before.image_id}
     if record is not None and record.user:
         uid, gid, *groups = record.user
         status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": groups}}
@@ -176,7 +178,9 @@ def _state(of: _Subject) -> Json:
     removed = record is None and of.init and not of.container.sidecar
     if removed and initialized(of.pod, of.snapshot.runtime, of.snapshot.started):
         return _completed(of.before)
-    if of.observed.settled and _had_its_turn(of):
+    # A new agent stops a finished pod's sandbox once more, so the pod is not settled at first.
+    finished = of.pod.status.phase in ("Succeeded", "Failed")
+    if (of.observed.settled or finished) and _had_its_turn(of):
         return _lost(of.before)
     return {"waiting": _waiting(of)}
 
