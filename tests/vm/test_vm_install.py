@@ -123,12 +123,13 @@ def test_debian_12_serves_an_ingress_reboots_and_is_left_as_it_was(layout: Layou
     purge_leaves_no_trace(machine, before)
 
 
-def test_debian_13_joins_and_runs_a_pod(layout: Layout) -> None:
+def test_debian_13_joins_runs_a_pod_and_reboots(layout: Layout) -> None:
     machine = bare.start(layout, NODE, "trixie", extras="")
     assert machine.run("cat", "/etc/debian_version").startswith("13.")
     on = join(layout, machine)
-    machine.run("sh", "-c", "/usr/local/lib/wherry/*/bin/python -c 'import kubernetes_validate'")
     checks.pods_run_on_every_node(on)
+    checks.cgroup_driver(machine, systemd=True)
+    checks.pods_survive_a_reboot(on, machine)
     checks.no_log_has_a_traceback(machine)
 
     # This kernel can keep a tmpfs out of swap.
