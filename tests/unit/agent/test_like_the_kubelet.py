@@ -208,6 +208,18 @@ def test_a_deletion_during_a_sidecars_post_start_hook_initializes_nothing() -> N
     play(scenario)
 
 
+def test_a_sidecar_that_has_started_is_not_incomplete_while_unready() -> None:
+    async def scenario(bench: Bench) -> None:
+        fail_probes(bench)
+        sidecar = {"name": "s", "image": "i", "restartPolicy": "Always", "readinessProbe": PROBE}
+        await bench.create("p", initContainers=[sidecar, NEVER_PULLED | {"name": "second"}])
+        await asyncio.sleep(10)
+        conditions = {c["type"]: c for c in (await bench.pod("p"))["status"]["conditions"]}
+        assert conditions["Initialized"]["message"].endswith("incomplete status: [second]")
+
+    play(scenario)
+
+
 def test_a_busy_runtime_has_a_minute_to_begin_an_exec_probe() -> None:
     async def slow(_request, timeout: float):
         await asyncio.wait_for(asyncio.sleep(60), timeout)

@@ -98,7 +98,8 @@ def _initialized(pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json]) ->
         return True, "", ""
     if was_initialized(pod):
         return True, "", ""  # also while init containers run again
-    names = [s["name"] for s in inits if not s["ready"]]
+    both = zip(inits, pod.spec.init_containers, strict=True)
+    names = [s["name"] for s, c in both if not s["started" if c.sidecar else "ready"]]
     return False, "ContainersNotInitialized", f"containers with incomplete status: {_go(names)}"
 
 
