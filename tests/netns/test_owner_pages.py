@@ -47,6 +47,10 @@ def has_voters(master: System, *names: str) -> None:
     wait(lambda: sorted(members(master)) == list(names), f"the voters {names}")
 
 
+def master_token(master: System) -> str:
+    return master.run("wherry", "token", "create", "--role=master").strip()
+
+
 def note(master: System, name: str) -> None:
     """Write to the store, which takes a majority."""
     manifest = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}})
@@ -71,6 +75,82 @@ def move(system: System, address: str) -> None:
 
 def status(system: System) -> str:
     return system.attempt("wherry", "status").stdout
+
+
+def test_masters(machines: Machines) -> None:
+    page, pipx = Page("masters.md"), machines.installer()
+    m1, m2, m3 = map(machines.site.boot, (M1, M2, M3))
+    machines.install(m1)
+    page.type(m1, "export KUBECONFIG")
+
+    page.section = "From one master to three"
+    page.words["TOKEN"] = page.block(m1, 0).strip()
+    page.block(m2, 1, pipx=pipx)
+    has_voters(m1, "m1", "m2")
+
+    # The second of two cannot leave while the first is down, and leaves it working otherwise.
+    m1.run("systemctl", "stop", "wherry")
+    refused = m2.attempt("wherry", "uninstall", "--purge")
+    assert (refused.returncode, "no majority" in refused.stderr) == (2, True)
+    assert m2.run("systemctl", "is-active", "wherry") == "active\n"
+    page.type(m1, "systemctl start wherry")
+    note(m1, "two")
+    assert "remove master m2" in m2.run("wherry", "uninstall", "--dry-run")
+    has_voters(m1, "m1", "m2")
+    assert "store.before-rejoin-1" in m2.run("wherry", "uninstall")
+    note(m1, "alone")
+    m2.run(pipx, "install", timeout_s=900)
+    has_voters(m1, "m1", "m2")
+    assert notes(m2) == {"two", "alone"}
+
+    page.block(m3, 1, pipx=pipx)
+    has_voters(m1, "m1", "m2", "m3")
+    assert "192.168.56.13:2380" in page.block(m1, 2)
+
+    page.section = "A master runs another cluster"
+    m1.run("wherry", "backup", "/root/m1.tar")
+    m1.run("systemctl", "stop", "wherry")
+    m1.run("wherry", "restore", "--force", "/root/m1.tar")
+    m1.run("wherry", "install", timeout_s=900)
+    wait(lambda: "runs another cluster: its cluster id" in status(m2), "the report")
+    page.type(m2, "wherry status", code=2)
+    note(m2, "kept")
+    page.block(m1, 0, TOKEN=master_token(m2))
+    wait(lambda: status(m2).startswith("OK"), "three masters of one cluster")
+    assert "kept" in notes(m1)
+
+    m1.run("wherry", "uninstall", "--purge", "--keep-member")
+    machines.install(m1)
+    wait(lambda: "of another authority" in status(m2), "the report")
+    m2.kubectl("wait", "--for=condition=Ready=Unknown", "--timeout=280s", "node/m1")
+    page.block(m1, 1, pipx=pipx, TOKEN=master_token(m2))
+    wait(lambda: status(m2).startswith("OK"), "three masters of one cluster")
+    assert "kept" in notes(m1)
+
+    page.section = "Change the address of a master"
+    move(m3, "192.168.56.21")
+    page.block(m1, 0, ID=members(m1)["m3"])
+    page.block(m3, 1)
+    wait(lambda: status(m1).startswith("OK"), "the moved master")
+
+    page.section = "Remove a master"
+    page.block(m3, 0)
+    page.block(m1, 2, NAME="m3")
+    has_voters(m1, "m1", "m2")
+    page.block(m1, 1, ID=members(m1)["m2"])
+    m2.destroy()
+    note(m1, "last")
+
+    page.section = "Tokens and keys"
+    token = master_token(m1)
+    page.type(m1, "kubectl -n", **{"bootstrap-token-ID": f"bootstrap-token-{token[:6]}"})
+    refused = m3.attempt(
+        pipx, "install", f"--join={M1.address}", f"--token={token}", "--role=master"
+    )
+    assert "does not accept the token" in refused.stderr
+    page.check(
+        {**SERVICE, **PIPX, "wherry join *": "not for installed machines; test_masters*.py type it"}
+    )
 
 
 def daily_backup(page: Page, m1: System) -> None:
@@ -247,16 +327,18 @@ def test_upgrades(machines: Machines) -> None:
     for begin in ("version", "get clusterrole ", "get clusterrolebindings", "get storageclass"):
         page.type(master, f"kubectl {begin}")
     master.kubectl("create", "clusterrolebinding", "wherry:upgrade", "--clusterrole=cluster-admin")
-    page.type(master, "kubectl delete")
+    page.type(master, "kubectl delete clusterrolebinding")
     page.type(master, "wherry status")
     transcripts = (step.command for step in steps(page.text))
     names = ("install", "uninstall", "backup", "secrets-encrypt", "rotate ca", "why", "image")
+    names += ("join", "logs", "stack deploy")
     page.check(
         {
             **SERVICE,
             **dict.fromkeys(transcripts, "test_upgrade_installed.py runs all transcripts"),
             **{f"wherry {name}": "only names the command" for name in names},
             "kubectl logs": "only names the command",
+            "kubectl delete pod --force": "only names the command",
             "scripts/*": "for a developer's machine",
             "sudo ./scripts/chaos/upgrade": "for a lab; tests/cluster runs it",
         }
