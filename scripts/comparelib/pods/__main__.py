@@ -21,7 +21,7 @@ from typing import Any
 
 from comparelib.known import Known
 from comparelib.pods.generate import IMAGE, SETTINGS, Json, pod_spec
-from comparelib.pods.outcome import differences, outcome
+from comparelib.pods.outcome import differences, is_throttled, outcome
 from lablib import bringup, state, teardown
 from lablib.errors import LabError
 from lablib.layout import Layout
@@ -102,7 +102,8 @@ class Nodes:
         for _ in range(LONGEST_S):
             await asyncio.sleep(1)
             seen = [(self.pods.items[name], self._events_of(name)) for name in names]
-            now = [outcome(*each) for each in seen]
+            throttled = any(is_throttled(events) for _, events in seen)
+            now = [outcome(*each, throttled=throttled) for each in seen]
             unchanged_s = unchanged_s + 1 if now == before and all(is_due(*e) for e in seen) else 0
             before, found = now, differences(*now)
             new = [line for line in found if line not in (known or ())]

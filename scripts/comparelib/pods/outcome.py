@@ -37,11 +37,18 @@ _RACE = re.compile(
 _PULL_STATES = ("ErrImagePull", "ImagePullBackOff")
 
 
-def outcome(pod: Any, events: Iterable[Any]) -> Outcome:
-    """Return the outcome of a pod with these Events."""
+def is_throttled(events: Iterable[Any]) -> bool:
+    """Tell whether a pod has used up the burst of 25 normal Events, so that further ones are dropped."""
+    return sum(event.get("count", 1) for event in events if event["type"] == "Normal") >= 25
+
+
+def outcome(pod: Any, events: Iterable[Any], *, throttled: bool = False) -> Outcome:
+    """Return the outcome of a pod with these Events; `throttled`: one of the two nodes drops Events."""
     status, deleted = dict(pod["status"]), "deletionTimestamp" in pod["metadata"]
     containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
-    by_chance = [f"Stopping container {each['name']}" for each in containers if _loops(each)]
+    by_chance = [
+        f"Stopping container {each['name']}" for each in containers if throttled or _loops(each)
+    ]
     status["conditions"] = {each["type"]: each for each in status.get("conditions", ())}
     for key in ("initContainerStatuses", "containerStatuses"):
         status[key] = {
