@@ -39,7 +39,8 @@ _PULL_STATES = ("ErrImagePull", "ImagePullBackOff")
 
 def is_throttled(events: Iterable[Any]) -> bool:
     """Tell whether a pod has used up the burst of 25 normal Events, so that further ones are dropped."""
-    return sum(event.get("count", 1) for event in events if event["type"] == "Normal") >= 25
+    counts: list[int] = [event.get("count", 1) for event in events if event["type"] == "Normal"]
+    return sum(counts) >= 25
 
 
 def outcome(pod: Any, events: Iterable[Any], *, throttled: bool = False) -> Outcome:
