@@ -11,8 +11,8 @@ import pytest
 
 from lablib.shell import in_netns, run
 from lablib.waiting import until
-from support.clients.manual import steps
-from support.systems.installed import MARKS, SHARE, Machines
+from support.clients.manual import ROOT, steps
+from support.systems.installed import MARKS, NODE, NODE_2, SHARE, Machines
 from support.systems.installed import machines as machines
 from support.systems.pages import Page, eventually
 from support.systems.system import System
@@ -75,6 +75,98 @@ def move(system: System, address: str) -> None:
 
 def status(system: System) -> str:
     return system.attempt("wherry", "status").stdout
+
+
+def repository(machines: Machines) -> str:
+    """Commit the checkout's files to a repository that the systems reach; return its URL."""
+    place = SHARE / "wherry.git"
+    run(["git", "init", "--quiet", "--bare", str(machines.outside(place))])
+    git = ["git", f"--git-dir={machines.outside(place)}", f"--work-tree={ROOT}", "-C", str(ROOT)]
+    run([*git, "add", "--all"])
+    run([*git, "-c", "user.name=Ann", "-c", "user.email=ann@example.org", "commit", "-qmWherry"])
+    return f"file://localhost{place}"  # pipx needs a host
+
+
+def test_machines(machines: Machines) -> None:
+    page, pipx = Page("machines.md"), machines.installer()
+    page.words = {"192.168.1.10": str(MASTER.address), "REPOSITORY": repository(machines)}
+    master, node, second = map(machines.site.boot, (MASTER, NODE, NODE_2))
+
+    page.section = "Install"
+    master.run("apt-get", "update")
+    page.type(master, "sudo apt install", more="--yes >/dev/null 2>&1")
+    page.type(master, "sudo pipx run", more="2>/dev/null")
+
+    page.section = "Change settings, upgrade"
+    page.type(master, "sudo wherry install --registry-mirror", **{"HOST:PORT": REGISTRY})
+    page.type(master, "sudo wherry install --enable ingress")
+    eventually(master, "get", "daemonsets", "-A", "-oname")
+    page.type(master, "sudo wherry install --kubelet-arg")
+    capacity = ("get", "node", MASTER.name, "-ojsonpath={.status.capacity.pods}")
+    wait(lambda: master.kubectl(*capacity) == "50", "the agent's new flag")
+    page.type(master, "sudo wherry install --daily-backup", DIR="/root")
+    run_pod(master, "first")
+
+    page.section = "Join nodes and masters"
+    token = master.run("cat", "/var/lib/wherry/join.token").strip()
+    page.type(node, "wherry install --join 192.168.1.10 --token T", pipx=pipx, TOKEN=token)
+    write(second, "/root/token", page.type(master, "sudo wherry token create"))
+    page.type(second, "wherry install --join 192.168.1.10 --token-", pipx=pipx, FILE="token")
+    has_voters(master, MASTER.name, NODE_2.name)
+
+    page.section = "Uninstall"
+    page.type(master, "kubectl drain", NODE=NODE_2.name)
+    page.type(master, "kubectl uncordon", NODE=NODE_2.name)
+    second.run("wherry", "uninstall", "--purge")
+    page.type(master, "kubectl delete node", NODE=NODE_2.name)
+    second.destroy()
+
+    page.section = ""
+    page.type(master, "sudo wherry install --enable ''")
+    assert "ingress" not in master.run("cat", "/etc/wherry/config.yaml")
+    assert "pause" in page.type(master, "ctr -a", more="images list")
+    assert "the cluster is ready" in page.type(master, "journalctl -u wherry")
+    assert "wherry.service" in page.type(master, "systemd-cgls")
+    page.type(master, "systemctl restart nftables")
+    wait(lambda: "KUBE" in master.run("nft", "list", "ruleset"), "the proxy's rules")
+    page.type(master, "kubectl logs", more="first")
+    page.type(node, "wherry join", more=f"{token} --server https://{MASTER.address}:6443")
+    page.type(master, "wherry init --renew")
+    page.type(master, "systemctl stop wherry")
+    assert "systemctl start wherry" in page.type(master, "wherry status", code=2)
+
+    page.type(master, "systemctl reboot")
+    wait(lambda: not master.pids(), "the shutdown")
+    master.switch_off()
+    master.switch_on()
+    wait(lambda: status(master).startswith("OK"), "the start after the boot")
+    page.type(master, "sudo systemctl start")
+
+    page.section = "A new host name or address"
+    move(master, "192.168.56.21")
+    page.type(master, "sudo wherry install --address NEW", NEW="192.168.56.21")
+    assert "192.168.56.21" in page.type(master, "sudo wherry install --address auto")
+    page.type(node, "sudo wherry install --apiserver", NEW="192.168.56.21")
+    move(node, "192.168.56.22")
+    words = {"MASTER": "192.168.56.21", "TOKEN": token, "NEW": "192.168.56.22"}
+    page.type(node, "sudo wherry install --join MASTER", **words)
+    wait(lambda: "192.168.56.22" in master.kubectl("get", "nodes", "-owide"), "the moved node")
+    node.destroy()
+
+    page.section = "Uninstall"
+    page.block(master)
+    assert "wherry" not in master.run("sh", "-c", "systemctl list-timers; ls -R /etc/systemd")
+    page.check(
+        {
+            **SERVICE,
+            "wherry install --restore FILE": "test_recovery_drill.py runs it",
+            "systemctl edit *": "it opens an editor",
+            "wherry rotate*": "names a command of rotation.md, which test_rotation*.py run",
+            "wherry volume move": "names what a port is for",
+            "vagrant up": "needs VirtualBox; tests/vm runs the same scripts under QEMU",
+            "sudo scripts/vm *": "for a developer's machine; tests/vm runs it",
+        }
+    )
 
 
 def test_masters(machines: Machines) -> None:
