@@ -52,6 +52,7 @@ from wherry.pki.tls import TlsFiles
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 
+_RESTART_S: Final = 120.0
 LOOK_S: Final = 0.5
 PATIENCE_S: Final = 8.0
 """A reason to wait is printed once it has lasted this long; machines look every 3 s."""
@@ -321,6 +322,16 @@ class Rotation:
             self._say(line)
 
 
+async def _wait_for_restart(directory: Path, socket: Path) -> None:
+    """Wait while a running master's store has no socket: a rotation restarts that process."""
+    with suppress(TimeoutError, OSError):
+        async with asyncio.timeout(_RESTART_S):
+            while "store" in (lock.holder(directory) or lock.Holder()).health_ports:
+                if os.access(socket, os.F_OK):
+                    return
+                await asyncio.sleep(0.2)
+
+
 @asynccontextmanager
 async def opened(
     directory: Path, say: Say, *, clock: Clock, rng: Random
@@ -331,6 +342,7 @@ async def opened(
         ConfigError: none does, or it lacks the authority's key.
     """
     socket, pairs = directory / "store.sock", Pairs(directory / "pki")
+    await _wait_for_restart(directory, socket)
     if not os.access(socket, os.W_OK):
         raise ConfigError(
             f"cannot use {socket}: run this on a master while 'wherry up' runs, with its user and "
