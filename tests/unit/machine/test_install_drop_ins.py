@@ -78,6 +78,7 @@ def test_every_kind_of_value_arrives_unchanged() -> None:
         ("root = '/srv'", "--data-dir"),
         ("grpc = 1", "must not change grpc.address"),
         ("[plugins.'io.containerd.cri.v1.runtime']", "format of version 2"),
+        ("[plugins.cri.containerd.runtimes.kata]", "names cri: .*format of version 2"),
     ],
 )
 def test_a_drop_in_that_would_break_the_node_is_refused_by_name(text: str, said: str) -> None:

@@ -45,8 +45,10 @@ def merge(config: str, drop_ins: Mapping[Path, bytes]) -> str:
         for keys, advice in _FIXED.items():
             if _at(added, keys) != _at(merged, keys):
                 raise ConfigError(f"{path} must not change {'.'.join(keys)}: {advice}")
-        for plugin in _VERSION_3:
-            if _at(added, ("plugins", plugin)) is not None:
+        plugins = added.get("plugins")
+        for plugin in plugins if isinstance(plugins, dict) else ():
+            # containerd does not start with a short name of version 1, such as `cri`.
+            if plugin in _VERSION_3 or plugin.count(".") < 3:
                 raise ConfigError(f"{path} names {plugin}: {_FIXED['version',]}")
         merged = added
     return texts.CONTAINERD_HEAD + "".join(_lines(merged, ()))
