@@ -278,7 +278,7 @@ def test_a_node_that_lives_keeps_its_newer_files(here: Site, tmp_path: Path) -> 
     recovery_file_for(master, "\ufeff" + recovery.replace("/old", "/new").replace("\n", "\r\n"))
     restore = master.command(INSTALLER, "install", "--restore=/root/recovery.yaml")
     with subprocess.Popen(restore, stdout=subprocess.PIPE, text=True) as first:
-        assert any(line.startswith("wait until the processes") for line in first.stdout)
+        assert "wait until the processes are ready, and then try a pod and DNS\n" in first.stdout
         master.switch_off()
     master.switch_on()
     said = master.install("--restore=/root/recovery.yaml", mirror=False)

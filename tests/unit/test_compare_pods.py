@@ -7,7 +7,7 @@ import pytest
 from comparelib.known import Known
 from comparelib.pods.__main__ import PATTERNS
 from comparelib.pods.generate import pod_spec
-from comparelib.pods.outcome import differences, outcome
+from comparelib.pods.outcome import differences, is_throttled, outcome
 
 
 def seen(node: int, *, code: int = 1, restarts: int = 0, events: tuple[str, ...] = ()):
@@ -61,6 +61,25 @@ def test_another_end_is_a_difference_that_nothing_excuses(theirs, ours, stage) -
     lines = differences(seen(1, **theirs), seen(2, **ours))
     known = Known(PATTERNS.read_text())
     assert [line for line in lines if not known.pattern_of(f"pod {stage}: {line}")]
+
+
+@pytest.mark.parametrize(("normal", "compared"), [(23, True), (24, False)])
+def test_a_missing_killing_event_counts_until_the_burst_is_used_up(normal, compared) -> None:
+    def event(type_, message, count):
+        return {
+            "type": type_,
+            "reason": "R",
+            "message": message,
+            "count": count,
+            "involvedObject": {},
+        }
+
+    status = {"name": "app0", "restartCount": 0, "state": {}}
+    pod = {"metadata": {}, "status": {"containerStatuses": [status]}}
+    both = [event("Normal", "Container started", normal), event("Warning", "unwell", 30)]
+    theirs = [*both, event("Normal", "Stopping container app0", 1)]
+    sides = [outcome(pod, each, throttled=is_throttled(theirs)) for each in (theirs, both)]
+    assert bool(differences(*sides)) is compared
 
 
 def test_each_known_difference_has_one_reason_in_the_manual() -> None:

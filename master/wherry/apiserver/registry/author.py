@@ -22,7 +22,7 @@ _LONGEST: Final = 253
 
 
 class Author(msgspec.Struct, frozen=True, array_like=True):
-    """Who made a write: user, impersonated user, field manager and subresource."""
+    """The author of a write: user, impersonated user, field manager and subresource."""
 
     user: str = ""
     impersonated: str = ""

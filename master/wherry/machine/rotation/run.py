@@ -53,6 +53,7 @@ from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 
 _RESTART_S: Final = 120.0
+"""How long the command waits for the socket of a store that is being restarted."""
 LOOK_S: Final = 0.5
 PATIENCE_S: Final = 8.0
 """A reason to wait is printed once it has lasted this long; machines look every 3 s."""
