@@ -107,3 +107,22 @@ def test_the_manuals_drop_in_adds_a_runtime(machines: Machines) -> None:
     create(master, pod("plain"))
     ready_uids(master, restarts=0)
     master.run("test", "-e", "/run/nvidia-ran")
+
+
+def test_a_drop_in_that_containerd_refuses_is_taken_back(machines: Machines) -> None:
+    master = machines.found()
+    config, path = "/etc/wherry/containerd.toml", "/etc/wherry/containerd.toml.d/bad.toml"
+    before = master.run("cat", config)
+    no_start = 'debug.level = "loud"'
+    no_cri = 'plugins."io.containerd.grpc.v1.cri".stream_idle_timeout = "soon"'
+    for text, cause in ((no_start, "loud"), (no_cri, "RuntimeService")):
+        master.run("install", "-D", "/dev/stdin", path, stdin=text)
+        done = master.attempt("wherry", "install", "--timeout=600", timeout_s=900)
+        print(done.stdout, done.stderr)
+        assert done.returncode == 2
+        assert cause in done.stderr
+        assert "the earlier containerd.toml is back" in done.stderr
+        assert master.run("cat", config) == before
+    create(master, pod("plain"))
+    ready_uids(master, restarts=0)
+    assert path in master.run("wherry", "uninstall", "--purge").partition("these stay")[2]

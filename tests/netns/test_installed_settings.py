@@ -94,7 +94,9 @@ def test_every_command_knows_the_installation_and_a_purge_leaves_the_owners_file
     said = sh(master, "wherry uninstall --purge")
     left = sh(master, f"find {DISK} /etc/wherry ! -type d -o -empty").split()
     assert sorted(left) == sorted([*owners, f"{DISK}/archive/wherry.tar"])
-    assert f"{DISK}/files/cv.pdf" in said.partition("these stay")[2]
+    named = said.partition("these stay: ")[2].partition("\n")[0].split()
+    assert f"{DISK}/files/cv.pdf" in named
+    sh(master, f"ls -d {' '.join(named)}")
 
 
 def test_ready_is_said_only_after_a_pod_and_a_lookup(machines: Machines) -> None:

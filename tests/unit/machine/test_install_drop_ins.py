@@ -92,3 +92,20 @@ def test_drop_ins_that_have_no_effect_are_named() -> None:
     assert "has no effect: move your changes" in str(plan(WANTED, edited))
     assert "has no effect: Wherry runs no containerd" in str(plan(foreign, having(GPU)))
     assert "has no effect" not in str(plan(WANTED, having(GPU)))
+
+
+def test_the_default_runtime_must_be_defined_by_some_file() -> None:
+    default = f'plugins."{CRI}".containerd.default_runtime_name = "nvidia"'
+    assert config(default, GPU)["plugins"][CRI]["containerd"]["default_runtime_name"] == "nvidia"
+    with pytest.raises(ConfigError, match=r"none defines that runtime: .*runtimes\.nvidia\]"):
+        config(default)
+
+
+def test_a_failed_start_puts_the_earlier_configuration_back() -> None:
+    def way_back(facts: Facts) -> tuple[do.Step, ...]:
+        return next(s for s in plan(WANTED, facts) if isinstance(s, do.WaitReady)).otherwise
+
+    write, runtime, wherry, _ = way_back(replace(having(GPU), runtime_config="earlier"))
+    assert write == do.Write(paths.CONTAINERD_CONFIG, "earlier", 0o600)
+    assert (runtime.service, wherry.service) == (paths.RUNTIME_SERVICE, paths.SERVICE)
+    assert way_back(having(GPU)) == ()

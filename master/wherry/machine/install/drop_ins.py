@@ -25,6 +25,7 @@ _FIXED: Final = {
     ("state",): "Wherry looks for the mounts of containers there",
     ("grpc", "address"): "use --runtime-endpoint for another containerd",
 }
+_CONTAINERD: Final = ("plugins", "io.containerd.grpc.v1.cri", "containerd")
 _VERSION_3: Final = ("io.containerd.cri.v1.runtime", "io.containerd.cri.v1.images")
 
 
@@ -51,7 +52,19 @@ def merge(config: str, drop_ins: Mapping[Path, bytes]) -> str:
             if plugin in _VERSION_3 or plugin.count(".") < 3:
                 raise ConfigError(f"{path} names {plugin}: {_FIXED['version',]}")
         merged = added
+    _check_default_runtime(merged)
     return texts.CONTAINERD_HEAD + "".join(_lines(merged, ()))
+
+
+def _check_default_runtime(config: Table) -> None:
+    """Refuse a `default_runtime_name` without a runtime: containerd would start without its CRI."""
+    name = _at(config, (*_CONTAINERD, "default_runtime_name"))
+    if name is not None and _at(config, (*_CONTAINERD, "runtimes", str(name))) is None:
+        table = ".".join(map(_key, (*_CONTAINERD, "runtimes", str(name))))
+        raise ConfigError(
+            f"a file in {paths.DROP_INS} sets default_runtime_name = {_value(name)}, and none "
+            f"defines that runtime: add the table [{table}], or correct the name"
+        )
 
 
 def _merge(old: Table, new: Table) -> Table:

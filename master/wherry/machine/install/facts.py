@@ -174,6 +174,7 @@ class Facts:
         no_runtime: Why a container runtime that is not Wherry's does not answer.
         nftables: Its tables and chains.
         drop_ins: The files of `paths.DROP_INS`.
+        runtime_config: The text of `containerd.toml`; "" if there is none.
     """
 
     installed: Installed = Installed()
@@ -201,6 +202,7 @@ class Facts:
     nftables: tuple[str, ...] = ()
     forwards: bool = False
     drop_ins: Mapping[Path, bytes] = field(default_factory=dict)
+    runtime_config: str = ""
 
     def lacks(self, wanted: Wanted) -> list[str]:
         """Return the programs that the installation needs and the machine does not have."""

@@ -57,6 +57,7 @@ def observe_installed(data_dir: Path) -> Installed:
     drop_ins = sorted(Path(f"{paths.UNIT}.d").glob("*.conf"))
     environments = tuple(sorted(paths.LIB.glob("[0-9a-f]" * 12)))
     own = own_files(data_dir)
+    mirror = (paths.MIRROR,) if record and str(paths.MIRROR) in record.files else ()
     return Installed(
         record=record,
         files={path: found for path in files if (found := digest_of(path))},
@@ -65,7 +66,7 @@ def observe_installed(data_dir: Path) -> Installed:
         environments=environments,
         releases={directory: release_of(directory) for directory in environments},
         own_files=own,
-        others=other_files(data_dir, own),
+        others=(*other_files(data_dir, (*own, *mirror)), *sorted(paths.DROP_INS.glob("*"))),
         unit=read(paths.UNIT),
         overrides=tuple(p for p in drop_ins if re.search(r"(?m)^\s*ExecStart\s*=", read(p))),
         systemd=has_systemd(),
@@ -113,6 +114,7 @@ def observe(wanted: Wanted, now: float) -> Facts:
         nftables=tuple(nft_objects(ask("nft", "list", "ruleset") or "")),
         forwards=read("/proc/sys/net/ipv4/ip_forward").strip() == "1",
         drop_ins={p: p.read_bytes() for p in paths.DROP_INS.glob("[!.]*.toml") if p.is_file()},
+        runtime_config=read(paths.CONTAINERD_CONFIG),
     )
 
 

@@ -5,8 +5,9 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
+from itertools import chain
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from msgspec.structs import replace
 
@@ -57,16 +58,22 @@ class Performer:
     def perform(self, plan: Iterable[steps.Step]) -> None:
         """Show and perform each step.
 
+        If a service does not start, the next `WaitReady` of the plan has the way back.
+
         Raises:
             ConfigError: a step failed; another run goes on from there.
         """
+        remaining = iter(plan)
         with self._standby:
-            for step in plan:
+            for step in remaining:
                 self._say(steps.describe(step))
                 try:
                     self._do(step)
                 except OSError as error:
                     raise ConfigError(f"cannot {steps.describe(step)}: {error}") from error
+                except StartFailedError as failure:
+                    waits = (s for s in chain([step], remaining) if isinstance(s, steps.WaitReady))
+                    self._go_back(next(waits, steps.WaitReady()), failure)
 
     def _warn(self, text: str) -> None:
         self._say(f"warning: {text}")
@@ -102,7 +109,7 @@ class Performer:
             case steps.Stop(service):
                 self._services.stop(service)
             case steps.WaitReady():
-                self._wait_or_go_back(step)
+                self._wait_or_advise(step)
             case steps.EndPods():
                 self._end_pods(step)
             case steps.Unmount(directories):
@@ -201,19 +208,22 @@ class Performer:
         except ConfigError as error:
             self._warn(f"pods have no second DNS server during the restart: {error}")
 
-    def _wait_or_go_back(self, step: steps.WaitReady) -> None:
+    def _go_back(self, step: steps.WaitReady, failure: StartFailedError) -> NoReturn:
+        if not step.otherwise:
+            raise ConfigError(f"{failure}\n{step.advice}".strip()) from failure
+        self._say(f"going back: {str(failure).splitlines()[0].removesuffix(':')}")
+        try:
+            self.perform(step.otherwise)
+        except ConfigError as error:
+            raise ConfigError(f"{failure}\ngoing back has failed, too: {error}") from error
+        raise ConfigError(f"{failure}\n{step.undone}") from failure
+
+    def _wait_or_advise(self, step: steps.WaitReady) -> None:
         try:
             self._wait(step)
-        except StartFailedError as failure:
-            if not step.otherwise:
-                raise ConfigError(f"{failure}\n{step.advice}".strip()) from failure
-            self._say(f"going back: {str(failure).splitlines()[0].removesuffix(':')}")
-            try:
-                self.perform(step.otherwise)
-            except ConfigError as error:
-                raise ConfigError(f"{failure}\ngoing back has failed, too: {error}") from error
-            raise ConfigError(f"{failure}\n{step.undone}") from failure
-        except ConfigError as error:
+        except StartFailedError:
+            raise
+        except ConfigError as error:  # a time-out is no reason to go back
             raise ConfigError(f"{error}\n{step.advice}".strip()) from error
 
     def _wait(self, step: steps.WaitReady) -> None:

@@ -92,7 +92,7 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
     if wanted.dns and installed.running and "dns" in installed.data:
         steps.append(StandbyDns(wanted.dns))
     if wanted.own_runtime:
-        steps.append(Restart(paths.RUNTIME_SERVICE, texts.runtime_command(_containerd(facts))))
+        steps.append(_restart_runtime(facts))
     steps += [_START, _wait(wanted, facts, record, replaced, steps)]
     steps += daily_backup.start(wanted, record, installed)
     kept = (software.directory, replaced or Path(record.previous))
@@ -135,6 +135,11 @@ def _wait(
     if wanted.settings is not None and wanted.old_settings:
         back.append(Write(paths.SETTINGS, wanted.old_settings, 0o600))
         undone.append("the earlier settings are back")
+    config = paths.CONTAINERD_CONFIG
+    if facts.runtime_config and any(isinstance(s, Write) and s.path == config for s in before):
+        back += [Write(config, facts.runtime_config, 0o600), _restart_runtime(facts)]
+        remedy = f": check your files in {paths.DROP_INS}" if facts.drop_ins else ""
+        undone.append(f"the earlier {config.name} is back{remedy}")
     if not back:
         return WaitReady(advice=advice, trial=wanted.trial)
     otherwise = (*back, _START, WaitReady(), *afterwards)
@@ -185,6 +190,10 @@ def _software(wanted: Wanted, facts: Facts, record: Record) -> Iterator[Step]:
 
 def _containerd(facts: Facts) -> str:
     return facts.programs.get("containerd", "/usr/bin/containerd")
+
+
+def _restart_runtime(facts: Facts) -> Restart:
+    return Restart(paths.RUNTIME_SERVICE, texts.runtime_command(_containerd(facts)))
 
 
 def _files(wanted: Wanted, facts: Facts) -> Iterator[tuple[Path, str, int]]:

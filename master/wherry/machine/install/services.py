@@ -11,6 +11,7 @@ from typing import Final, Protocol
 from wherry.api.errors import ConfigError
 from wherry.machine.install.commands import ask, run, tail
 from wherry.machine.install.paths import SYSTEM_PATH
+from wherry.machine.install.readiness import StartFailedError
 from wherry.process.supervisor import STOP_ALL_S
 
 _LOOK_S: Final = 0.1
@@ -65,7 +66,7 @@ class Systemd:
         try:
             run("systemctl", "restart", name)
         except ConfigError as error:
-            raise ConfigError(f"{name} does not start:\n{self.last_lines(name)}") from error
+            raise StartFailedError(f"{name} does not start:\n{self.last_lines(name)}") from error
 
     def stop(self, name: str) -> None:
         """Stop and disable the unit."""
