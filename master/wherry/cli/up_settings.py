@@ -1,5 +1,7 @@
 """Reads the settings of an installation with the flags of `wherry up`, whichever those are."""
 
+import difflib
+import importlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -11,6 +13,7 @@ from click.core import ParameterSource
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
 from wherry.cli import up
+from wherry.cli.about.commands import SUBCOMMANDS
 from wherry.machine import addons, lock, machine_file, preflight
 from wherry.machine.backup.contents import Flags
 from wherry.machine.install import paths, provisioned, settings
@@ -28,6 +31,17 @@ from wherry.system.text import read_text
 
 _OPTIONS = {option.name: option for option in up.command.params if isinstance(option, click.Option)}
 _DEFAULT_DNS = "10.96.0.10"
+_PROCESS_FLAGS = {
+    "store": "store_arg",
+    "apiserver": "kube_apiserver_arg",
+    "controller-manager": "kube_controller_manager_arg",
+    "scheduler": "kube_scheduler_arg",
+    "agent": "kubelet_arg",
+    "proxy": "kube_proxy_arg",
+    "overlay": "overlay_arg",
+    "dns": "dns_arg",
+}
+"""For each process, the parameter of `wherry up` whose values become its flags."""
 
 
 def _flag(option: click.Option) -> str:
@@ -168,6 +182,7 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         disabled=values["disable"],
         addons=addons.find(enabled),
     )
+    _check_process_flags(machine, values)
     pods = tuple(map(str, parse_ranges(ranges.pods, "--cluster-cidr")))
     node = Node(
         endpoint=preflight.parse_endpoint(values["runtime_endpoint"]),
@@ -200,6 +215,26 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         addons=enabled,
         dns=_dns_arguments(machine, values),
     )
+
+
+def _check_process_flags(machine: Machine, values: Mapping[str, Any]) -> None:
+    """Refuse a `*-arg` that names no flag of its process, before the restart would stop there.
+
+    After an edit of `config.yaml` there are no earlier settings to go back to.
+    """
+    for process in (each.name for each in plan(machine) if each.name in _PROCESS_FLAGS):
+        option = _OPTIONS[_PROCESS_FLAGS[process]]
+        for argument in values[_PROCESS_FLAGS[process]]:
+            command = importlib.import_module(SUBCOMMANDS[process].module).command
+            known = [flag for each in command.params for flag in (*each.opts, *each.secondary_opts)]
+            flag = f"--{argument.lstrip('-').partition('=')[0]}"
+            if flag not in known:
+                similar = difflib.get_close_matches(flag, known, n=1)
+                remedy = f"did you mean {similar[0][2:]}?" if similar else "see its --help"
+                raise ConfigError(
+                    f"nothing was changed: {_flag(option)} names {flag[2:]}, which is no flag of "
+                    f"'wherry {process}'; {remedy}"
+                )
 
 
 def _dns_arguments(machine: Machine, values: Mapping[str, Any]) -> tuple[str, ...]:

@@ -205,3 +205,20 @@ def test_a_purge_takes_wherrys_files_and_names_the_owners(tmp_path):
     assert left == {*(data / name for name in owners), *(certs / "mine").iterdir()}
     assert all(any(map(path.is_relative_to, installed.others)) for path in left)
     assert paths.CERTS not in removed
+
+
+@pytest.mark.parametrize(
+    ("flag", "said"),
+    [
+        ("--kubelet-arg=max-pod=5", "kubelet-arg names max-pod, .* did you mean max-pods"),
+        ("--dns-arg=--xyz", "dns-arg names xyz, which is no flag of 'wherry dns'; see its --help"),
+        ("--store-arg=xyz=1", "'wherry store'"),
+    ],
+)
+def test_an_unknown_flag_of_a_process_is_refused_before_the_restart(tmp_path, flag, said):
+    with pytest.raises(ConfigError, match=said):
+        wanted(tmp_path, flag)
+
+
+def test_flags_of_a_process_that_does_not_run_are_not_checked(tmp_path):
+    assert "xyz" in wanted(tmp_path, "--disable=dns --dns-arg=xyz=1").settings
