@@ -349,3 +349,18 @@ def test_a_bad_archive_changes_nothing(master, file, tmp_path, change, said):
             run("restore", file, "--data-dir", directory)
     assert tree(tmp_path) == before
     assert not (tmp_path / "new").exists()
+
+
+def test_the_archive_of_another_cluster_is_kept_under_another_name(master, file, tmp_path):
+    new = tmp_path / "new"
+    initialise(Cluster(new, (HOST,), (HOST,)), now_s=1_800_000_000)
+    write_member(new / "store", count=2, snapshot_at=1)
+    lost = file.read_bytes()
+    assert "was a backup of another cluster" in run("backup", file, "--data-dir", new)
+    (kept,) = tmp_path.glob("b.*.tar")
+    assert kept.read_bytes() == lost != file.read_bytes()
+
+    # A cluster replaces its own archive, also after the rotation of one key.
+    (new / "pki/sa.key").write_bytes((master / "pki/sa.key").read_bytes())
+    assert "another cluster" not in run("backup", file, "--data-dir", new)
+    assert set(tmp_path.glob("*.tar")) == {file, kept}

@@ -5,13 +5,15 @@ import importlib.metadata
 import shutil
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
+from itertools import count
 from pathlib import Path
 from random import SystemRandom
 from typing import Final
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.backup import runtime_settings
-from wherry.machine.backup.archive import LOG, SNAPSHOT, write_archive
+from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
 from wherry.machine.backup.contents import UNFINISHED, Contents
 from wherry.machine.backup.files import Collection
 from wherry.machine.backup.last_backup import LastBackup, write_last_backup
@@ -28,6 +30,7 @@ from wherry.store.tools.files import in_use
 from wherry.store.tools.stopped import Stopped
 
 _Parts = dict[str, AsyncIterator[bytes]]
+_IDENTITY: Final = ("pki/ca.crt", "pki/sa.key")
 _ENCRYPTED: Final = b"k8s:enc:aes"
 
 
@@ -45,9 +48,40 @@ def save(file: Path, directory: Path, include: Sequence[Path], now_s: int, warn:
         ConfigError: `directory` is no master's, or `file` cannot be written.
         UnavailableError: the store runs and does not answer.
     """
+    _keep_other_clusters(file, directory, warn)
     contents = write_backup(file, directory, include, now_s, warn)
     write_last_backup(directory, LastBackup(str(file), now_s))
     return contents
+
+
+def _keep_other_clusters(file: Path, directory: Path, warn: Warn) -> None:
+    """Rename `file` if it is a backup of another cluster than that in `directory`.
+
+    A machine that was installed anew under its old host name would otherwise replace the lost
+    cluster's newest archive with that of an empty one. A cluster is known by either of two keys,
+    since `wherry rotate` replaces one at a time.
+    """
+    try:
+        if not file.is_file() or not (directory / "store").is_dir():
+            return
+        ours = {name: (directory / name).read_bytes() for name in _IDENTITY}
+        with open_archive(file) as older:
+            if any(older.files.get(name) == data for name, data in ours.items()):
+                return
+            saved_at = datetime.fromtimestamp(older.contents.saved_at, UTC)
+    except (ConfigError, OSError):
+        return  # no backup, or a damaged one; `write_backup` names missing keys
+    stem = f"{file.stem}.{saved_at:%Y%m%dT%H%M%SZ}"
+    names = (f"{stem}-{n}{file.suffix}" if n else f"{stem}{file.suffix}" for n in count())
+    kept = next(path for path in map(file.with_name, names) if not path.exists())
+    try:
+        file.rename(kept)
+    except OSError as error:
+        raise ConfigError(
+            f"{file} is a backup of another cluster, and cannot be renamed ({error.strerror}): "
+            "choose another name"
+        ) from error
+    warn(f"{file} was a backup of another cluster, and is now {kept}")
 
 
 def write_backup(
@@ -134,7 +168,7 @@ async def _write(
 
 def _check_keys(directory: Path, files: Mapping[str, bytes], warn: Warn) -> None:
     """Refuse keys that no restore could use: the new archive may replace a good backup."""
-    for name in ("pki/ca.crt", "pki/sa.key"):
+    for name in _IDENTITY:
         if not files.get(name):
             raise ConfigError(f"{directory / name} is missing or empty: copy it from a backup")
     if "pki/ca.key" not in files:
