@@ -411,7 +411,9 @@ def _daily(facts: Facts) -> Iterator[Row]:
     if daily.failure:
         yield Row("daily backup", Level.WARNING, f"has failed ({daily.failure}): {again}")
     elif not daily.scheduled:
-        text = "wherry-backup.timer is stopped: run 'sudo systemctl start wherry-backup.timer'"
+        # A failed `wherry install` has left the timer disabled, and `start` would not outlast a boot.
+        start = "sudo systemctl enable --now wherry-backup.timer"
+        text = f"wherry-backup.timer is stopped: run '{start}'"
         yield Row("daily backup", Level.WARNING, text)
     elif age_s > _DAILY_LATE_S:
         yield Row("daily backup", Level.WARNING, f"nothing was saved for {_span(age_s)}: {again}")
