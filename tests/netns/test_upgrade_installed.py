@@ -75,6 +75,30 @@ print(len(watches), "watches got the event")
 """
 
 
+DATABASE = """
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: db}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: db}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+    - {name: db, image: busybox, command: [sleep, "9999"], volumeMounts: [{name: db, mountPath: /db}]}
+  volumes: [{name: db, persistentVolumeClaim: {claimName: db}}]
+"""
+
+
+def in_database(master: System, script: str) -> str:
+    """Create the pod `db` and its claim where they are missing, and run a script that prints."""
+    master.kubectl("apply", "-f-", stdin=DATABASE)
+    command = ("exec", "db", "--", "sh", "-ec", script)
+    return until(lambda: master.kubectl(*command), "the pod with a volume", timeout_s=300)
+
+
 def typed(system: System, step: Step, installer: str = "", copy: str = "") -> str:
     """Run a command of the page, and compare what it prints."""
     command = step.command.removeprefix("sudo ").replace(PIPX, installer).replace("OLD", copy)
@@ -161,6 +185,7 @@ def containers(master: System) -> str:
 def test_pods_notice_no_upgrade_and_no_broken_version(machines: Machines) -> None:
     master = machines.found(revision=PREVIOUS)
     start_client(master)
+    in_database(master, "echo rows | tee /db/file")
     old, before = serving_copy(master), containers(master)
 
     typed(master, UPGRADE, machines.installer())
@@ -191,6 +216,7 @@ def test_pods_notice_no_upgrade_and_no_broken_version(machines: Machines) -> Non
     typed(master, UNINSTALL)
     typed(master, REINSTALL, machines.installer())
     master.kubectl("get", "configmap", "after-the-upgrade")
+    assert in_database(master, "cat /db/file") == "rows\n"
 
 
 def test_a_first_installation_survives_ctrl_c_and_holds_5000_watches(machines: Machines) -> None:
