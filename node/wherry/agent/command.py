@@ -204,7 +204,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 async def _reloading(
     run: Callable[[], Awaitable[None]], context: ssl.SSLContext | None, files: TlsFiles
 ) -> None:
-    """Run the agent, and reload certificates when their files change."""
+    """Run the agent by calling `run`, and reload the TLS `context` when its `files` change."""
     collect_regularly()
     async with asyncio.TaskGroup() as tasks:
         reload = None if context is None else CertificateReload(context, files)

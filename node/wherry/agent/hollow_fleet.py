@@ -44,7 +44,7 @@ from wherry.client.informer import Informer
 
 @dataclass(frozen=True, slots=True)
 class FleetConfig:
-    """Settings of hollow nodes.
+    """Settings of a fleet of hollow (simulated) nodes.
 
     `quiet` drops the Normal events of pods; without `tls` no server starts.
     `gather_s`: how long a status waits for a newer one before it is written.
@@ -145,18 +145,24 @@ class HollowFleet:
         )
 
     def set_rules(self, rules: Sequence[Rule]) -> None:
-        """Use these rules for containers that start from now on; waiting pods try again at once."""
+        """Replace the rules that say how simulated containers behave.
+
+        They apply to containers that start from now on; waiting pods retry at once.
+        """
         self.rules = tuple(rules)
         for agent in self.agents.values():
             for worker in agent.workers():
                 worker.references_changed()
 
     def is_stopped(self, name: str) -> bool:
-        """Tell whether this is one of the nodes, and `stop_node` has stopped it."""
+        """Tell whether `name` is a node of this fleet that `stop_node` has stopped."""
         return name in self._new_agent and name not in self.agents
 
     async def stop_node(self, name: str) -> None:
-        """Cut a node's power: its containers end, and it reports nothing, not even that."""
+        """Simulate a power loss of a hollow node: its containers end and its heartbeats stop.
+
+        The API server is not told.
+        """
         agent = self.agents.pop(name, None)
         if agent is None:
             return
@@ -169,7 +175,7 @@ class HollowFleet:
         self.runtimes[name].lose_power()
 
     def start_node(self, name: str) -> None:
-        """Boot a stopped node: a new agent finds its pods' containers dead."""
+        """Boot a stopped hollow node with a new agent, which finds the containers dead."""
         if self.is_stopped(name):
             agent = self.agents[name] = self._new_agent[name]()
             self._running[name] = self._tasks.create_task(agent.run(), name="Agent")
@@ -190,11 +196,14 @@ class HollowFleet:
             self.runtimes[new.metadata.name].use_pod_cidr(new.spec.pod_cidr)
 
     def problem(self) -> str | None:
-        """Return cause and remedy for the first node whose Node was deleted."""
+        """Return a health message with cause and remedy if a node's Node object was deleted.
+
+        Only the first such node is named. Return None if there is none.
+        """
         return next(filter(None, (a.heartbeat.problem() for a in self.agents.values())), None)
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run all agents, their shared informers and writers, and the server, until cancelled."""
         async with self._tasks as tasks:
             shared: tuple[_Component, ...] = (
                 self._references,
@@ -218,7 +227,7 @@ class _Component(Protocol):
 
 
 class _PodsOfNode:
-    """The part of a shared informer that one agent looks at."""
+    """One node's view of the pod informer that all hollow nodes share."""
 
     def __init__(self, pods: Informer[Pod], node: str) -> None:
         self._pods = pods
@@ -235,7 +244,7 @@ class _PodsOfNode:
 
 
 def _cidr(first: str, number: int) -> str:
-    """Return an address range for a node that has no podCIDR yet.
+    """Return a /24 pod range for hollow node `number`, for use until it has a podCIDR.
 
     Fleets in processes of their own count from different places, which the name of their
     first node decides, so that pods of several hollow hosts rarely share an address.
@@ -245,10 +254,11 @@ def _cidr(first: str, number: int) -> str:
 
 
 def _addressed(node: NodeIdentity, first: str, number: int) -> NodeIdentity:
-    """Make up addresses for a node on loopback: endpoints of hostNetwork pods may not be there.
+    """Give a hollow node made-up addresses if its IP is a loopback address.
 
-    They are of the ranges for benchmarks, 198.18.0.0/16 and 2001:2::/48, and no component dials
-    them. As in `_cidr`, the name of a fleet's first node decides where it begins.
+    Endpoints of hostNetwork pods may not be loopback addresses. The new ones are in the benchmark
+    ranges 198.18.0.0/16 and 2001:2::/48, and no component dials them. `first`, the name of the
+    fleet's first node, decides where the numbering begins.
     """
     if not ipaddress.ip_address(node.ip).is_loopback:
         return node

@@ -1,4 +1,4 @@
-"""A real node: an `Agent` with containerd, files and cgroups, and the tasks beside it."""
+"""Assembles a real node: an `Agent` with containerd, files, cgroups and background tasks."""
 
 import asyncio
 import os
@@ -108,7 +108,7 @@ class NodeAdapters:
 
 
 class NodeAgent:
-    """The node of `wherry agent --runtime cri`.
+    """Assembles and runs all components of a real node (`wherry agent --runtime cri`).
 
     Args:
         config: The node's settings.
@@ -312,11 +312,14 @@ class NodeAgent:
         return {p.metadata.uid: p for p in (*self._pods.values(), *self.agent.pods())}
 
     def unready(self) -> str | None:
-        """Return why the agent is not ready yet; masters that die later do not change that."""
+        """Return why the agent is not ready; None once the node's pods have been listed.
+
+        A later outage of the API servers does not make it unready.
+        """
         return None if self._pods.synced.is_set() else "the node's pods have not been listed yet"
 
     def report_to(self, health: Health) -> None:
-        """Add the agent's readiness and problems."""
+        """Register the agent's readiness check and problem reports with `health`."""
         health.add_check("pods", self.unready)
         health.add_problem("node", self.agent.heartbeat.problem)
         health.add_problem("runtime", self.agent.runtime_problem)
@@ -324,7 +327,7 @@ class NodeAgent:
         health.add_problem("pressure", lambda: pressure_problem(self.resources.pressures))
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run all components of the node, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for component in (
                 self._disks,
@@ -351,7 +354,10 @@ class NodeAgent:
                 tasks.create_task(self.server.run(), name="server")
 
     async def _give_back_memory(self) -> None:
-        """After a burst of pods, free their workers' reference cycles and the buffers of calls."""
+        """Return freed memory to the system after a burst of pod changes, checking every second.
+
+        That memory is the reference cycles of ended pod workers, and the buffers of calls.
+        """
         turnover = Turnover(2 << 20)
         self._pods.add_listener(lambda _old, _new: turnover.let_go(_POD_CHANGE_BYTES))
         while True:

@@ -57,7 +57,7 @@ class _Response(View, frozen=True, kw_only=True):
 
 
 class Provider:
-    """One plugin, and its answers until they expire."""
+    """A credential provider plugin, with a cache of its responses until they expire."""
 
     def __init__(self, entry: _Entry, directory: Path, clock: Clock) -> None:
         self._path = directory.absolute() / entry.name
@@ -69,7 +69,7 @@ class Provider:
         self._cache: dict[str, tuple[float, dict[str, Login]]] = {}
 
     async def logins(self, image: str) -> list[ImageAuth]:
-        """Return the logins for an image.
+        """Return the plugin's registry credentials for `image`; [] if `matchImages` omits it.
 
         Raises:
             UnavailableError: the plugin failed.
@@ -105,7 +105,9 @@ class Provider:
 def load_providers(
     config: Path, directory: Path, clock: Clock, warn: Warn | None = None
 ) -> list[Provider]:
-    """Read a CredentialProviderConfig; `warn` is called for each repeated key.
+    """Return the plugins of a CredentialProviderConfig file.
+
+    `warn` is called for each repeated key in the file.
 
     Raises:
         ConfigError: the file is invalid, or a plugin is not in `directory`.

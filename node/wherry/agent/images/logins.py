@@ -24,7 +24,7 @@ _API_PATHS: Final = ("v1", "v2")
 
 
 class Login(msgspec.Struct):
-    """One entry, as `docker login` writes it."""
+    """The credentials for one registry in a Docker config.json, as `docker login` writes them."""
 
     username: str = ""
     password: str = ""
@@ -37,14 +37,20 @@ class _Config(msgspec.Struct):
 
 
 def logins(data: Mapping[str, str], image: str) -> list[ImageAuth]:
-    """Return the logins for the image in a Secret of type dockerconfigjson or dockercfg."""
+    """Return the credentials for `image` from the `data` of an image pull Secret.
+
+    The Secret is of type dockerconfigjson or dockercfg.
+    """
     raw = data.get(".dockerconfigjson") or data.get(".dockercfg")
     old = ".dockerconfigjson" not in data
     return config_logins(base64.b64decode(raw), image, old=old) if raw else []
 
 
 def config_logins(text: bytes, image: str, *, old: bool = False) -> list[ImageAuth]:
-    """Return the logins for the image in a config.json, or in the `old` .dockercfg."""
+    """Return the credentials for `image` from a Docker config.json; [] if it is invalid.
+
+    With `old`, `text` has the legacy .dockercfg format.
+    """
     try:
         content = json.loads(text)  # which, unlike msgspec, takes a byte-order mark
         return select(msgspec.convert({"auths": content} if old else content, _Config).auths, image)
@@ -54,7 +60,7 @@ def config_logins(text: bytes, image: str, *, old: bool = False) -> list[ImageAu
 
 
 def select(entries: Mapping[str, Login], image: str) -> list[ImageAuth]:
-    """Return the logins for the image, the most specific first."""
+    """Return the credentials of those `entries` that match `image`, the most specific first."""
     fitting = [server for server in entries if matches(server, image)]
     fitting.sort(key=lambda server: ("*" in server, -len(_split(server)[1])))
     chosen = [entries[server] for server in fitting]
@@ -73,7 +79,7 @@ def split_image(image: str) -> tuple[str, str]:
 
 
 def matches(server: str, image: str) -> bool:
-    """Tell whether a login's registry is the image's."""
+    """Tell whether `server`, a registry pattern from a Docker config, matches `image`."""
     host, path = split_image(image)
     wanted, prefix = _split(server)
     if not path.startswith(prefix):
@@ -89,7 +95,7 @@ def matches(server: str, image: str) -> bool:
 
 
 def _split(server: str) -> tuple[str, str]:
-    """Return host and path of a login's registry."""
+    """Split a registry key of a Docker config into host and repository path prefix."""
     host, _, path = server.partition("://")[2 if "://" in server else 0].partition("/")
     first, _, rest = path.partition("/")
     return HUB if host in _HUB_NAMES else host, rest if first in _API_PATHS else path

@@ -1,4 +1,4 @@
-"""The node's own logins and mirrors, which hold for every pod.
+"""The node's own registry credentials and mirrors, which apply to every pod's image pulls.
 
 registries.yaml comes from a Secret that all nodes watch, and from a file of the node, whose entries
 win. containerd reads its hosts.toml files at each pull, so a change needs no restart. While the
@@ -40,7 +40,7 @@ _SET_ASIDE: Final = f"{HOSTS_FILE}.before-wherry"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryFlags:
-    """The flags about registries."""
+    """The flags of `wherry agent` for registry mirrors, credentials and credential providers."""
 
     private_registry: Annotated[
         Path | None, "This node's mirrors and logins; default: ROOT-DIR/registries.yaml."
@@ -55,7 +55,10 @@ class RegistryFlags:
 
 
 class NodeRegistries:
-    """Keeps mirrors and logins current; `warn` records a Node event from reason and message."""
+    """Keeps the node's registry mirrors and credentials in line with registries.yaml.
+
+    `warn(reason, message)` records a Warning Event about the Node.
+    """
 
     def __init__(
         self,
@@ -91,7 +94,11 @@ class NodeRegistries:
         self._told: set[str] = set()
 
     async def logins(self, image: str) -> list[ImageAuth]:
-        """Return the logins to try for a pull that begins now."""
+        """Return the node's credentials to try for `image`, after reading the configuration again.
+
+        They come from registries.yaml, Docker's config.json and the credential providers, in that
+        order.
+        """
         await self._refresh()
         found = self._registries.logins(image)
         if data := _read(self._docker_config):
@@ -104,7 +111,7 @@ class NodeRegistries:
         return found
 
     async def run(self) -> None:
-        """Follow Secret and file until cancelled."""
+        """Apply registries.yaml from the shared Secret and the node's file, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._secrets.run())
             while True:
@@ -130,7 +137,11 @@ class NodeRegistries:
         self._told = problems
 
     def _parse(self, data: bytes | None, source: str, problems: set[str]) -> Registries:
-        """Return the entries of a source; `data` is None if the source was removed."""
+        """Parse the registries.yaml of one `source`, the Secret or the node's file.
+
+        `data` is None if the source was removed. If it is blank, the last entries are returned.
+        Warnings are added to `problems`.
+        """
         last = self._last.get(source, Registries())
         if data is not None and not data.strip() and last != Registries():
             problems.add(f"{source} is empty; its last entries stay until it says `mirrors: {{}}`")
@@ -144,7 +155,10 @@ class NodeRegistries:
         return self._last[source]
 
     def _own(self) -> bytes | None:
-        """Read the node's file; only the default one may be absent."""
+        """Read the node's registries.yaml; return None if the default file does not exist.
+
+        A file named by `--private-registry` must exist.
+        """
         if self._must_exist or os.path.lexists(self._file):
             return self._file.read_bytes()
         return None
@@ -192,7 +206,10 @@ def _write(directory: Path, files: Mapping[str, bytes]) -> None:
 
 
 def _remove_others(directory: Path, files: Mapping[str, bytes]) -> None:
-    """Remove the agent's files that are not in `files`, and restore those that they replaced."""
+    """Remove the hosts.toml and TLS files that the agent wrote and `files` no longer lists.
+
+    A hosts.toml that the agent had set aside is restored.
+    """
     for path in sorted(directory.glob("*/*")):
         hosts = path.name == HOSTS_FILE and _read(path).startswith(HEADER)
         if str(path.relative_to(directory)) in files or not (

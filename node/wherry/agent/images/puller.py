@@ -35,7 +35,7 @@ class ImageError(WherryError):
 
 
 def pull_policy(container: Container) -> str:
-    """Return the policy, defaulted by the tag as the API server does."""
+    """Return the container's `imagePullPolicy`, defaulted by the tag as the API server does."""
     if container.image_pull_policy:
         return container.image_pull_policy
     name = container.image.rpartition("/")[2]
@@ -63,7 +63,7 @@ class ImagePuller:
     async def ensure(
         self, uid: str, container: Container, auths: Sequence[ImageAuth], report: Report
     ) -> Image:
-        """Return the image, pulled if the policy asks for it.
+        """Return the container's image, pulling it first if `imagePullPolicy` requires that.
 
         Raises:
             ImageError: the image is missing and cannot be pulled now.
@@ -116,7 +116,10 @@ class ImagePuller:
         return image
 
     async def _pull_with(self, name: str, auths: Sequence[ImageAuth]) -> str:
-        """Pull with each login in turn; if all fail, raise the last error."""
+        """Pull an image with `auths`, then with the node's credentials, and return its id.
+
+        If all credentials fail, the last error is raised.
+        """
         if self._logins is not None:
             auths = [*auths, *await self._logins(name)]
         for auth in auths[:-1]:
@@ -133,18 +136,21 @@ class ImagePuller:
         self._backoffs[uid, name] = _Backoff(earlier + 1, self._clock.now() + delay_s)
 
     def retry_at(self, uid: str, name: str) -> float:
-        """Return when a failed pull may be tried again."""
+        """Return the Unix time at which pod `uid` may retry its failed pull of image `name`."""
         known = self._backoffs.get((uid, name))
         return known.until if known is not None else self._clock.now() + FIRST_BACKOFF_S
 
     def forget(self, uid: str) -> None:
-        """Drop the back-offs of a pod."""
+        """Drop the image pull back-offs of pod `uid`."""
         for key in [k for k in self._backoffs if k[0] == uid]:
             del self._backoffs[key]
 
 
 def _upper_case(name: str) -> str:
-    """Return the end of the kubelet's message if capitals are the fault of an invalid name."""
+    """Return the "must be lowercase" suffix for the error about an invalid image name.
+
+    Return "" if the name would be invalid in lower case too.
+    """
     if not _REFERENCE.fullmatch(name.lower()):
         return ""
     host, slash, path = name.partition("/")

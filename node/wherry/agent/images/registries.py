@@ -1,4 +1,4 @@
-"""registries.yaml as k3s has it, and the files that tell containerd the same. Pure."""
+"""Models k3s's registries.yaml, and renders containerd's hosts.toml files from it. Pure."""
 
 import json
 import re
@@ -23,7 +23,7 @@ class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Mirror(_Strict, frozen=True):
-    """The URLs that are asked in turn, before the registry itself."""
+    """The mirror URLs of a registry, which are tried in order before the registry itself."""
 
     endpoint: list[str] = []
     rewrite: dict[str, str] = {}
@@ -45,7 +45,7 @@ class Mirror(_Strict, frozen=True):
 
 
 class Auth(_Strict, frozen=True):
-    """A login; `auth` is USER:PASSWORD in base64."""
+    """Registry credentials in registries.yaml; `auth` is USER:PASSWORD in base64."""
 
     username: str = ""
     password: str = ""
@@ -56,13 +56,13 @@ class Auth(_Strict, frozen=True):
         self.at("")
 
     def at(self, server: str) -> ImageAuth:
-        """Return the login for one server only."""
+        """Return these credentials as an `ImageAuth` that is valid only for the host `server`."""
         plain = login(self.username, self.password, self.auth)
         return ImageAuth(plain.username, plain.password, self.identity_token, f"https://{server}")
 
 
 class Tls(_Strict, frozen=True):
-    """A private authority, and a client certificate."""
+    """The TLS settings for a registry: a private CA and a client certificate."""
 
     ca_file: str = ""
     cert_file: str = ""
@@ -82,7 +82,7 @@ class HostConfig(_Strict, frozen=True):
 
 
 class Registries(_Strict, frozen=True):
-    """The whole file; keys are HOST[:PORT], or `*` for all others."""
+    """The content of registries.yaml; map keys are HOST[:PORT], or `*` for all other hosts."""
 
     mirrors: dict[str, Mirror] = {}
     configs: dict[str, HostConfig] = {}
@@ -95,16 +95,16 @@ class Registries(_Strict, frozen=True):
             raise ValueError("a login for * would be sent to any registry that a pod names")
 
     def endpoints(self, registry: str) -> list[str]:
-        """Return the mirrors of a registry."""
+        """Return the mirror URLs of `registry`, or those of `*` if it has no entry."""
         return self.mirrors.get(registry, self.mirrors.get("*", Mirror())).urls
 
     def config(self, host: str) -> HostConfig:
-        """Return the settings for a server."""
+        """Return the credentials and TLS settings for `host`, or those of `*` if it has none."""
         names = (HUB, _HUB_SERVER, "*") if host in (HUB, _HUB_SERVER) else (host, "*")
         return next((self.configs[name] for name in names if name in self.configs), HostConfig())
 
     def logins(self, image: str) -> list[ImageAuth]:
-        """Return the logins of the image's mirrors, then that of its registry."""
+        """Return the credentials for the mirrors of `image`, followed by those for its registry."""
         registry, _ = split_image(image)
         hosts = [urlsplit(url).netloc for url in self.endpoints(registry)]
         hosts.append(_HUB_SERVER if registry == HUB else registry)
@@ -112,7 +112,10 @@ class Registries(_Strict, frozen=True):
 
 
 def render(registries: Registries, read: Callable[[str], bytes]) -> dict[str, bytes]:
-    """Return the files below containerd's `config_path`; `read` returns a certificate or key."""
+    """Return the hosts.toml and TLS files for containerd's `config_path`, by relative path.
+
+    `read` returns the content of a certificate or key file that `registries` names.
+    """
     files: dict[str, bytes] = {}
 
     def tls_lines(folder: str, host: str) -> list[str]:

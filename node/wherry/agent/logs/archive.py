@@ -39,14 +39,16 @@ _LEVEL: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class ArchivePolicy:
-    """The bounds of the archive; with `most_bytes` 0 it keeps nothing."""
+    """The size and age limits of the container log archive; `most_bytes` 0 turns it off."""
 
     most_bytes: int = 1 << 30
     most_age_s: float = 7 * 86400.0
 
 
 class LogArchive:
-    """The archive in `root` for the live logs in `live_root`. All methods but `run` block.
+    """The archive, in `root`, of the container logs that are deleted from `live_root`.
+
+    All methods but `run` block.
 
     `spare_bytes` returns how much more the disk can take; it is negative while the disk is short.
     """
@@ -70,7 +72,7 @@ class LogArchive:
         self._relabelled = asyncio.Event()
 
     async def run(self, pods: Callable[[], Iterable[Pod]]) -> None:
-        """Keep the descriptions of `pods` current and remove old files, until cancelled."""
+        """Keep the archived metadata of `pods` current, and trim the archive, until cancelled."""
         while True:
             await asyncio.to_thread(self.trim)
             with suppress(TimeoutError):
@@ -81,14 +83,17 @@ class LogArchive:
                         await self._relabelled.wait()
 
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
-        """Notice new labels and owners (an informer's listener)."""
+        """Wake `run` when a pod's labels or ownerReferences change; a pod informer calls this."""
         if old is not None and new is not None:
             was, now = old.metadata, new.metadata
             if was.labels != now.labels or was.owner_references != now.owner_references:
                 self._relabelled.set()
 
     def description(self, directory: str) -> Description | None:
-        """Return the description of the pod whose directories have this name."""
+        """Read a pod's archived metadata; return None if it is missing or unreadable.
+
+        `directory` is the name of the pod's log directory, NAMESPACE_POD_UID.
+        """
         try:
             raw = (self.root / directory / DESCRIPTION).read_bytes()
             return msgspec.json.decode(raw, type=Description)
@@ -96,7 +101,7 @@ class LogArchive:
             return None
 
     def describe(self, pods: Iterable[Pod]) -> None:
-        """Write the descriptions of those pods that have a log directory, where they changed."""
+        """Write pod.json for each of `pods` that has a log directory and changed metadata."""
         for pod in pods:
             live = Path(log_directory(pod_ref(pod), str(self.live_root)))
             try:
@@ -112,7 +117,7 @@ class LogArchive:
                 log.warning("the logs of pod %s cannot be searched: %s", pod.full_name, error)
 
     def keep(self, path: Path) -> None:
-        """Compress a live file that is about to be deleted, unless there is no room for it."""
+        """Copy a log file that is about to be deleted into the archive, if there is room for it."""
         directory = self.root / path.parent.parent.name
         try:
             with self._changing:
@@ -148,14 +153,17 @@ class LogArchive:
             self._used_bytes += size
 
     def is_in_the_way(self) -> bool:
-        """Tell whether the disk is short while the archive may hold files; does not block."""
+        """Tell whether the disk is low on space and trimming the archive might free some.
+
+        The call does not block.
+        """
         try:
             return self._used_bytes != 0 and self._spare_bytes() < 0
         except OSError:
             return False
 
     def trim(self) -> None:
-        """Delete the files beyond the bounds, and the directories that hold no log."""
+        """Delete archived logs beyond the age and size limits, and pod directories without logs."""
         try:
             with self._changing:
                 self._trim()
@@ -188,5 +196,8 @@ class LogArchive:
 
 
 def _on_disk(size_bytes: int) -> int:
-    """Return whole blocks, and two more for the pod's directory and description."""
+    """Estimate the disk usage of an archived file in bytes.
+
+    The size is rounded up to whole blocks, plus two for the pod's directory and its pod.json.
+    """
     return (size_bytes // _BLOCK + 3) * _BLOCK

@@ -1,4 +1,4 @@
-"""What a search must know of a pod, kept beside its logs because the pod may be deleted. Pure."""
+"""The pod metadata that a log search needs, stored with the logs to outlive the pod. Pure."""
 
 from collections.abc import Callable
 
@@ -11,7 +11,10 @@ from wherry.api.times import parse_time
 
 
 class Description(msgspec.Struct, frozen=True):
-    """A pod; `owners` are `Kind/name`, and `created` is in seconds since 1970."""
+    """The metadata by which a log search selects a pod.
+
+    `owners` are `Kind/name`, and `created` is in seconds since 1970.
+    """
 
     namespace: str
     name: str
@@ -22,7 +25,10 @@ class Description(msgspec.Struct, frozen=True):
 
 
 def describe(pod: Pod, now: float) -> Description:
-    """Describe a pod; a static pod counts as created `now`, as it also runs in a new namespace."""
+    """Return the metadata of `pod` that is stored with its logs.
+
+    A static pod counts as created `now`, since it keeps running if its namespace is recreated.
+    """
     meta = pod.metadata
     stamp = None if pod.static else meta.creation_timestamp
     created = parse_time(stamp) if stamp else now
@@ -32,7 +38,7 @@ def describe(pod: Pod, now: float) -> Description:
 def selection(
     namespace: str, namespace_created: float, query: LogQuery
 ) -> Callable[[Description], bool]:
-    """Return the test for the pods of a search.
+    """Return a predicate that tells whether a log search with `query` covers a pod.
 
     A pod that is older than its namespace belonged to an earlier namespace of that name.
     """

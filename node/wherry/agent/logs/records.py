@@ -29,7 +29,10 @@ _TOKEN: Final = re.compile(
 
 
 def time_of(record: bytes, at: int = 0) -> int:
-    """Return the time of the record that begins `at`, or 0. containerd writes local time."""
+    """Return the time of the log record at offset `at` in Unix nanoseconds; 0 if it has none.
+
+    The timestamp may have a zone offset, since containerd writes local time.
+    """
     found = _STAMP.match(record, at)
     if found is None:
         return 0
@@ -47,7 +50,7 @@ def _second_ns(text: bytes) -> int:
 
 
 class Pattern:
-    """A compiled pattern; the empty one matches every line.
+    """The compiled RE2 pattern of a log search; the empty pattern matches every line.
 
     Raises:
         BadRequestError: RE2 refuses it.
@@ -70,7 +73,7 @@ class Pattern:
         return self._exact is None or self._exact.search(text) is not None
 
     def candidates(self, block: bytes) -> Iterator[bytes]:
-        """Yield the records of a block that may match."""
+        """Yield the log records in `block` that may match; `matches` makes the exact test."""
         if self._loose is None:
             yield from block.split(b"\n")
             return
@@ -83,7 +86,7 @@ class Pattern:
 
 
 class Scanner:
-    """Reads one container's records in order, and joins the parts of long lines (tag P).
+    """Filters one container's log records by a pattern, and joins partial ones (CRI tag P).
 
     A joined line has the time of its last part, so that times do not decrease.
     """
@@ -93,7 +96,7 @@ class Scanner:
         self._begun: dict[bytes, tuple[int, bytes]] = {}
 
     def scan(self, block: bytes) -> list[Found]:
-        """Return the matching lines of a block, which ends with a newline."""
+        """Return (time in ns, stream, text) of each matching line; `block` ends with a newline."""
         parted = bool(self._begun) or b" stdout P " in block or b" stderr P " in block
         found = []
         for record in block.split(b"\n") if parted else self._pattern.candidates(block):
@@ -111,6 +114,6 @@ class Scanner:
         return found
 
     def finish(self) -> list[Found]:
-        """Return the matching lines that have got no end."""
+        """Return and forget the matching partial lines whose final record has not been read."""
         begun, self._begun = self._begun, {}
         return [(at, s, text) for s, (at, text) in begun.items() if self._pattern.matches(text)]

@@ -1,4 +1,4 @@
-"""Decides which files the archive gives up. Pure.
+"""Decides which files are deleted from the container log archive. Pure.
 
 Files beyond the age or the number go first, oldest first. If the rest is too large, the namespace that
 holds the most bytes loses the oldest file of its largest pod, again and again. So a noisy pod loses
@@ -28,7 +28,10 @@ class Kept(NamedTuple):
 def to_remove(
     files: Iterable[Kept], *, oldest: float, most_bytes: int, most_files: int = MAX_FILES
 ) -> list[Kept]:
-    """Return the files to delete; `oldest` is the earliest time of archiving that may stay."""
+    """Return the archived log files to delete so that age, size and count stay in bounds.
+
+    Files archived before `oldest`, a Unix time, are always among them.
+    """
     ordered = sorted(files)
     expired = max(sum(file.archived < oldest for file in ordered), len(ordered) - most_files)
     removed = ordered[:expired]

@@ -44,7 +44,7 @@ _Blocks = Generator[tuple[int, list[Found]], None, None]
 
 @dataclass(slots=True)
 class _Attempt:
-    """One run of a container, and how far its files were read."""
+    """One run of a container in a log search, with the offset read so far in each log file."""
 
     scanner: Scanner
     offsets: dict[Segment, int] = field(default_factory=dict)
@@ -52,14 +52,17 @@ class _Attempt:
 
 @dataclass(slots=True)
 class _Pod:
-    """A pod in a search; `settled` lists its archived files once it has no live ones."""
+    """A log search's progress in one pod.
+
+    `settled` lists the pod's archived files once it has no live ones.
+    """
 
     attempts: dict[tuple[str, int], _Attempt] = field(default_factory=dict)
     settled: list[str] | None = None
 
 
 class Search:
-    """Searches the pods of `namespace` that `selected` accepts.
+    """A search in the logs of those pods of `namespace` that `selected` accepts.
 
     Raises:
         BadRequestError: the pattern is invalid.
@@ -90,12 +93,15 @@ class Search:
         self._stepping = threading.Lock()
 
     def step(self) -> Batch:
-        """Return the next batch; after a complete one, the next pass begins."""
+        """Return the next batch of matching lines.
+
+        After a batch marked `complete`, the next call starts another pass over the log files.
+        """
         with self._stepping:
             return next(self._batches, Batch([], 0))
 
     def close(self) -> None:
-        """Close the files, after a step that may still be running."""
+        """Close the open log files, after waiting for a `step` that may still be running."""
         with self._stepping:
             self._batches.close()
 
@@ -146,7 +152,7 @@ class Search:
             yield Batch(ready, ready[-1].time_ns)
 
     def _readers(self) -> Iterator[tuple[Description, _Files, _Blocks]]:
-        """Yield a reader for each selected attempt."""
+        """Yield pod, log files and block reader for each container run that the search selects."""
         listed = [name for name in names(self._archive.root) if name.startswith(self._prefix)]
         self._pods = {name: self._pods.get(name) or _Pod() for name in listed}
         for name, state in self._pods.items():
@@ -173,7 +179,7 @@ class Search:
                 yield pod, own, self._read(state.attempts[key], own, live, archived)
 
     def _read(self, attempt: _Attempt, files: _Files, live: Path, archived: Path) -> _Blocks:
-        """Yield the time reached and the matching lines, for each block that is new."""
+        """Yield (latest timestamp in ns, matching lines) for each unread block of a run's logs."""
         attempt.offsets = {segment: attempt.offsets.get(segment, 0) for segment, _ in files}
         position = 0
         for segment, file in files:
@@ -193,7 +199,10 @@ class Search:
             yield position, attempt.scanner.finish()
 
     def _is_before(self, path: Path) -> bool:
-        """Tell whether a file was last written before the search's time; file times lag a little."""
+        """Tell whether a log file was last written before the query's `since_ns`.
+
+        A margin of 2 s allows for file times that lag.
+        """
         if self._query.since_ns and path.suffix != ".log":  # that name may be a newer file's by now
             with suppress(FileNotFoundError):
                 return path.stat().st_mtime_ns + 2 * SECOND < self._query.since_ns
@@ -203,7 +212,10 @@ class Search:
 def _blocks(
     offsets: dict[Segment, int], segment: Segment, file: LiveFile | None, live: Path, archived: Path
 ) -> Iterator[bytes]:
-    """Yield the unread whole records of a segment, up to about the size that it was listed with."""
+    """Yield the unread part of a log file in blocks of whole records, advancing `offsets`.
+
+    For a live file, reading stops at about the size that the file was listed with.
+    """
     size = file.size_bytes if file else _ALL
     if offsets[segment] >= size:
         return

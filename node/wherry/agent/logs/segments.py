@@ -1,4 +1,4 @@
-"""A pod's log files, live or archived, under a name that stays the same.
+"""Identifies a pod's log files, live or archived, by a key that survives rotation.
 
     LOG-DIR/NAMESPACE_POD_UID/CONTAINER/ATTEMPT.log[.DATE]      live
     ARCHIVE/NAMESPACE_POD_UID/CONTAINER.ATTEMPT.FIRST.gz        archived
@@ -24,7 +24,7 @@ _HEAD_BYTES: Final = 64
 
 
 class Segment(NamedTuple):
-    """The identity of a log file within its pod."""
+    """Identifies a log file within its pod; `first_ns` is the time of its first record."""
 
     container: str
     attempt: int
@@ -37,14 +37,14 @@ class Segment(NamedTuple):
 
 
 class LiveFile(NamedTuple):
-    """Where a live segment was found, and its size then."""
+    """The path and size of a log file that is not archived yet, at the time of listing."""
 
     path: Path
     size_bytes: int
 
 
 def names(directory: Path) -> list[str]:
-    """List a directory, which may be gone."""
+    """Return the sorted entries of `directory`; [] if it does not exist."""
     try:
         return sorted(os.listdir(directory))  # noqa: PTH208 - paths cost more than the call
     except (FileNotFoundError, NotADirectoryError):
@@ -52,13 +52,16 @@ def names(directory: Path) -> list[str]:
 
 
 def parse_archived(name: str) -> Segment | None:
-    """Return the segment that a file of the archive holds."""
+    """Parse a file name of the log archive; return None if it is not that of a log."""
     found = _ARCHIVED.fullmatch(name)
     return Segment(found[1], int(found[2]), int(found[3])) if found else None
 
 
 def open_live(path: Path) -> tuple[Segment, BufferedIOBase] | None:
-    """Open a live log file; None if it is gone, empty, or no log."""
+    """Open a live log file, and return its `Segment` with the open file.
+
+    Return None if the file is gone, empty, or not a container log.
+    """
     named = _LIVE.fullmatch(path.name)
     if named is None or path.is_symlink() or not path.is_file():  # a collector may write here
         return None
@@ -77,7 +80,10 @@ def open_live(path: Path) -> tuple[Segment, BufferedIOBase] | None:
 
 
 def live_segments(pod_directory: Path) -> dict[Segment, LiveFile]:
-    """Return the live files of a pod. List the archive afterwards: files move only that way."""
+    """Return a pod's log files that are not archived yet.
+
+    Callers list the archive afterwards, so that they miss no file that is archived meanwhile.
+    """
     found = {}
     for container in names(pod_directory):
         directory, listed = pod_directory / container, None
@@ -92,7 +98,10 @@ def live_segments(pod_directory: Path) -> dict[Segment, LiveFile]:
 def open_segment(
     segment: Segment, hint: Path | None, live: Path, archived: Path
 ) -> BufferedIOBase | None:
-    """Open a segment wherever it is now; `hint` is where it was live. None if it was given up."""
+    """Open a log file whether it is live, rotated or archived; return None if it was deleted.
+
+    `hint` is its last known live path. `live` and `archived` are the pod's two directories.
+    """
     while hint is not None:
         if opened := open_live(hint):
             if opened[0] == segment:

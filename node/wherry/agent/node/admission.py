@@ -51,7 +51,7 @@ def _predicate(name: str, why: str) -> Rejection:
 
 
 def share_host_port(pod: Pod, other: Pod) -> bool:
-    """Tell whether two pods want the same port of the node."""
+    """Tell whether two pods have conflicting `hostPort`s, or hostNetwork ports."""
     return any(_collide(a, b) for a in _host_ports(pod) for b in _host_ports(other))
 
 

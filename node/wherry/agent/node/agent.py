@@ -73,7 +73,7 @@ class AgentConfig:
 
 @dataclass(frozen=True, slots=True)
 class AgentParts:
-    """The adapters of one node; a hollow node has hollow ones."""
+    """The dependencies of an `Agent`, such as runtime and checkpoint; real or simulated."""
 
     runtime: Runtime
     host: PodHost
@@ -88,11 +88,11 @@ class AgentParts:
 
 
 class PodSource(Protocol):
-    """The node's pods: an informer, or a node's part of one."""
+    """Supplies the pods bound to a node: an informer, or one node's share of an informer."""
 
     @property
     def synced(self) -> asyncio.Event:
-        """Set when the first list of pods has been read from an API server."""
+        """Return the event that is set once the pods have been listed from an API server."""
         ...
 
     def values(self) -> list[Pod]:
@@ -168,7 +168,7 @@ class Agent:
 
     @property
     def machine(self) -> Machine:
-        """Return the machine."""
+        """Return the `Machine`, which reports the node's hardware and free resources."""
         return self._parts.machine
 
     # -- for the server and the other tasks --------------------------------------------------
@@ -178,11 +178,11 @@ class Agent:
         return list(self._workers.values())
 
     def pods(self) -> list[Pod]:
-        """Return the pods that are to run here."""
+        """Return the node's pods, static and finished ones included, but not deleted ones."""
         return [w.pod for w in self._workers.values() if w.pod is not None]
 
     def addresses(self) -> list[str]:
-        """Return the addresses of the pods that have not stopped, whether the API has them or not."""
+        """Return the IPs of the pods that have not stopped, even of pods gone from the API."""
         sandboxes = (w.runtime.sandbox for w in self._workers.values() if not w.released.is_set())
         return [ip for sandbox in sandboxes if sandbox is not None for ip in sandbox.ips]
 
@@ -218,7 +218,10 @@ class Agent:
         return (await self._services.sandbox_config(pod, 0)).dns
 
     def find(self, namespace: str, name: str) -> PodWorker | None:
-        """Return the worker of a pod by its name; of several, the youngest that is in the API."""
+        """Return the worker of the named pod, or None.
+
+        If several match, the newest pod that is still in the API wins.
+        """
         named = [
             w for w in self._workers.values() if w.ref.namespace == namespace and w.ref.name == name
         ]
@@ -227,7 +230,7 @@ class Agent:
     # -- running ----------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Start the pod workers and follow the container runtime, until cancelled."""
         saved = await self._parts.checkpoint.load_pods()
         version = await self._wait_for_runtime()
         if saved:
@@ -263,7 +266,10 @@ class Agent:
             self._tasks.create_task(self._pleg.run())
 
     def _adopt(self, saved: Mapping[str, SavedPod]) -> None:
-        """Start the workers; pods that were admitted before come first, then the older ones."""
+        """Start a worker for each pod in the checkpoint (`saved`) and each listed pod.
+
+        Pods that were admitted before come first, then the others by age.
+        """
         listed = {pod.metadata.uid: pod for pod in self._pods.values()}
         for uid, (pod, rejection) in saved.items():
             worker = self._new_worker(pod_ref(pod))
@@ -276,7 +282,10 @@ class Agent:
             self._update(pod)
 
     async def _wait_for_runtime(self) -> RuntimeVersion:
-        """Wait for the runtime without a deadline: it is slow at boot, and somebody may repair it."""
+        """Wait until the container runtime answers, and return its version.
+
+        There is no deadline: the runtime is slow at boot, and somebody may repair it.
+        """
         said = ""
         while True:
             try:
@@ -289,7 +298,7 @@ class Agent:
                 await asyncio.sleep(RECONNECT_S)
 
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
-        """Take a change of a pod that is, or was, bound to this node (an informer's listener)."""
+        """Pass an added, changed or deleted pod to its worker; the pod informer calls this."""
         if self._tasks is None:
             return
         if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
@@ -326,7 +335,7 @@ class Agent:
         return [w.deleted for w in self._workers.values() if w.deleted is not None]
 
     def _promised_but(self, uid: str) -> NodeSize:
-        """Return the resources that are reserved by all pods of the node but one."""
+        """Return the sum of the resources reserved by the node's pods, except pod `uid`."""
         others = (w.promised for known, w in self._workers.items() if known != uid)
         return sum(others, NodeSize())
 
@@ -345,7 +354,7 @@ class Agent:
             other.other_pod_removed()
 
     async def _forget_unbound(self) -> None:
-        """End pods of the checkpoint that the API server's first list does not have."""
+        """Stop the checkpointed pods that are missing from the API server's first pod list."""
         await self._pods.synced.wait()
         bound = {p.metadata.uid for p in self._pods.values()}
         for uid, worker in list(self._workers.items()):
@@ -372,7 +381,7 @@ class Agent:
         return self._nodes.get(self.name)
 
     async def _observe(self) -> NodeState:
-        """Return the node's state, also when the runtime does not answer."""
+        """Collect the data for the Node's status, even if the container runtime does not answer."""
         runtime, machine = self._parts.runtime, self._parts.machine
         try:
             health, version = await runtime.health(), await runtime.version()
@@ -396,7 +405,10 @@ class Agent:
         return state
 
     def runtime_problem(self) -> str | None:
-        """Return cause and remedy if the last heartbeat found that the runtime can start no pod."""
+        """Return cause and remedy if the container runtime can start no pod; otherwise None.
+
+        The answer is based on the last heartbeat.
+        """
         if self._node_state is None:
             return None
         health = self._node_state.health

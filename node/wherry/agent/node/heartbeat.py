@@ -117,7 +117,10 @@ class Heartbeat:
             raise
 
     async def _read_node(self, uid: str) -> bool:
-        """Read the Node from an API server; return whether it exists. `uid` is its last known uid."""
+        """Read the Node from an API server; return whether it exists.
+
+        If its uid is not `uid`, the last known one, status and Lease will be written anew.
+        """
         try:
             raw = await self._api.get(NODE, self.identity.name)
         except NotFoundError:
@@ -132,7 +135,7 @@ class Heartbeat:
         return True
 
     def problem(self) -> str | None:
-        """Return cause and remedy while the Node is deleted."""
+        """Return a health message with cause and remedy if the Node was deleted; otherwise None."""
         if not self._deleted:
             return None
         return (
@@ -153,7 +156,10 @@ class Heartbeat:
         self.registered.set()
 
     async def _relabel(self, state: NodeState) -> bytes:
-        """Return the Node that exists already, with this agent's labels if it may set them."""
+        """Patch this agent's labels and annotations onto the existing Node; return its JSON.
+
+        If setting the labels is forbidden, only the annotations are patched.
+        """
         name = self.identity.name
         known = msgspec.json.decode(await self._api.get(NODE, name), type=Node).metadata.annotations
         meta = {"annotations": node_annotations(self.identity)}
@@ -210,7 +216,7 @@ class Heartbeat:
 
 
 def _newer(one: Node | None, other: Node | None) -> Node | None:
-    """Return the node that was read later; resourceVersions of one object grow."""
+    """Return the copy of a Node with the higher `resourceVersion`, ignoring a None."""
     if one is None or other is None:
         return one or other
     return max(one, other, key=lambda n: int(n.metadata.resource_version or 0))
@@ -222,7 +228,7 @@ def _ready(node: Node | None) -> bool:
 
 
 class Heartbeats:
-    """Ticks for many nodes, spread over the interval."""
+    """Schedules the heartbeats of all nodes of a process, spread over the interval."""
 
     def __init__(self, nodes: Sequence[Heartbeat], rng: Random) -> None:
         self._nodes = {n.identity.name: n for n in nodes}
@@ -231,7 +237,7 @@ class Heartbeats:
         self._silent: set[str] = set()
 
     async def run(self) -> None:
-        """Beat until cancelled."""
+        """Send each node's heartbeat about every 10 s, until cancelled."""
         for name in self._nodes:
             self._queue.add(name)
         async with asyncio.TaskGroup() as tasks:
@@ -239,12 +245,12 @@ class Heartbeats:
                 tasks.create_task(self._work())
 
     def add(self, node: Heartbeat) -> None:
-        """Beat for a node that was removed, beginning now."""
+        """Resume the heartbeats of a node that `remove` took out, with the first one at once."""
         self._nodes[node.identity.name] = node
         self._queue.add(node.identity.name)
 
     def remove(self, name: str) -> None:
-        """Beat no more for this node."""
+        """Stop sending heartbeats for the node `name`."""
         del self._nodes[name]
 
     async def _work(self) -> None:

@@ -1,4 +1,4 @@
-"""Keeps a host port with its sandbox until that has ended.
+"""Delays a new pod's sandbox until a force-deleted pod has released the same `hostPort`.
 
 Admission counts the pods of the API. A pod that was deleted by force is no longer among them, so its
 successor is admitted, and waits here: it would find the port bound, or forwarded to the old pod.
@@ -24,7 +24,7 @@ class HostPorts(PodPlugin):
         self._deleted = deleted
 
     async def prepare(self, pod: Pod) -> None:
-        """Refuse a sandbox while a deleted pod has one of its host ports."""
+        """Raise `SandboxError` while a deleted pod that still runs holds a `hostPort` of `pod`."""
         for old in self._deleted():
             if share_host_port(pod, old) and (await self._runtime.pod_status(pod_ref(old))).running:
                 raise SandboxError("a host port is still in use by a pod that was deleted by force")

@@ -1,4 +1,4 @@
-"""All Services, for the environment of containers, also while no master answers."""
+"""Caches all Services for containers' environment variables, also through API server outages."""
 
 import asyncio
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ FIRST_ANSWER_S: Final = 3.0
 
 
 class KnownServices:
-    """The Services of the informer, or of the checkpoint until the informer has listed."""
+    """All Services, from the informer or, until its first list, from the checkpoint."""
 
     def __init__(self, informer: Informer[Service], checkpoint: Checkpoint) -> None:
         self._informer = informer
@@ -26,7 +26,7 @@ class KnownServices:
         informer.add_listener(lambda _old, _new: self._changed.set())
 
     async def run(self) -> None:
-        """Keep the checkpoint current until cancelled."""
+        """Save the Services to the checkpoint when they change, until cancelled."""
         await self._informer.synced.wait()
         self._changed.set()  # also an empty list
         while True:

@@ -1,4 +1,7 @@
-"""The Node object and its Lease, as values. Source: the kubelet's `nodestatus` setters. Pure."""
+"""Renders the Node object, its status and its Lease. Pure.
+
+Source: the kubelet's `nodestatus` setters.
+"""
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -40,7 +43,7 @@ class NodeIdentity:
 
     @property
     def ips(self) -> tuple[str, ...]:
-        """Return the address of each family, `ip` first."""
+        """Return the node's address of each IP family, the primary one first."""
         return (self.ip, *self.additional_ips)
 
 
@@ -71,16 +74,19 @@ def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
 
 
 def label_record(identity: NodeIdentity) -> dict[str, str]:
-    """Return the annotation for `labels_to_set` at the agent's next start."""
+    """Return the annotation that records which Node labels were set from the agent's flags.
+
+    `labels_to_set` reads it at the agent's next start.
+    """
     return {FLAG_LABELS: json.dumps(dict(identity.labels))} if identity.labels else {}
 
 
 def labels_to_set(
     identity: NodeIdentity, info: MachineInfo, annotations: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the labels for a Node that exists already and has these annotations.
+    """Return the labels to patch onto an existing Node that has these `annotations`.
 
-    The label of a flag is set once, so that an administrator may change or remove it afterwards.
+    A label from a flag is set only once, so that an administrator may change or remove it.
     """
     try:
         done = dict(json.loads(annotations.get(FLAG_LABELS, "{}")))
@@ -117,7 +123,7 @@ def new_node(identity: NodeIdentity, state: NodeState, now: float) -> Json:
 def node_status(
     identity: NodeIdentity, state: NodeState, before: Iterable[Condition], now: float
 ) -> Json:
-    """Return the Node's status; times of conditions are kept while they do not change."""
+    """Return the Node's status; a condition unchanged since `before` keeps its transition time."""
     info = state.info
     pods = {"pods": str(identity.max_pods)}
     return {
@@ -174,7 +180,7 @@ def _images(images: Sequence[Image]) -> list[Json]:
 
 
 def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -> list[Json]:
-    """Return the node's four conditions.
+    """Return the three pressure conditions, Ready, and the conditions of other components.
 
     A disk that cannot be written is DiskPressure, which keeps new pods away. With Ready=False the
     pods that run would lose their Services.
@@ -214,7 +220,7 @@ def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -
 
 
 def _foreign(condition: Condition) -> Json:
-    """Keep a condition of another component (NetworkUnavailable) as it is."""
+    """Return the JSON of a Node condition that another component owns (NetworkUnavailable)."""
     fields = {
         "type": condition.type,
         "status": condition.status,
@@ -227,7 +233,10 @@ def _foreign(condition: Condition) -> Json:
 
 
 def same_conditions(rendered: Iterable[Json], known: Iterable[Condition]) -> bool:
-    """Tell whether the stored conditions equal the rendered ones; a controller may have set Unknown."""
+    """Tell whether the Node's `known` conditions equal the `rendered` ones, times aside.
+
+    They differ, for example, after a controller has set them to Unknown.
+    """
     theirs = {c.type: (c.status, c.reason, c.message) for c in known}
     return theirs == {
         c["type"]: (c["status"], c.get("reason", ""), c.get("message", "")) for c in rendered
@@ -247,7 +256,7 @@ def not_ready(health: RuntimeHealth) -> str:
 
 
 def runtime_problem(health: RuntimeHealth) -> str | None:
-    """Return cause and remedy while the runtime can start no pod."""
+    """Return cause and remedy if the container runtime can start no pod; otherwise None."""
     if health.runtime_message:
         return (
             "no pod can start on this node: its container runtime does not work; "
@@ -263,7 +272,7 @@ def runtime_problem(health: RuntimeHealth) -> str | None:
 
 
 def pressure_problem(pressures: Iterable[str]) -> str | None:
-    """Return cause and remedy while the node refuses pods for lack of a resource."""
+    """Return cause and remedy for the node's pressure conditions; None if there are none."""
     lacking = {"DiskPressure": "disk space", "MemoryPressure": "memory", "PIDPressure": "pids"}
     if not (names := sorted(pressures)):
         return None
@@ -294,7 +303,7 @@ def _condition(
 
 
 def meaning(status: Json) -> Json:
-    """Return a status without its heartbeat times; a change in the rest is written at once."""
+    """Return a Node status without `lastHeartbeatTime`, to detect changes worth a write."""
     conditions = [
         {k: v for k, v in c.items() if k != "lastHeartbeatTime"} for c in status["conditions"]
     ]

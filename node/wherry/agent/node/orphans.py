@@ -19,7 +19,7 @@ PERIOD_S: Final = 60.0
 
 
 class Orphans:
-    """Removes what deleted pods have left on the node.
+    """Removes the cgroups and files that deleted pods have left on the node.
 
     `alive` returns the known pods by uid; until `synced` is set, no pod is an orphan.
     """
@@ -43,7 +43,7 @@ class Orphans:
         self._synced = synced
 
     async def run(self) -> None:
-        """Sweep until cancelled."""
+        """Clean up after deleted pods every minute, until cancelled."""
         await self._synced.wait()
         trouble = Trouble(log, "orphans are removed again")
         while True:
@@ -55,7 +55,7 @@ class Orphans:
                 trouble.failed(f"orphans: {error}; again every {PERIOD_S:.0f} s")
 
     async def sweep(self) -> None:
-        """Remove cgroups, logs, directories and checkpoint files.
+        """Remove the cgroups, logs, directories and checkpoint files of pods that are gone.
 
         Raises:
             WherryError: the runtime does not answer, or a pod's files cannot be removed.

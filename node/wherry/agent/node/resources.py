@@ -1,4 +1,4 @@
-"""The settings for a real node's resources, and the tasks that look after them."""
+"""A real node's resource settings, and its eviction, garbage collection and log tasks."""
 
 import asyncio
 from collections import Counter
@@ -38,14 +38,19 @@ class ResourceSettings:
     log_archive: ArchivePolicy = field(default_factory=ArchivePolicy)
 
     def offer(self, info: MachineInfo) -> Offer:
-        """Return the capacity, and as allocatable that minus reservations and hard thresholds."""
+        """Return the node's capacity and allocatable.
+
+        Allocatable is the capacity minus the reservations and the hard eviction thresholds.
+        """
         withheld = self.system_reserved + self.kube_reserved
         withheld["memory"] += self.eviction.hard("memory.available", info.memory_bytes)
         withheld[STORAGE] += self.eviction.hard("nodefs.available", info.disk_bytes)
         return machine_offer(info, withheld)
 
     def limits(self, machine: Machine) -> NodeLimits:
-        """Return the limits of `kubepods`; thresholds stay inside, so eviction precedes OOM kills.
+        """Return the limits of the `kubepods` cgroup: capacity minus the reservations.
+
+        Eviction thresholds are not subtracted, so that eviction comes before OOM kills.
 
         Raises:
             ConfigError: the reservations leave nothing.
@@ -107,11 +112,11 @@ class NodeResources:
 
     @property
     def pressures(self) -> frozenset[str]:
-        """Return the pressure conditions that hold."""
+        """Return the node's current pressure conditions, such as MemoryPressure."""
         return frozenset(self._evictor.pressure.conditions)
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run eviction, garbage collection, log upkeep and the device plugin registry."""
         async with asyncio.TaskGroup() as tasks:
             for part in (self._evictor, self._garbage, self._rotator, self._devices.registry):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)

@@ -1,5 +1,5 @@
 # ruff: noqa: ARG002 - the arguments are for subclasses
-"""`PodPlugin`, by which a part of the agent takes part in the life of pods.
+"""`PodPlugin`: the hooks that let parts of the agent act when a pod starts and ends.
 
     admit -> prepare -> sandbox_ready -> edits -> container ... containers have ended -> release
 
@@ -60,7 +60,10 @@ class StartError(WherryError):
 
 @dataclass(frozen=True, slots=True)
 class ContainerEdits:
-    """A plugin's additions to a container; `cdi_devices` are names like `vendor.com/gpu=0`."""
+    """The variables, mounts and devices that a plugin adds to a container.
+
+    `cdi_devices` are names like `vendor.com/gpu=0`.
+    """
 
     env: Mapping[str, str] = field(default_factory=dict)
     mounts: tuple[Mount, ...] = ()
@@ -84,21 +87,27 @@ class ContainerEdits:
 
 
 class PodPlugin:
-    """Hooks that do nothing by default; a subclass overrides those it needs, idempotently."""
+    """Hooks into a pod's admission, start and end, which do nothing by default.
+
+    A subclass overrides those it needs, idempotently.
+    """
 
     def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:
-        """Return why a new pod is refused; `others` are the admitted pods that have not ended."""
+        """Return why a new pod is rejected, or None to admit it.
+
+        `others` are the admitted pods that have not ended.
+        """
         return None
 
     async def prepare(self, pod: Pod) -> None:
-        """Prepare for a sandbox; the pod's deletion cancels the call.
+        """Do the work needed before the pod's sandbox is created; deletion cancels the call.
 
         Raises:
             PrepareError: the sandbox cannot be made yet; the worker retries.
         """
 
     async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
-        """Act on a sandbox that has its addresses and has had no container yet.
+        """Act on a new sandbox after it has its IPs and before its first container is created.
 
         Raises:
             StartError: no container may start yet.

@@ -22,9 +22,10 @@ _RETRY_S: Final = 0.2
 
 
 class PolicyGate(PodPlugin):
-    """The client of the proxy whose `--state-dir` is `directory`.
+    """Delays a pod's first container until the proxy confirms that NetworkPolicies apply to it.
 
-    `pods` are the node's pods in the API, and `addresses` those of its sandboxes.
+    `directory` is the proxy's `--state-dir`. `pods` returns the node's pods in the API, and
+    `addresses` the IPs of the node's sandboxes.
     """
 
     def __init__(
@@ -41,7 +42,7 @@ class PolicyGate(PodPlugin):
         self._enforced: dict[str, str] = {}  # the id of a sandbox, by the uid of its pod
 
     async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
-        """Return when containers may start in the sandbox.
+        """Ask the proxy to enforce NetworkPolicies for the sandbox, and wait for its answer.
 
         Raises:
             StartError: the proxy does not enforce the pod's NetworkPolicies yet.

@@ -27,7 +27,9 @@ _EXCLUDED_RANGES: Final = "traffic.sidecar.istio.io/excludeOutboundIPRanges"
 
 
 def render(annotations: Mapping[str, str], version: int) -> str:
-    """Return the table `nat` for `iptables-restore`, or for IP version 6, `ip6tables-restore`.
+    """Return the `nat` table that redirects a pod's TCP to its sidecar.
+
+    The text is for `iptables-restore`, or with IP `version` 6 for `ip6tables-restore`.
 
     Raises:
         ValueError: an annotation is no list of ports or of address ranges.

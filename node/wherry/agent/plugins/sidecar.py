@@ -33,7 +33,10 @@ _HAS_IPV6: Final = Path("/proc/net/if_inet6")
 
 @dataclass(frozen=True, slots=True)
 class Masters:
-    """How the agent reaches the masters, where Pilot runs; `endpoints` as for `--apiserver`."""
+    """The addresses and TLS files with which the agent reaches Pilot on the masters.
+
+    `endpoints` have the format of `--apiserver`.
+    """
 
     endpoints: tuple[str, ...] = ()
     files: tuple[Path, ...] = ()
@@ -44,12 +47,15 @@ class Masters:
         return [address.rpartition(":")[0].strip("[]") for address in expand(self.endpoints)]
 
     def credentials(self) -> grpc.ChannelCredentials:
-        """Read the files; the certificate is renewed while the agent runs."""
+        """Return gRPC credentials, read anew from disk because the certificate gets renewed."""
         return grpc.ssl_channel_credentials(*(read_pem(path) for path in self.files))
 
 
 class Sidecars(PodPlugin):
-    """Acts on the pods that have a sidecar; `directory` is the relay's."""
+    """Sets up traffic redirection and the xDS socket for pods that have a mesh sidecar.
+
+    `directory` holds the xDS relay's files and sockets.
+    """
 
     def __init__(self, directory: Path, runtime: Runtime, masters: Masters, rng: Random) -> None:
         self._directory = directory
@@ -62,7 +68,7 @@ class Sidecars(PodPlugin):
             self._started()
 
     async def run(self) -> None:
-        """Run the relay from the first sidecar on."""
+        """Run the xDS relay, starting when the node gets its first pod with a sidecar."""
         await self._needed.wait()
         await self._started().run()
 
@@ -77,10 +83,10 @@ class Sidecars(PodPlugin):
         return self._relay
 
     async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
-        """Write the redirect rules; no container starts without them.
+        """Install the iptables rules that redirect a mesh pod's traffic to its sidecar.
 
-        A pod without an IPv6 address gets rules for IPv6 too: its neighbours could reach its
-        link-local address.
+        No container starts without them. A pod without an IPv6 address gets rules for IPv6 too: its
+        neighbours could reach its link-local address.
         """
         if not pod.in_mesh:
             return
@@ -100,7 +106,7 @@ class Sidecars(PodPlugin):
             raise StartError("ContainerCreating", message, 0.0) from error
 
     async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
-        """Give the sidecar, and no other container, the pod's socket."""
+        """Mount the pod's xDS socket into the sidecar; return None for other containers."""
         if container.name != mesh.SIDECAR or not pod.in_mesh:
             return None
         service = mesh.service_name(pod.metadata)
@@ -114,6 +120,6 @@ class Sidecars(PodPlugin):
         )
 
     async def release(self, pod: PodRef) -> None:
-        """Close the pod's socket, if it has one."""
+        """Close the pod's xDS socket, if it has one."""
         if self._relay is not None:
             await self._relay.close(pod.uid)

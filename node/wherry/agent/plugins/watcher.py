@@ -33,7 +33,7 @@ _Socket = tuple[str, int, int]
 
 @dataclass(frozen=True, slots=True)
 class Plugin:
-    """A plugin as it describes itself; `endpoint` is the socket of its service."""
+    """A kubelet plugin's answer to GetInfo; `endpoint` is the socket of its service."""
 
     name: str
     endpoint: str
@@ -41,7 +41,7 @@ class Plugin:
 
 
 class PluginHandler(Protocol):
-    """The part of the agent that uses the plugins of one type."""
+    """Accepts the registrations of one type of kubelet plugin, such as CSI or DRA drivers."""
 
     async def register(self, plugin: Plugin) -> None:
         """Begin to use a plugin.
@@ -69,7 +69,7 @@ class PluginWatcher:
             log.warning("no plugin can register: %s; choose another --kubelet-dir", error)
 
     async def run(self) -> None:
-        """Keep one task for each socket until cancelled."""
+        """Register each plugin whose socket appears, and deregister it when the socket goes."""
         known: dict[_Socket, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks:
             while True:

@@ -60,7 +60,7 @@ class NodeServices:
     """The node's own resolver settings, which may change while it runs."""
 
     async def sandbox_config(self, pod: Pod, attempt: int) -> SandboxConfig:
-        """Return the configuration of a sandbox that is made now."""
+        """Return the configuration for a new sandbox of `pod`, with the node's current DNS."""
         settings = replace(self.settings, host_dns=self.host_dns())
         return sandbox_config(pod, attempt, settings, await self.runtime.cgroup_driver())
 
@@ -75,7 +75,7 @@ class ContainerActions:
         self._tasks = tasks  # a preStop hook goes on when the action that began it is interrupted
 
     async def run_sandbox(self, pod: Pod, attempt: int, before: Sandbox | None) -> str:
-        """Make the pod's sandbox, which replaces `before`; return its id.
+        """Create the pod's sandbox and return its id; `before` is the sandbox it replaces.
 
         Raises:
             SandboxError: the node or its runtime refused.
@@ -186,7 +186,9 @@ class ContainerActions:
             await self.kill(pod, kill, pod_ip)
 
     async def kill(self, pod: Pod | None, action: KillContainer, pod_ip: str) -> None:
-        """Run preStop and stop the container, both within the grace period; no `pod`, no hook.
+        """Run the preStop hook and stop the container, both within the grace period.
+
+        No hook is started if `pod` is None.
 
         Raises:
             RuntimeRefusedError: the runtime refused.
@@ -213,7 +215,7 @@ class ContainerActions:
             self._pre_stops[container_id] = self._tasks.create_task(running)
 
     def keep_pre_stops(self, container_ids: set[str]) -> None:
-        """Cancel the preStop hooks of all containers but these; the others have ended."""
+        """Cancel the preStop hooks of ended containers, those not in `container_ids`."""
         for ended in [known for known in self._pre_stops if known not in container_ids]:
             self._pre_stops.pop(ended).cancel()
 

@@ -43,14 +43,14 @@ class _Rejected(msgspec.Struct):
 
 
 class Checkpoint(Protocol):
-    """The last objects that the agent read from an API server."""
+    """Stores the last objects read from the API, so that the agent can start during an outage."""
 
     async def load_pods(self) -> dict[str, SavedPod]:
-        """Return the pods by uid."""
+        """Return the saved pods by uid, each with the node's rejection of it or None."""
         ...
 
     async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
-        """Save a pod, if its file would change."""
+        """Save a pod and its `rejection` to the checkpoint, unless nothing relevant changed."""
         ...
 
     async def forget_pod(self, uid: str) -> None:
@@ -58,15 +58,15 @@ class Checkpoint(Protocol):
         ...
 
     async def save_object(self, obj: ConfigMap | Secret) -> None:
-        """Save an object that a pod refers to."""
+        """Save a ConfigMap or Secret that a pod refers to."""
         ...
 
     async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
-        """Return the ConfigMap as last seen."""
+        """Return the saved copy of a ConfigMap; None if there is none."""
         ...
 
     async def load_secret(self, namespace: str, name: str) -> Secret | None:
-        """Return the Secret as last seen."""
+        """Return the saved copy of a Secret; None if there is none."""
         ...
 
     async def save_services(self, services: Sequence[Service]) -> None:
@@ -78,43 +78,43 @@ class Checkpoint(Protocol):
         ...
 
     async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:
-        """Delete the file of an object `namespace/name` that is gone, or that no pod refers to."""
+        """Delete the saved copy of a deleted or unused object; `key` is `namespace/name`."""
         ...
 
 
 class NoCheckpoint:
-    """Keeps nothing: the pods of hollow nodes end with their process."""
+    """A `Checkpoint` that saves nothing, for hollow nodes, whose pods end with the process."""
 
     async def load_pods(self) -> dict[str, SavedPod]:
-        """Return nothing."""
+        """Return an empty dict: hollow nodes save no pods."""
         return {}
 
     async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
-        """Do nothing."""
+        """Do nothing: hollow nodes save no pods."""
 
     async def forget_pod(self, uid: str) -> None:
-        """Do nothing."""
+        """Do nothing: hollow nodes save no pods."""
 
     async def save_object(self, obj: ConfigMap | Secret) -> None:
-        """Do nothing."""
+        """Do nothing: hollow nodes save no ConfigMaps or Secrets."""
 
     async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
-        """Return nothing."""
+        """Return None: hollow nodes save no ConfigMaps."""
         return None
 
     async def load_secret(self, namespace: str, name: str) -> Secret | None:
-        """Return nothing."""
+        """Return None: hollow nodes save no Secrets."""
         return None
 
     async def save_services(self, services: Sequence[Service]) -> None:
-        """Do nothing."""
+        """Do nothing: hollow nodes save no Services."""
 
     async def load_services(self) -> list[Service] | None:
-        """Return nothing."""
+        """Return None: hollow nodes save no Services."""
         return None
 
     async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:
-        """Do nothing."""
+        """Do nothing: hollow nodes save no ConfigMaps or Secrets."""
 
 
 class DiskCheckpoint:
@@ -148,7 +148,7 @@ class DiskCheckpoint:
         self._secrets.chmod(0o700)
 
     async def run(self) -> None:
-        """Repeat failed writes until cancelled."""
+        """Retry failed writes of checkpoint files every 10 s, until cancelled."""
         while True:
             await asyncio.sleep(RETRY_S)
             for path in list(self._unwritten):
@@ -159,7 +159,10 @@ class DiskCheckpoint:
         return await asyncio.to_thread(_read_pods, self._pods)
 
     async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
-        """Save a pod; its status changes often and is left out of the comparison."""
+        """Write the pod's checkpoint file if the pod has changed.
+
+        Status changes are frequent and cause no write, except for reaching a final phase.
+        """
         meta = pod.metadata
         if pod.static:  # a static pod starts again, above all after a shutdown
             rejection = None
@@ -171,7 +174,7 @@ class DiskCheckpoint:
             self._saved[meta.uid] = content
 
     async def forget_pod(self, uid: str) -> None:
-        """Forget a pod."""
+        """Delete the checkpoint file of pod `uid`."""
         self._saved.pop(uid, None)
         await self._put(self._pods / f"{uid}.json", None)
 
@@ -181,11 +184,11 @@ class DiskCheckpoint:
             await self._put(self._path(type(obj), obj.metadata.key), msgspec.json.encode(obj))
 
     async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
-        """Return the ConfigMap as last seen."""
+        """Return the saved copy of a ConfigMap; None if it is missing or unreadable."""
         return await _load(self._path(ConfigMap, f"{namespace}/{name}"), ConfigMap)
 
     async def load_secret(self, namespace: str, name: str) -> Secret | None:
-        """Return the Secret as last seen."""
+        """Return the saved copy of a Secret; None if it is missing or unreadable."""
         return await _load(self._path(Secret, f"{namespace}/{name}"), Secret)
 
     async def save_services(self, services: Sequence[Service]) -> None:
@@ -197,15 +200,18 @@ class DiskCheckpoint:
             self._saved["services"] = data
 
     async def load_services(self) -> list[Service] | None:
-        """Return the Services as last seen."""
+        """Return the saved Services; None if their file is missing or unreadable."""
         return await _load(self._services, list[Service])
 
     async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:
-        """Forget an object."""
+        """Delete the checkpoint file of a ConfigMap or Secret; `key` is `namespace/name`."""
         await self._put(self._path(obj_type, key), None)
 
     async def prune(self, pods: Callable[[], Iterable[Pod]]) -> None:
-        """Forget the objects that none of `pods` refers to; their pods left while no agent ran."""
+        """Delete the saved ConfigMaps and Secrets that none of `pods` refers to.
+
+        Such files remain when a pod is deleted while no agent runs.
+        """
         unused = await asyncio.to_thread(
             lambda: {*self._config_maps.glob("*.json"), *self._secrets.glob("*.json")}
         )
@@ -256,7 +262,10 @@ class DiskCheckpoint:
 
 
 def _end(pod: Pod) -> tuple[str | None, int | None, str]:
-    """Return deletion and final phase, which must be in the checkpoint at the next start."""
+    """Return the pod's `deletionTimestamp`, deletion grace period and final phase (or "").
+
+    A change in these must reach the checkpoint, since the agent needs them at its next start.
+    """
     meta = pod.metadata
     finished = pod.status.phase if pod.status.phase in ("Succeeded", "Failed") else ""
     return meta.deletion_timestamp, meta.deletion_grace_period_seconds, finished

@@ -75,18 +75,18 @@ class PodSettings:
 
 
 def labels_of(pod: PodRef) -> dict[str, str]:
-    """Return the labels by which an agent recognises its pods."""
+    """Return the CRI labels (pod name, namespace, uid) by which the agent finds its pods."""
     return {POD_NAME: pod.name, POD_NAMESPACE: pod.namespace, POD_UID: pod.uid}
 
 
 def hostname(pod: Pod) -> str:
-    """Return the pod's host name: its own or its name's first 63 characters."""
+    """Return `hostnameOverride`, else `spec.hostname` or the pod's name, cut to 63 characters."""
     name = (pod.spec.hostname or pod.metadata.name)[:MAX_HOSTNAME].rstrip("-.")
     return pod.spec.hostname_override or name
 
 
 def domain_name(pod: Pod, cluster_domain: str) -> str:
-    """Return the pod's full name under its subdomain, "" where it has none."""
+    """Return the pod's FQDN; "" if it has no `subdomain` or has a `hostnameOverride`."""
     if not pod.spec.subdomain or pod.spec.hostname_override:
         return ""
     return f"{hostname(pod)}.{pod.spec.subdomain}.{pod.metadata.namespace}.svc.{cluster_domain}"
@@ -199,7 +199,7 @@ def hosts_file(pod: Pod, pod_ips: tuple[str, ...], settings: PodSettings) -> str
 
 
 def host_network_hosts_file(pod: Pod, of_node: str) -> str:
-    """Return /etc/hosts of a pod on the node's network."""
+    """Return /etc/hosts for a hostNetwork pod: `of_node`, the node's file, plus `hostAliases`."""
     return f"# Kubernetes-managed hosts file (host network).\n{of_node}{_aliases(pod)}"
 
 

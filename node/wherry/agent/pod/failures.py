@@ -35,7 +35,10 @@ log = logging.getLogger(__name__)
 
 
 class Failures:
-    """The failures of one pod, in memory only: a new agent tries everything again."""
+    """The failed sandbox starts, container starts and resizes of one pod, with their back-off.
+
+    They are kept in memory only, so a restarted agent retries everything at once.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -62,12 +65,12 @@ class Failures:
         self._by_name[name] = Failure(reason, message, again)
 
     def add_pull(self, name: str, reason: str, message: str, retry_at: float) -> None:
-        """Add a failed pull."""
+        """Record a failed image pull of container `name`, to be retried at `retry_at`."""
         self._pull_failed_at[name] = self._clock.now()
         self.add(name, reason, message, retry_at)
 
     def end(self, name: str) -> None:
-        """Remove a failure: the action succeeded."""
+        """Clear the failure and back-off recorded under `name`, as after a success."""
         self._by_name.pop(name, None)
         self._in_a_row.pop(name, None)
 
@@ -76,13 +79,13 @@ class Failures:
         self._by_name = {n: f for n, f in self._by_name.items() if f.reason not in _CURABLE}
 
     def retry_sandbox(self) -> bool:
-        """End the back-off of a sandbox that could not be made; tell whether there was one."""
+        """Make a failed sandbox creation due for retry now; return whether one had failed."""
         if failure := self._by_name.get(""):
             self._by_name[""] = replace(failure, retry_at=self._clock.now())
         return failure is not None
 
     def failed_pulls(self) -> Iterator[tuple[str, float]]:
-        """Yield each container in ErrImagePull, and when ImagePullBackOff replaces that reason."""
+        """Yield (container name, time to switch to ImagePullBackOff) for each ErrImagePull."""
         for name, failure in self.all.items():
             if failure.reason == "ErrImagePull":
                 yield name, min(self._pull_failed_at[name], failure.retry_at) + PULL_FAILURE_SHOWN_S
@@ -95,14 +98,14 @@ class Failures:
 
 
 class CrashLoops:
-    """The crash-looping containers of one pod."""
+    """Records the BackOff Events for one pod's containers in CrashLoopBackOff."""
 
     def __init__(self, events: PodEvents) -> None:
         self._events = events
         self._told: set[str] = set()
 
     def note(self, snapshot: Snapshot) -> None:
-        """Record an event for each container that has begun to wait."""
+        """Record one BackOff Event for each container that has newly entered CrashLoopBackOff."""
         pod = snapshot.pod
         if pod is None or snapshot.ending_since is not None:
             return
@@ -126,7 +129,10 @@ class CrashLoops:
 def begin_image_backoff(
     pod: Pod, failures: Failures, events: PodEvents, now: float
 ) -> float | None:
-    """Change a reported ErrImagePull to ImagePullBackOff; return when that is due."""
+    """Switch containers from ErrImagePull to ImagePullBackOff once that is due.
+
+    Return the earliest due time among the containers that were in ErrImagePull, or None.
+    """
     due = []
     for name, change_at in failures.failed_pulls():
         if container := pod.container(name):

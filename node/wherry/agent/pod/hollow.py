@@ -39,7 +39,10 @@ that it renders."""
 
 
 class RuledPodHost(HollowPodHost):
-    """The `PodHost` of all hollow nodes of a process; `rules` returns the current ones."""
+    """The `PodHost` that applies simulation rules to the pods of all hollow nodes of a process.
+
+    `rules` returns the current rules.
+    """
 
     def __init__(
         self, api: Api, references: ReferenceCache, rules: Callable[[], Sequence[Rule]]
@@ -51,7 +54,7 @@ class RuledPodHost(HollowPodHost):
         self._logs: dict[str, dict[str, str | None]] = {}
 
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
-        """Check that the pod's volumes could be made, if a rule asks for that."""
+        """Raise `MountError` if a volume's source is missing and a rule asks for that check."""
         if not checks_references(self._rules(), pod):
             return
         pod = _with_needed_references(pod)
@@ -70,7 +73,11 @@ class RuledPodHost(HollowPodHost):
         attempt: int,  # noqa: ARG002 - of the protocol
         pod_ips: tuple[str, ...],
     ) -> Prepared:
-        """Check the container's variables, create its objects, and return its settings."""
+        """Return a hollow container's simulation settings as its environment.
+
+        Where the rules ask for it, first check the references of `env`, and create ConfigMaps and
+        Secrets.
+        """
         rules = self._rules()
         if checks_references(rules, pod):
             references = await self._refer(_with_needed_references(pod))
@@ -87,7 +94,7 @@ class RuledPodHost(HollowPodHost):
         return Prepared(settings_of(rules, pod, container), ())
 
     def log_text(self, pod: PodRef, record: ContainerRecord) -> str:
-        """Return what the rules said at the container's last start, or else the usual line."""
+        """Return the log that the rules set at the container's last start, or a default line."""
         text = self._logs.get(pod.uid, {}).get(record.name)
         return super().log_text(pod, record) if text is None else text
 
@@ -119,9 +126,9 @@ class RuledPodHost(HollowPodHost):
 
 
 def _with_needed_references(pod: Pod) -> Pod:
-    """Drop what keeps no pod from starting: pull secrets, and volumes that no container uses.
+    """Return `pod` without pull secrets and unused volumes, which cannot block its start.
 
-    The ServiceAccount's volume goes too; its ConfigMap would cost a watch in every namespace.
+    The ServiceAccount's volume is dropped too; its ConfigMap would cost a watch in every namespace.
     """
     spec = pod.spec
     volumes = [v for v in spec.used_volumes if not v.name.startswith(_ACCOUNT)]

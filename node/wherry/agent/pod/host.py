@@ -78,7 +78,7 @@ class PodHost(Protocol):
     async def container(
         self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
     ) -> Prepared:
-        """Return environment and mounts of an attempt.
+        """Return the environment variables and mounts for one run (`attempt`) of a container.
 
         Raises:
             ContainerConfigError: a ConfigMap, Secret or key that the container needs is missing.
@@ -87,7 +87,7 @@ class PodHost(Protocol):
         ...
 
     async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
-        """Return the pod's logins for the image, and its imagePullSecrets that do not exist."""
+        """Return the pod's credentials for `image`, and the names of missing pull Secrets."""
         ...
 
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
@@ -95,15 +95,18 @@ class PodHost(Protocol):
         ...
 
     async def limit(self, pod: Pod, before: Pod) -> None:
-        """Make the pod's cgroup, with limits that also cover the pod `before` a resize."""
+        """Create or update the pod's cgroup.
+
+        `before` is the pod with its resources before a resize; the larger limits of the two apply.
+        """
         ...
 
     def link_logs(self, runtime: RuntimePod) -> None:
-        """Let log collectors find the logs of the pod's containers."""
+        """Create the symlinks in /var/log/containers through which log collectors find logs."""
         ...
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
-        """Delete the log files of an attempt."""
+        """Delete the log files of one run (`attempt`) of a container."""
         ...
 
     def read_log(
@@ -125,30 +128,30 @@ class HollowPodHost:
     """The `PodHost` of a hollow node, which has no files or cgroups."""
 
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
-        """Do nothing."""
+        """Do nothing: hollow pods have no volumes to set up."""
 
     async def container(
         self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
     ) -> Prepared:
-        """Return nothing."""
+        """Return an empty environment and no mounts."""
         return Prepared({}, ())
 
     async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
-        """Return none."""
+        """Return no registry credentials and no missing pull Secrets."""
         return [], []
 
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
-        """Return none."""
+        """Return "": hollow containers write no termination message."""
         return ""
 
     async def limit(self, pod: Pod, before: Pod) -> None:
-        """Do nothing."""
+        """Do nothing: hollow pods have no cgroup."""
 
     def link_logs(self, runtime: RuntimePod) -> None:
-        """Do nothing."""
+        """Do nothing: hollow containers have no log files to link."""
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
-        """Do nothing."""
+        """Do nothing: hollow containers have no log files to delete."""
 
     async def read_log(
         self,
@@ -157,7 +160,7 @@ class HollowPodHost:
         options: LogOptions,
         running: Callable[[], Awaitable[bool]],
     ) -> AsyncGenerator[bytes, None]:
-        """Yield `log_text`, dated at the container's start and filtered by `options`."""
+        """Yield a hollow container's made-up log, dated at its start, filtered by `options`."""
         prefix = f"{format_micro_time(record.started_at)} stdout F ".encode()
         lines = self.log_text(pod, record).encode().splitlines()
         wanted, full = select([prefix + line + b"\n" for line in lines], options)
@@ -167,11 +170,11 @@ class HollowPodHost:
             await asyncio.sleep(HOLLOW_POLL_S)
 
     def log_text(self, pod: PodRef, record: ContainerRecord) -> str:
-        """Return all that a container writes."""
+        """Return the made-up log of a hollow container: one line that names it and its pod."""
         return f"hollow container {record.name} of pod {pod.namespace}/{pod.name}"
 
     async def cleanup(self, ref: PodRef) -> None:
-        """Do nothing."""
+        """Do nothing: hollow pods leave no files or cgroups behind."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,7 +191,7 @@ class _Gathered:
 
 
 class LinuxPodHost:
-    """Files and cgroups of this machine.
+    """The `PodHost` of a real node, which manages pods' volumes, cgroups and log files.
 
     Args:
         volumes: The pods' directories.
@@ -232,7 +235,7 @@ class LinuxPodHost:
         self._before_sandbox: dict[str, dict[str, list[VolumeFile] | None]] = {}
 
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
-        """Make volumes, log directory and hosts file."""
+        """Set up or refresh the pod's volumes, log directories and /etc/hosts."""
         gathered = await self._sources(pod, pod_ips)
         # The call after the sandbox was made rewrites only volumes that have changed since.
         fresh, written = self._before_sandbox.pop(pod.metadata.uid, {}), {}
@@ -256,7 +259,10 @@ class LinuxPodHost:
     async def _files(
         self, volume: Volume, pod: Pod, gathered: _Gathered
     ) -> list[VolumeFile] | None:
-        """Return a volume's files; None while it keeps the certificates of an earlier agent."""
+        """Return the files to write into a volume; None if there are none to write.
+
+        A volume that an earlier agent wrote keeps its files while its new certificates are pending.
+        """
         try:
             found = await self._certificates.contents(pod, volume) if self._certificates else {}
         except PendingError:
@@ -302,7 +308,7 @@ class LinuxPodHost:
     async def container(
         self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
     ) -> Prepared:
-        """Return environment and mounts of an attempt."""
+        """Return the environment variables and mounts for one run (`attempt`) of a container."""
         references = await self._refer(pod)
         try:
             references = replace(references, services=await self._services())
@@ -326,7 +332,7 @@ class LinuxPodHost:
         }
 
     async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
-        """Read the pod's imagePullSecrets."""
+        """Return the pod's credentials for `image`, and the names of missing pull Secrets."""
         if not pod.spec.image_pull_secrets:
             return [], []
         secrets = (await self._refer(pod)).secrets
@@ -335,7 +341,10 @@ class LinuxPodHost:
         return auths, [name for name in names if name not in secrets]
 
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
-        """Read the message file; by policy FallbackToLogsOnError the end of the log."""
+        """Return the content of the container's termination message file.
+
+        If it is empty and the container failed, FallbackToLogsOnError gives the end of the log.
+        """
         path = self._volumes.message_file(pod.metadata.uid, record.name, record.attempt)
         text = await asyncio.to_thread(_read_end, path, MAX_MESSAGE)
         fallback = record.annotations.get(MESSAGE_POLICY) == "FallbackToLogsOnError"
@@ -353,7 +362,7 @@ class LinuxPodHost:
         self._logs.link(runtime)
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
-        """Archive `<attempt>.log` and its rotated files, and delete the termination message."""
+        """Archive and delete the logs of a container's run, and delete its termination message."""
         async with self._archiving:
             await asyncio.to_thread(self._logs.remove, pod, container, attempt)
         message = self._volumes.message_file(pod.uid, container, attempt)
@@ -366,11 +375,11 @@ class LinuxPodHost:
         options: LogOptions,
         running: Callable[[], Awaitable[bool]],
     ) -> AsyncGenerator[bytes, None]:
-        """Yield the log of an attempt, its rotated files included."""
+        """Yield the log of one run of a container, its rotated files included."""
         return read_log(self._logs.path(pod, record.name, record.attempt), options, running)
 
     async def cleanup(self, ref: PodRef) -> None:
-        """Remove volumes, cgroup and logs."""
+        """Remove the pod's volumes, cgroup and logs, and drop its watches and tokens."""
         await self._references.release(ref.uid)
         self._tokens.forget(ref.uid)
         self._before_sandbox.pop(ref.uid, None)

@@ -37,7 +37,11 @@ _INTERVAL: Final = Histogram(
 
 
 class Pleg:
-    """Wakes `workers`, the agent's table by uid; calls `orphan` for each pod without a worker."""
+    """The pod lifecycle event generator: wakes a pod's worker when its containers change.
+
+    `workers` is the agent's table by pod uid. `orphan` is called for each pod in the runtime that
+    has no worker.
+    """
 
     def __init__(
         self,
@@ -57,7 +61,7 @@ class Pleg:
         self.relist = asyncio.Event()
 
     def seen(self, runtime: RuntimePod) -> None:
-        """Note the state that a worker has read."""
+        """Remember the pod state that a worker has read, as the baseline for the next relist."""
         uid = runtime.pod.uid
         self.forget(uid)
         self._prints[uid] = _fingerprint(runtime)
@@ -71,7 +75,7 @@ class Pleg:
             self._homes.pop(known, None)
 
     async def follow_events(self) -> None:
-        """Pass events on until cancelled."""
+        """Wake the affected pod worker for each container runtime event, until cancelled."""
         while True:
             try:
                 async for event in self._runtime.events():
@@ -86,7 +90,7 @@ class Pleg:
             await asyncio.sleep(RECONNECT_S)
 
     async def run(self) -> None:
-        """List all pods from time to time, until cancelled."""
+        """Relist the runtime's pods periodically and wake workers on changes, until cancelled."""
         failing, now = False, asyncio.get_running_loop().time
         began = now()
         while True:

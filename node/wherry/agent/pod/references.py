@@ -62,7 +62,7 @@ class ReferenceCache:
         self._arrived = asyncio.Event()
 
     async def run(self) -> None:
-        """Own the watches until cancelled."""
+        """Run the ConfigMap and Secret watches and checkpoint their objects, until cancelled."""
         async with asyncio.TaskGroup() as self._tasks:
             while True:
                 await self._arrived.wait()
@@ -71,7 +71,7 @@ class ReferenceCache:
                     await self._checkpoint.save_object(self._unsaved.pop(next(iter(self._unsaved))))
 
     async def references(self, uid: str, namespace: str, wanted: Wanted) -> References:
-        """Return the objects that a pod refers to, and watch them until `release`.
+        """Return the `wanted` ConfigMaps and Secrets of pod `uid`; watch them until `release`.
 
         Raises:
             UnavailableError: no master answers, and an object was never seen.
@@ -145,7 +145,7 @@ class ReferenceCache:
         return held.informer.get(key)
 
     async def release(self, uid: str) -> None:
-        """Stop watching the objects that only this pod refers to."""
+        """Stop watching the ConfigMaps and Secrets that only pod `uid` refers to."""
         await self._release(self._config_maps, ConfigMap, uid)
         await self._release(self._secrets, Secret, uid)
 

@@ -39,7 +39,7 @@ class Resizer:
         self.applied: dict[str, ResourceRequirements] = {}
 
     def others(self, pod: Pod | None, runtime: RuntimePod) -> NodeSize:
-        """Return the resources reserved by the node's other pods, if this one wants a resize."""
+        """Return the resources reserved by the node's other pods; zero unless `pod` is resized."""
         if pod is None or as_running(pod, runtime, self.applied) is pod:
             return NodeSize()
         return self._node.others(pod.metadata.uid)
@@ -61,12 +61,18 @@ class Resizer:
         await self._node.host.limit(granted, running)
 
     def _note_pod_level(self, runtime: RuntimePod, given: ResourceRequirements | None) -> None:
-        """Remember what containers began with; also none, because a resize may add them."""
+        """Record `given` as the pod-level resources of each container that has no record yet.
+
+        None is recorded too, as empty resources, because a resize may add some later.
+        """
         for container in runtime.containers:
             self.applied.setdefault(pod_level_key(container.id), given or NO_RESOURCES)
 
     def mark(self, runtime: RuntimePod) -> RuntimePod:
-        """Mark containers that were stopped for a resize: they have neither finished nor crashed."""
+        """Return `runtime` with `replaced` set on the containers that were stopped for a resize.
+
+        Such containers have neither finished nor crashed.
+        """
         if self.granted is not None:
             self._note_pod_level(runtime, self.granted.spec.resources)  # new ones have these
         if not self._replaced:

@@ -22,7 +22,7 @@ _TOKEN_VOLUME: Final = "kube-api-access-"  # noqa: S105 - the start of its name
 
 
 class PodVolumes:
-    """The volumes of one pod."""
+    """Tracks when the volumes of one pod were set up, and refreshes them when due."""
 
     def __init__(self, host: PodHost, clock: Clock, events: PodEvents) -> None:
         self._host = host
@@ -33,11 +33,14 @@ class PodVolumes:
         self._prepared_for: str | None = None
 
     def outdate(self) -> None:
-        """Note that an object in the volumes has changed, even while they are being set up."""
+        """Mark the volumes for a refresh, because a source such as a ConfigMap has changed.
+
+        The mark also holds if the volumes are being set up right now.
+        """
         self._outdated = True
 
     def made_for(self, sandbox: Sandbox) -> bool:
-        """Tell whether the volumes were made while `sandbox` was there."""
+        """Tell whether the volumes were last set up for `sandbox`, and so with its pod IPs."""
         return self._prepared_for == sandbox.id
 
     async def prepare(self, pod: Pod, sandbox: Sandbox | None, pod_ips: tuple[str, ...]) -> None:
@@ -58,10 +61,11 @@ class PodVolumes:
     async def for_sandbox(
         self, pod: Pod, before: Sandbox | None, pod_ips: tuple[str, ...]
     ) -> AsyncIterator[None]:
-        """Make the volumes before the block, which makes a sandbox in place of `before`.
+        """Set up the pod's volumes around a block that creates a sandbox in place of `before`.
 
-        A pod whose volume is missing takes no address. The ServiceAccount's volume alone is made
-        beside the sandbox; if that fails, the first container tries again and reports it.
+        Volumes come first, so that a pod with a missing volume takes no IP. If the ServiceAccount's
+        volume is the only one, it is set up concurrently with the block; if that fails, the first
+        container tries again and reports it.
 
         Raises:
             MountError: another volume cannot be made.

@@ -102,7 +102,7 @@ class PodWorker:
 
     @property
     def deleted(self) -> Pod | None:
-        """Return the pod as it was last, once it is gone from the API."""
+        """Return the last known state of the pod if it is gone from the API; otherwise None."""
         return self._last_seen if self._pod is None else None
 
     @property
@@ -112,14 +112,14 @@ class PodWorker:
 
     @property
     def promised(self) -> NodeSize:
-        """Return the resources that the pod reserves; none once it has ended."""
+        """Return the cpu and memory that the pod reserves on the node; zero once it has ended."""
         pod = self._pod
         if pod is None or pod.status.phase in ("Succeeded", "Failed"):
             return NodeSize()
         return size_of(self._resizer.granted or as_reported(pod))
 
     def update(self, pod: Pod | None) -> None:
-        """Take the pod as the API server has it now; None: it is gone."""
+        """Give the worker the pod's latest state from the API; None means that it was deleted."""
         old, self._pod = self._pod, pod
         self._last_seen = pod or self._last_seen
         if pod is not None:
@@ -145,7 +145,7 @@ class PodWorker:
             self.wake()
 
     def suspend(self, grace_s: float | None) -> None:
-        """Stop the containers within `grace_s`, and start none until a call with None."""
+        """Stop the containers within `grace_s` for a reboot; a call with None lets them restart."""
         self._suspend_by = None if grace_s is None else self._node.clock.now() + grace_s
         self.suspended.clear()
         self._interrupt.set()
@@ -157,18 +157,21 @@ class PodWorker:
         self._wake.set()
 
     def references_changed(self) -> None:
-        """A ConfigMap or Secret that the pod uses has changed."""
+        """Refresh volumes and retry failed starts, after a ConfigMap or Secret has changed."""
         self._volumes.outdate()
         self._failures.references_changed()
         self.wake()
 
     def other_pod_removed(self) -> None:
-        """Try the sandbox again now: that pod may have had a host port or claim that this one needs."""
+        """Retry a failed sandbox at once, since another pod has left the node.
+
+        The removed pod may have held a host port or a claim that this pod needs.
+        """
         if self._failures.retry_sandbox():
             self.wake()
 
     async def run(self) -> None:
-        """Work until the pod is gone."""
+        """Sync the pod whenever the worker is woken, until the pod is gone from API and node."""
         backoff, said = Backoff(None, first_s=RETRY_S, most_s=MAX_RETRY_S), ""
         async with self._tasks:
             while True:
@@ -205,7 +208,7 @@ class PodWorker:
     # -- look and decide ----------------------------------------------------------------
 
     async def _pass(self) -> float | None:
-        """Act until nothing is left to do now; return when to look again."""
+        """Sync the pod until no action is left; return the time of the next sync, or None."""
         while True:
             await self._look()
             if self._pod is not None:
@@ -284,7 +287,7 @@ class PodWorker:
         return next(iter(self._pod_ips(pod)), "")
 
     async def _idle(self, snapshot: Snapshot, plan: Plan) -> float | None:
-        """Keep volumes fresh while there is nothing to do; return when to look again."""
+        """Refresh volumes and image back-offs of an idle pod; return the next sync time or None."""
         pod = snapshot.pod
         if pod is None or plan.settled or ending(snapshot) is not None:
             return plan.wake_at
@@ -312,7 +315,10 @@ class PodWorker:
             raise errors[0]
 
     async def _report_until_interrupt(self, plan: Plan) -> None:
-        """Keep the status true during a long action, such as a pull or a grace period."""
+        """Keep reporting the pod's status during a long action, until the worker is interrupted.
+
+        Examples of long actions are an image pull and a grace period.
+        """
         while not self._interrupt.is_set():
             await self._wake.wait()
             self._wake.clear()
@@ -340,7 +346,7 @@ class PodWorker:
             self.cache.acted(len(actions))
 
     async def _act(self, action: Action) -> bool:
-        """Perform one action; False ends the plan (look again first)."""
+        """Perform one action; return False if the runtime must be read again before any more."""
         runtime = self._node.runtime
         match action:
             case RunSandbox(attempt):
@@ -388,7 +394,10 @@ class PodWorker:
         return False
 
     async def _start(self, action: StartContainer) -> bool:
-        """Start a container; its failure does not keep the pod's other containers waiting."""
+        """Start a container, recording any failure; return whether the plan may continue.
+
+        A failure still returns True, so that it does not keep the pod's other containers waiting.
+        """
         name = action.name
         pod, sandbox = self._resizer.granted, self.runtime.sandbox
         container = pod.container(name) if pod is not None else None

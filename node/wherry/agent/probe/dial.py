@@ -1,4 +1,4 @@
-"""The connections of probes and hooks.
+"""Opens the connections of probes and hooks, bypassing a pod's service mesh sidecar.
 
 A sidecar would refuse the node's plain text, and would accept a TCP probe for a dead application.
 The agent therefore makes these sockets inside the pod's network namespace, where connections to
@@ -29,7 +29,7 @@ class Dialer:
     netns: str = ""
 
     def enters(self, host: str | None) -> bool:
-        """Tell whether connections to the host are made inside the pod."""
+        """Tell whether connections to `host` are made from inside the pod's network namespace."""
         return bool(self.netns) and host == self.pod_ip
 
     async def connect(
@@ -50,7 +50,10 @@ class Dialer:
 
     @asynccontextmanager
     async def tunnel(self, port: int) -> AsyncIterator[str]:
-        """Yield a gRPC target that leads to a port of the pod; gRPC makes its own sockets."""
+        """Yield a Unix socket address for gRPC, relayed to `port` of the pod.
+
+        The relay is needed because gRPC creates its own sockets, outside the pod's namespace.
+        """
         far_reader, far_writer = await self.connect(self.pod_ip, port)
         accepted: asyncio.Queue[Streams] = asyncio.Queue()
 
@@ -77,7 +80,7 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 
 def _socket_in(netns: str, family: int) -> socket.socket:
-    """Make a socket in a namespace, which it keeps."""
+    """Create a socket in the network namespace `netns`; the socket stays in that namespace."""
     with inside(netns):
         return socket.socket(family)
 

@@ -48,7 +48,10 @@ async def run_hook(
 
 
 async def _tell(action: HttpGetAction, host: str, port: int, dialer: Dialer) -> None:
-    """Send a hook's request; any status is a success. As the kubelet, fall back from HTTPS to HTTP."""
+    """Send the request of an `httpGet` hook; any HTTP status counts as success.
+
+    As under the kubelet, HTTPS falls back to HTTP if the server speaks no TLS.
+    """
     try:
         await http_get(action, host, port, TIMEOUT_S, "lifecycle", dialer)
     except UnavailableError as error:

@@ -25,7 +25,7 @@ _CONNECT_S: Final = 4.0
 
 
 def parse_table(name: str, lines: Iterable[str]) -> Iterator[Socket]:
-    """Yield the sockets that wait for peers in a table such as /proc/net/tcp."""
+    """Yield the listening TCP or unconnected UDP sockets in the `lines` of /proc/net/`name`."""
     for line in lines:
         _, local, _, state, *_ = line.split()
         if state == _UNCONNECTED[name]:
@@ -37,7 +37,9 @@ def parse_table(name: str, lines: Iterable[str]) -> Iterator[Socket]:
 
 
 def sockets_of(netns: str) -> Sockets:
-    """Read a namespace's sockets; it blocks while the kernel walks all connections.
+    """Return the listening sockets of the network namespace `netns`.
+
+    The call blocks while the kernel walks all connections.
 
     Raises:
         OSError: the namespace has gone, or has more sockets than an answer holds.
@@ -56,7 +58,10 @@ def sockets_of(netns: str) -> Sockets:
 async def connect_from(
     netns: str, host: str, port: int, dns: DnsSettings, aliases: Mapping[str, str], *, ipv6: bool
 ) -> Attempt:
-    """Resolve a host as the pod's programs do, open a TCP connection, and close it at once."""
+    """Test a TCP connection from a pod's network namespace, and return the outcome.
+
+    `host` is resolved as the pod's programs would resolve it. The connection is closed at once.
+    """
     address = aliases.get(host, host)
     try:
         ip_address(address)
@@ -87,9 +92,10 @@ async def connect_from(
 async def _resolve(
     netns: str, host: str, dns: DnsSettings, record: str, answered: list[str]
 ) -> str:
-    """Ask the pod's first name server along its search path; return "" for no such name.
+    """Resolve `host` with the pod's first name server and search path; "" if it is unknown.
 
-    `answered` collects the names that got a reply: then only the server's upstream can be silent.
+    The names that got a reply are appended to `answered`. If there are any, a later timeout is the
+    fault of the server's upstream.
     """
     if not dns.servers:
         raise OSError("the pod has no name server")

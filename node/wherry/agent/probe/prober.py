@@ -69,18 +69,21 @@ class Prober:
 
     @property
     def started(self) -> frozenset[str]:
-        """Return the running containers whose startup probe has passed, or that have none."""
+        """Return the ids of running containers that passed their startup probe or have none."""
         return frozenset(self._started)
 
     @property
     def ready(self) -> frozenset[str]:
-        """Return the running containers whose readiness probe passes, or that have none."""
+        """Return the ids of running containers that pass their readiness probe or have none."""
         return frozenset(i for i, ready in self._ready.items() if ready)
 
     def reconcile(
         self, tasks: asyncio.TaskGroup, pod: Pod, runtime: RuntimePod, pod_ip: str, *, stop: bool
     ) -> None:
-        """Run the probes of the running containers; with `stop`, only the readiness probes."""
+        """Start and cancel probe tasks to match the pod's running containers.
+
+        With `stop`, which is for a terminating pod, only readiness probes keep running.
+        """
         self._pod_ip = pod_ip
         pod = self._runner.adapt(pod)
         running: dict[str, tuple[Container, ContainerRecord]] = {}

@@ -27,7 +27,7 @@ class ProbeResult:
     message: str = ""
 
     def event(self, kind: ProbeKind) -> tuple[str, str] | None:
-        """Return reason and message of the warning that users see, if there is one."""
+        """Return (reason, message) of the Warning Event for this result; None if it needs none."""
         if self.success is None:
             return (
                 "Unhealthy",
@@ -40,7 +40,7 @@ class ProbeResult:
 
 @dataclass(frozen=True, slots=True)
 class ProbeCounter:
-    """Counts consecutive equal results; a verdict needs as many as the threshold."""
+    """Counts a probe's consecutive results against `successThreshold` and `failureThreshold`."""
 
     success_threshold: int
     failure_threshold: int
@@ -48,7 +48,10 @@ class ProbeCounter:
     run: int = 0
 
     def step(self, success: bool) -> "tuple[ProbeCounter, bool | None]":  # noqa: FBT001
-        """Count a result; return the new counter and the verdict, None while undecided."""
+        """Count a probe result; return the new counter, and `success` if its threshold is met.
+
+        The second value is None while the threshold is not met.
+        """
         run = self.run + 1 if success == self.last else 1
         counter = ProbeCounter(self.success_threshold, self.failure_threshold, success, run)
         needed = self.success_threshold if success else self.failure_threshold
@@ -56,7 +59,10 @@ class ProbeCounter:
 
 
 class ProbeCounts:
-    """One pod's counts for `/metrics/probes`, by container and probe type; `results` also by result."""
+    """One pod's probe counts and durations for `/metrics/probes`.
+
+    `seconds` is keyed by container and probe type, `results` also by result.
+    """
 
     def __init__(self) -> None:
         self.results = Counter[tuple[str, str, str]]()
@@ -74,7 +80,7 @@ def counter_of(probe: Probe) -> ProbeCounter:
 
 
 def extra_pause_s(probe: Probe, waited_s: float) -> float:
-    """Return the pause before an extra probe of a container that has not passed for `waited_s`.
+    """Return the delay until an extra probe, for a container that has failed for `waited_s`.
 
     A server that listens after 3 s is found within 3.75 s, by about 14 connections. An exec probe
     starts a process in the container, so its pauses double: 5 probes within the first 10 s.
@@ -116,7 +122,7 @@ def killing_message(pod: Pod, container: Container, kind: ProbeKind) -> str:
 
 
 def all_probes(pod: Pod) -> list[tuple[Container, ProbeKind, Probe]]:
-    """Return the probes of every container that may have some."""
+    """Return (container, kind, probe) for each probe of the pod's sidecars and app containers."""
     containers = (*pod.spec.sidecars, *pod.spec.containers)
     return [
         (container, kind, probe)

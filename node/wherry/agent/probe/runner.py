@@ -45,11 +45,11 @@ class ProbeRunner(Protocol):
     async def run(
         self, pod: Pod, container: Container, record: ContainerRecord, probe: Probe, pod_ip: str
     ) -> ProbeResult:
-        """Return the result; never raises for an unhealthy container."""
+        """Run the probe once and return its result; an unhealthy container raises no exception."""
         ...
 
     def adapt(self, pod: Pod) -> Pod:
-        """Return the pod with the probes that are to be run."""
+        """Return `pod` with the probes that this runner wants run; a simulation may change them."""
         ...
 
 
@@ -65,7 +65,7 @@ class HollowProbeRunner:
     async def run(
         self, pod: Pod, container: Container, record: ContainerRecord, probe: Probe, pod_ip: str
     ) -> ProbeResult:
-        """Compare the container's age with its settings."""
+        """Simulate a probe: it passes, unless a rule delays the container's readiness."""
         try:
             after_s = seconds(settings_of(self._rules(), pod, container), READY_AFTER)
         except RuntimeRefusedError as error:
@@ -78,7 +78,7 @@ class HollowProbeRunner:
         return ProbeResult(ready, "" if ready else "hollow container is not ready yet")
 
     def adapt(self, pod: Pod) -> Pod:
-        """Give containers that are to be ready late a readiness probe, or quicken the one they have."""
+        """Return `pod` with a 1 s readiness probe on each container whose readiness is delayed."""
         late = {c.name for c in pod.spec.containers if self._is_late(pod, c)}
         if not late:
             return pod
@@ -99,7 +99,7 @@ class HollowProbeRunner:
 
 
 class LinuxProbeRunner:
-    """Real probes; the node can reach its pods' addresses."""
+    """Runs real exec, HTTP, TCP and gRPC probes against the node's containers."""
 
     dials = True
 
@@ -139,7 +139,7 @@ class LinuxProbeRunner:
         return await _tcp_check(host, port, timeout_s, dialer)
 
     def adapt(self, pod: Pod) -> Pod:
-        """Return the pod as it is."""
+        """Return `pod` unchanged: a real node runs the probes of the spec."""
         return pod
 
     async def _exec(
@@ -163,7 +163,7 @@ class LinuxProbeRunner:
 
 
 async def dialer_of(runtime: Runtime, pod: Pod, sandbox_id: str, pod_ip: str) -> Dialer:
-    """Return how probes and hooks connect to a pod."""
+    """Return the `Dialer` for a pod's probes and hooks; in the mesh it uses the pod's netns."""
     return Dialer(pod_ip, await runtime.network_namespace(sandbox_id) if pod.in_mesh else "")
 
 
@@ -231,7 +231,9 @@ def host_port(host: str, port: int) -> str:
 async def http_get(
     action: HttpGetAction, host: str, port: int, timeout_s: float, purpose: str, dialer: Dialer
 ) -> int:
-    """Return the last answer's status; a redirect is followed only if it stays on `host`.
+    """Send an `httpGet` request and return the final HTTP status code.
+
+    A redirect is followed only if it stays on `host`.
 
     Raises:
         UnavailableError: there was no answer.
@@ -282,7 +284,10 @@ async def _ask(
 
 
 def _request(url: SplitResult, given: list[tuple[str, str]], purpose: str) -> bytes:
-    """Return the request; a given header replaces the default one, and an empty one removes it."""
+    """Return the bytes of a probe's or hook's HTTP GET request.
+
+    A header in `given` replaces the default of that name, and an empty one removes it.
+    """
     defaults = {
         "User-Agent": f"kube-{purpose}/{version.MAJOR}.{version.MINOR}",
         "Accept": "*/*",
@@ -302,9 +307,10 @@ def _request(url: SplitResult, given: list[tuple[str, str]], purpose: str) -> by
 
 
 async def _head(reader: asyncio.StreamReader) -> tuple[int, str]:
-    """Read status and Location.
+    """Read the head of an HTTP response; return its status code and Location header.
 
-    Not by `wherry.http.client`, which insists on CR LF: scripts answer probes with `echo | nc -l`.
+    `wherry.http.client` is not used, because it insists on CR LF, and scripts answer probes with
+    `echo | nc -l`.
     """
     line, location = await reader.readline(), ""
     status = _STATUS.match(line)

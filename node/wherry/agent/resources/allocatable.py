@@ -26,7 +26,10 @@ from wherry.api.quantity import format_bytes
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """Amounts by resource name (cpu in millicores); `pressures` are conditions like DiskPressure."""
+    """A node's capacity and allocatable, by resource name, with cpu in millicores.
+
+    `pressures` are node conditions such as DiskPressure.
+    """
 
     capacity: Mapping[str, int]
     allocatable: Mapping[str, int]
@@ -39,7 +42,10 @@ class Offer:
 
 
 def machine_offer(info: MachineInfo, withheld: Mapping[str, int]) -> Offer:
-    """Return a machine's capacity, and as allocatable that minus `withheld` and huge pages."""
+    """Return a machine's capacity and allocatable.
+
+    Allocatable is the capacity minus `withheld`; allocatable memory also excludes huge pages.
+    """
     pages = {f"{HUGEPAGES}{format_bytes(size)}": size * count for size, count in info.hugepages}
     capacity = {
         "cpu": info.cpu_millicores,
@@ -57,7 +63,7 @@ def is_extended(name: str) -> bool:
 
 
 def quantities(amounts: Mapping[str, int]) -> dict[str, str]:
-    """Write amounts as a Node's status has them."""
+    """Format integer `amounts` as the quantity strings of a Node's capacity and allocatable."""
     return {name: _quantity(name, value) for name, value in amounts.items()}
 
 
@@ -76,14 +82,20 @@ def advertised(node: Node) -> dict[str, str | None]:
 
 
 class Fit(PodPlugin):
-    """Rejects a pod that does not fit: it bypassed the scheduler, or two schedulers raced."""
+    """Rejects a pod whose requests exceed the node's free allocatable resources.
+
+    That happens if the pod bypassed the scheduler, or two schedulers raced.
+    """
 
     def __init__(self, offer: Callable[[], Offer], node: Callable[[], Node | None]) -> None:
         self._offer = offer
         self._node = node
 
     def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:
-        """Compare requests with allocatable; extended resources that the node lacks are ignored."""
+        """Return an OutOf<resource> rejection if the pod does not fit beside `others`, else None.
+
+        Extended resources that the node lacks are ignored.
+        """
         asked = {name: value for name, value in pod_requests(pod).items() if value}
         if not asked or pod.critical:
             return None

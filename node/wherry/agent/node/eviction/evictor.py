@@ -53,7 +53,10 @@ must end in `_total`."""
 
 @dataclass(frozen=True, slots=True)
 class EvictionPolicy:
-    """Eviction settings; `most_grace_s`, unless negative, caps grace periods at soft thresholds."""
+    """The settings of node-pressure eviction.
+
+    `most_grace_s`, unless negative, caps the grace period of pods evicted at a soft threshold.
+    """
 
     thresholds: tuple[Threshold, ...] = tuple(Threshold(*pair) for pair in DEFAULTS.items())
     transition_s: float = 300.0
@@ -61,12 +64,12 @@ class EvictionPolicy:
     period_s: float = 10.0
 
     def hard(self, signal: str, capacity: int) -> int:
-        """Return the hard threshold of a signal, 0 if it has none."""
+        """Return the hard eviction threshold of `signal` at this `capacity`; 0 if it has none."""
         hard = (t for t in self.thresholds if t.signal == signal and t.grace_s is None)
         return sum(t.least.of(capacity) for t in hard)
 
     def spare_bytes(self, disk: Filesystem) -> int:
-        """Return the bytes that may be used until a disk is within 1 % of a threshold.
+        """Return how many more bytes fit on `disk` until it is within 1 % of an eviction threshold.
 
         The number is negative beyond that, and also if inodes are that short. The thresholds for
         images count too, since images mostly share the node's disk.
@@ -110,11 +113,11 @@ class Evictor(PodPlugin):
         self.pressure = Pressure()
 
     def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:  # noqa: ARG002
-        """Refuse pods under pressure."""
+        """Return a rejection if the node's pressure conditions bar the new pod; otherwise None."""
         return victims.refusal(pod, self.pressure.conditions)
 
     async def run(self) -> None:
-        """Watch until cancelled."""
+        """Check eviction thresholds and storage limits periodically, until cancelled."""
         trouble = Trouble(log, "eviction works again")
         while True:
             try:

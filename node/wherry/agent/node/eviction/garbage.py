@@ -32,7 +32,11 @@ PERIOD_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class ImagePolicy:
-    """Percentages as `df` shows them; ages count from the last use, and `most_age_s` 0 is never."""
+    """The settings of image garbage collection.
+
+    Percentages are disk usage as `df` shows it. Ages count from an image's last use, and
+    `most_age_s` 0 means no maximum age.
+    """
 
     high_percent: int = 85
     low_percent: int = 80
@@ -89,7 +93,7 @@ class GarbageCollector:
         self._used_at: dict[str, float] = {}
 
     async def run(self) -> None:
-        """Collect until cancelled."""
+        """Remove evicted pods' containers and unused images every minute, until cancelled."""
         trouble = Trouble(log, "garbage collection works again")
         while True:
             await asyncio.sleep(PERIOD_S)

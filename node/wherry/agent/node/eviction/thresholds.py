@@ -19,7 +19,7 @@ from wherry.agent.spec.resources import STORAGE
 
 
 class Signal(NamedTuple):
-    """The resource that a signal measures, and the node condition that it sets."""
+    """The resource that an eviction signal measures, and the node condition that it sets."""
 
     resource: str
     condition: str
@@ -40,20 +40,23 @@ SIGNALS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Amount:
-    """A quantity, a percentage of the capacity, or the smaller of both."""
+    """An eviction threshold's value: a quantity, a percentage, or the smaller of both."""
 
     quantity: int | None = None
     percent: float | None = None
 
     def of(self, capacity: int) -> int:
-        """Return the amount for that capacity."""
+        """Return the absolute amount, taking the percentage of `capacity`."""
         share = None if self.percent is None else int(capacity * self.percent / 100)
         return min((n for n in (self.quantity, share) if n is not None), default=0)
 
 
 @dataclass(frozen=True, slots=True)
 class Threshold:
-    """Met when less than `least` is available; `grace_s` is None for a hard threshold."""
+    """An eviction threshold, met when less than `least` is available.
+
+    `grace_s` is None for a hard threshold. `reclaim` is the minimum reclaim beyond `least`.
+    """
 
     signal: str
     least: Amount
@@ -92,7 +95,7 @@ class Pressure:
         now: float,
         transition_s: float,
     ) -> "Pressure":
-        """Return the state after a measurement; `supplies` are by signal."""
+        """Return the next pressure state, given the measured `supplies` by eviction signal."""
         met = {t: self.met_since.get(t, now) for t in thresholds if self._met(t, supplies)}
         due = [t for t, since in met.items() if now - since >= (t.grace_s or 0)]
         due.sort(key=lambda t: (SIGNALS[t.signal].resource != "memory", t.grace_s is not None))

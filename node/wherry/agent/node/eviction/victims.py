@@ -1,4 +1,4 @@
-"""Which pod is evicted or refused, with the kubelet's messages. Pure."""
+"""Ranks pods for eviction and rejects pods under pressure, with the kubelet's messages. Pure."""
 
 from collections.abc import Collection, Iterable
 from typing import Final
@@ -25,7 +25,11 @@ _MEMORY_TAINT: Final = Taint(key="node.kubernetes.io/memory-pressure", effect="N
 
 
 def refusal(pod: Pod, conditions: Collection[str]) -> Rejection | None:
-    """Return why a node under pressure refuses a new pod; for memory, only a BestEffort one."""
+    """Return the rejection of a new pod on a node with pressure `conditions`; None to admit.
+
+    Critical pods are always admitted. MemoryPressure alone rejects only BestEffort pods that do not
+    tolerate its taint.
+    """
     if not conditions or pod.critical:
         return None
     if set(conditions) == {"MemoryPressure"}:
@@ -61,7 +65,7 @@ def rank(pods: Iterable[PodStats], signal: str, *, one_disk: bool = True) -> lis
 
 
 def shortage(stats: PodStats, threshold: Threshold, supply: Supply) -> str:
-    """Return the message of a pod that is evicted for a threshold."""
+    """Return the status message for a pod that is evicted because `threshold` is met."""
     resource = SIGNALS[threshold.signal].resource
     in_bytes = resource in ("memory", STORAGE)
     amounts = (threshold.least.of(supply.capacity), supply.available)
@@ -82,12 +86,15 @@ def shortage(stats: PodStats, threshold: Threshold, supply: Supply) -> str:
 
 
 def has_storage_limit(pod: Pod) -> bool:
-    """Tell whether the pod's files must be measured without any pressure."""
+    """Tell whether a non-critical pod has an ephemeral-storage limit or emptyDir `sizeLimit`.
+
+    The disk usage of such a pod is measured even without node pressure.
+    """
     return not pod.critical and bool(_size_limits(pod) or pod_limits(pod).get(STORAGE))
 
 
 def over_limit(stats: PodStats) -> str:
-    """Return which limit on local storage the pod exceeds, "" if none."""
+    """Return the eviction message if the pod exceeds a local storage limit; otherwise ""."""
     limits = _size_limits(stats.pod)
     for volume in stats.files.volumes:
         if 0 < amount(STORAGE, limit := limits.get(volume.name, "0")) < volume.used_bytes:
@@ -106,7 +113,10 @@ def over_limit(stats: PodStats) -> str:
 
 
 def _size_limits(pod: Pod) -> dict[str, str]:
-    """Return the limits of emptyDirs on disk; the kernel enforces those of the other media."""
+    """Return the `sizeLimit` of each disk-backed emptyDir, by volume name.
+
+    The kernel enforces the limits of the other media.
+    """
     return {
         v.name: str(v.empty_dir.size_limit)
         for v in pod.spec.volumes

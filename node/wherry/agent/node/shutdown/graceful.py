@@ -78,7 +78,7 @@ class GracefulShutdown(PodPlugin):
         return None
 
     async def run(self) -> None:
-        """Wait for shutdowns until cancelled, if there is a grace period."""
+        """Stop the pods at each shutdown of the machine; do nothing without a grace period."""
         while self._total_s:
             try:
                 if not self._agent.shutting_down:

@@ -1,4 +1,4 @@
-"""systemd-logind's delay locks and its announcement of a shutdown, by systemd's own programs."""
+"""Holds systemd-logind inhibitor locks and detects a shutdown, using systemd's own tools."""
 
 import asyncio
 import contextlib
@@ -29,7 +29,7 @@ class Logind:
     """A client of systemd-logind; each method raises `UnavailableError` if logind does not answer."""
 
     async def raise_delay(self, wanted_s: float) -> float:
-        """Raise InhibitDelayMaxSec if it is lower, as the kubelet does; return its value then.
+        """Raise logind's InhibitDelayMaxSec to `wanted_s` if lower; return the resulting seconds.
 
         After that time logind goes on with a shutdown in spite of a lock.
         """
@@ -48,7 +48,10 @@ class Logind:
 
     @contextlib.asynccontextmanager
     async def delaying(self) -> AsyncIterator[None]:
-        """Hold a delay lock; `cat` ends with its input, so the lock also ends if the agent dies."""
+        """Hold a logind lock that delays a shutdown, for the duration of the context.
+
+        `systemd-inhibit` runs `cat`, which ends with its input, so the lock ends if the agent dies.
+        """
         lock = ("--what=shutdown", "--mode=delay", "--who=wherry", "--why=Pods need time to stop")
         async with running("systemd-inhibit", *lock, "cat") as program:
             await program.feed(b"\n")
@@ -56,9 +59,9 @@ class Logind:
             yield
 
     async def wait_until(self, *, shutting_down: bool) -> None:
-        """Wait until a shutdown has begun, or was cancelled.
+        """Wait until logind's PreparingForShutdown property equals `shutting_down`.
 
-        The signal is only a reason to ask logind, because any user can send one.
+        The D-Bus signal only triggers a read of the property, because any user can send one.
         """
         monitor = ("busctl", "--system", "--json=short", f"--match={_SIGNAL}", "monitor")
         async with running("setpriv", "--pdeathsig", "KILL", *monitor) as program:

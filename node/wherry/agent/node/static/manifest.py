@@ -31,7 +31,9 @@ _REFERENCES: Final = {
 def static_pod(
     data: bytes, node: str, annotations: dict[str, str], warn: Warn | None = None
 ) -> Pod:
-    """Return the pod `NAME-NODE`. Its uid is a hash of the manifest, so a change makes another pod.
+    """Return the static pod of a manifest, named `NAME-NODE`.
+
+    Its uid is a hash of the manifest, so a changed manifest makes another pod.
 
     `warn` is called for each repeated key.
 

@@ -40,14 +40,14 @@ def mirror_of(pod: Pod, node_uid: str) -> dict[str, Any]:
 
 
 class WithoutMirrors:
-    """The `PodSource` of a real node."""
+    """The `PodSource` of a real node: the informer's pods, without mirror pods."""
 
     def __init__(self, pods: Informer[Pod]) -> None:
         self._pods = pods
         self.synced = pods.synced
 
     def values(self) -> list[Pod]:
-        """Return the pods of the API that are to run."""
+        """Return the node's pods from the API, except mirror pods."""
         return [pod for pod in self._pods.values() if not _is_mirror(pod)]
 
 
@@ -62,7 +62,7 @@ class MirrorPods:
         self._wake = asyncio.Event()
 
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
-        """Listen to the informer, and pass all but mirror pods on to the agent."""
+        """Handle a pod informer event: pass it to the agent, unless it is about a mirror pod."""
         if _is_mirror(old) or _is_mirror(new):
             self.wake()
         self._agent.pod_changed(None if _is_mirror(old) else old, None if _is_mirror(new) else new)

@@ -44,7 +44,7 @@ class StaticPods:
         self._told: set[str] = set()
 
     async def run(self) -> None:
-        """Follow the directory until cancelled."""
+        """Start and stop static pods as the manifest directory changes, until cancelled."""
         await self._agent.started.wait()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._mirrors.run())

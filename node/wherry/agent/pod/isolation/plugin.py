@@ -36,7 +36,10 @@ def has_apparmor() -> bool:
 
 
 def isolated(config: SandboxConfig, handler: str, root_id: int) -> SandboxConfig:
-    """Return `config` with a runtime handler and a user namespace."""
+    """Return `config` with a runtime handler, and a user namespace unless `root_id` is 0.
+
+    `root_id` is the host id to which the pod's root user is mapped.
+    """
     namespaces = replace(config.namespaces, root_id=root_id)
     return replace(config, runtime_handler=handler, namespaces=namespaces)
 
@@ -52,7 +55,7 @@ class Isolation(PodPlugin):
         self.features = RuntimeFeatures()
 
     async def refresh(self) -> None:
-        """Read the runtime's features."""
+        """Read the container runtime's supported features into `features`."""
         self.features = await self._runtime.features()
 
     def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:  # noqa: ARG002
@@ -71,7 +74,10 @@ class Isolation(PodPlugin):
         return None
 
     def ignores_selinux(self, pod: Pod) -> bool:
-        """Tell whether the pod's SELinux label has no effect here; Kubernetes runs such pods."""
+        """Tell whether the pod sets `seLinuxOptions` although the runtime has SELinux off.
+
+        Kubernetes runs such pods.
+        """
         spec = pod.spec
         options = [
             c.security_context.se_linux_options for c in (*spec.init_containers, *spec.containers)
@@ -80,7 +86,9 @@ class Isolation(PodPlugin):
         return not self.features.selinux and any(map(selinux_label, options))
 
     async def apply(self, pod: Pod, config: SandboxConfig, before: Sandbox | None) -> SandboxConfig:
-        """Return the configuration of a new sandbox, which replaces `before`.
+        """Return `config` with the pod's runtime handler and user namespace added.
+
+        If the new sandbox replaces `before`, it inherits both from `before`.
 
         Raises:
             SandboxError: the RuntimeClass is missing, or its handler has no user namespaces.
@@ -118,5 +126,5 @@ class Isolation(PodPlugin):
         return self._root_ids.setdefault(uid, free)
 
     async def release(self, pod: PodRef) -> None:
-        """Forget the pod's ids."""
+        """Free the host id range of the pod's user namespace."""
         self._root_ids.pop(pod.uid, None)

@@ -17,7 +17,7 @@ T = TypeVar("T")
 def security(
     pod: Pod, container: Container, image: Image, seccomp_default: str, seccomp_root: str = ""
 ) -> Security:
-    """Return the container's privileges; its own settings go before the pod's.
+    """Merge the pod's and the container's `securityContext`; the container's fields win.
 
     Raises:
         ContainerConfigError: runAsNonRoot is set, and the user is root or a name.
@@ -51,7 +51,10 @@ def security(
 
 
 def apparmor_profile(pod: Pod, container: Container) -> str:
-    """Return the profile of the container's field, else of its annotation, else of the pod."""
+    """Return the container's AppArmor profile; "" if none is set.
+
+    The container's `securityContext` wins over its annotation, and that over the pod's setting.
+    """
     annotated = pod.metadata.annotations.get(_APPARMOR_ANNOTATION + container.name, "")
     return (
         _named(container.security_context.app_armor_profile, "localhost")
@@ -61,7 +64,7 @@ def apparmor_profile(pod: Pod, container: Container) -> str:
 
 
 def selinux_label(options: SeLinuxOptions | None) -> SeLinuxLabel | None:
-    """Return the label, None if no part of it is given."""
+    """Convert `seLinuxOptions` to a label for the runtime; return None if no field is set."""
     if options is None or options == SeLinuxOptions():
         return None
     return SeLinuxLabel(options.user, options.role, options.type, options.level)

@@ -31,12 +31,15 @@ _NET: Final = "net."
 
 
 def dotted(name: str) -> str:
-    """Return a name with dots: `net/ipv4/conf/eth0.1/x` is `net.ipv4.conf.eth0/1.x`."""
+    """Convert a sysctl name from slash notation to dot notation.
+
+    For example, `net/ipv4/conf/eth0.1/x` becomes `net.ipv4.conf.eth0/1.x`.
+    """
     return name.translate(str.maketrans("./", "/.")) if re.match(r"[^./]*/", name) else name
 
 
 def parse_allowed(texts: Iterable[str]) -> tuple[str, ...]:
-    """Read comma-separated names, which may end in `*`.
+    """Parse `--allowed-unsafe-sysctls`: comma-separated names, which may end in `*`.
 
     Raises:
         ConfigError: a sysctl is not namespaced, and would change the whole node.

@@ -17,7 +17,7 @@ Applied = Mapping[str, ResourceRequirements]
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A container that could not be started and left none behind; retried at `retry_at`."""
+    """A failed action, such as creating a container, with its reason and the time of retry."""
 
     reason: str
     message: str
@@ -26,7 +26,7 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The input of one decision.
+    """The input of `sync_pod`: a pod, its state in the runtime, and the worker's own state.
 
     `unhealthy` maps the ids of containers whose liveness probe failed to its message;
     `started` are the ids of running containers whose startup probe has passed, or that have none.
@@ -55,28 +55,31 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True)
 class RunSandbox:
-    """Make the pod's sandbox."""
+    """Action: create and start the pod's sandbox."""
 
     attempt: int
 
 
 @dataclass(frozen=True, slots=True)
 class StopSandbox:
-    """Kill the sandbox's containers and free its address."""
+    """Action: kill a sandbox's containers and free its IP address."""
 
     id: str
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveSandbox:
-    """Remove the sandbox."""
+    """Action: remove a stopped sandbox from the runtime."""
 
     id: str
 
 
 @dataclass(frozen=True, slots=True)
 class StartContainer:
-    """Pull if needed, create and start; `backoff_s` is the delay before the next attempt."""
+    """Action: pull the image if needed, then create and start a container.
+
+    `backoff_s` is the delay before the next attempt, should this one crash.
+    """
 
     name: str
     attempt: int
@@ -88,7 +91,10 @@ class StartContainer:
 
 @dataclass(frozen=True, slots=True)
 class KillContainer:
-    """preStop hook, signal, and after the grace period kill; `message` is for the event."""
+    """Action: run the preStop hook, signal the container, and kill it after `grace_s`.
+
+    `message` goes into the Killing Event.
+    """
 
     id: str
     name: str
@@ -98,7 +104,7 @@ class KillContainer:
 
 @dataclass(frozen=True, slots=True)
 class RemoveContainer:
-    """Remove a dead container and its log."""
+    """Action: remove a dead container and its log."""
 
     id: str
     name: str
@@ -107,7 +113,7 @@ class RemoveContainer:
 
 @dataclass(frozen=True, slots=True)
 class ResizeContainer:
-    """Tell the runtime the container's new resources, which are those of the spec."""
+    """Action: update a running container's resources in the runtime to those of the spec."""
 
     id: str
     name: str

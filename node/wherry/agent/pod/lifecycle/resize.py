@@ -60,14 +60,15 @@ class Wanted:
 
 
 def written(container: Container) -> str:
-    """Return the annotation of a container that is created now."""
+    """Return the container's cpu and memory resources as JSON, for `wherry.io/resources`."""
     return msgspec.json.encode(_compute(container.resources)).decode()
 
 
 def actual(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequirements | None:
-    """Return a container's resources; None if they are unknown (an older agent created it).
+    """Return the requests and limits that a container currently runs with.
 
-    An init container that has succeeded holds none, so that the pod counts with those of the spec.
+    Return None if they are unknown, because an older agent created the container. An init container
+    that has succeeded also gives None, so that the pod counts with those of the spec.
     """
     if _succeeded_init(pod, record):
         return None
@@ -92,7 +93,7 @@ def pod_level_key(container_id: str) -> str:
 
 
 def _outdated(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequirements | None:
-    """Return the pod-level resources of a container, if they are not those of the spec."""
+    """Return the pod-level resources a container runs with if the spec differs; else None."""
     if (asked := pod.spec.resources) is None:
         return None
     had = applied.get(pod_level_key(record.id), pod.status.resources)
@@ -100,7 +101,7 @@ def _outdated(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRe
 
 
 def _pod_level(pod: Pod, runtime: RuntimePod, applied: Applied) -> ResourceRequirements | None:
-    """Return the pod's own resources, if a resize of them is not complete."""
+    """Return the old pod-level resources while their resize is incomplete; otherwise None."""
     if pod.spec.resources is None:
         return None
     names = (c.name for c in (*pod.spec.containers, *pod.spec.init_containers))
@@ -129,7 +130,7 @@ def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
 
 
 def pod_level_granted(snapshot: Snapshot, pod: Pod, record: ContainerRecord) -> bool:
-    """Tell whether the next attempt of a container gets other pod-level resources."""
+    """Tell whether a granted resize gives the container's next run new pod-level resources."""
     return (
         _outdated(pod, record, snapshot.applied) is not None
         and not resize_pending(snapshot, pod)[0]
@@ -142,13 +143,16 @@ def resize_key(container_id: str) -> str:
 
 
 def as_running(pod: Pod, runtime: RuntimePod, applied: Applied) -> Pod:
-    """Return the pod with the resources that its newest containers have."""
+    """Return a copy of `pod` with the resources it actually runs with in place of the spec's."""
     by_name = {r.name: actual(pod, r, applied) for r in reversed(runtime.containers)}
     return with_pod_level(with_resources(pod, by_name), _pod_level(pod, runtime, applied))
 
 
 def promised(pod: Pod, runtime: RuntimePod, applied: Applied) -> NodeSize:
-    """Return the pod's reserved resources: those of its containers, or its requests before that."""
+    """Return the cpu and memory that a pod reserves on the node.
+
+    Existing containers count with their actual requests, the others with those of the spec.
+    """
     return size_of(as_running(pod, runtime, applied))
 
 
@@ -178,7 +182,7 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
 
 
 def resize_pending(snapshot: Snapshot, pod: Pod) -> tuple[str, str]:
-    """Return reason and message of a resize that has to wait; ("", "") if there is none."""
+    """Return reason and message for PodResizePending; ("", "") if the node grants the resize."""
     has = promised(pod, snapshot.runtime, snapshot.applied)
     return pending(pod, has, snapshot.size, snapshot.others)
 
@@ -191,7 +195,10 @@ def _inheriting(
 
 
 def _restarts(container: Container, now: ResourceRequirements, then: ResourceRequirements) -> bool:
-    """Tell whether a resource changed whose resizePolicy is RestartContainer."""
+    """Tell whether going from `now` to `then` changes a resource that needs a restart.
+
+    That is a resource whose `resizePolicy` is RestartContainer.
+    """
     before, after = compute_amounts(now), compute_amounts(then)
     changed = {"cpu": before[::2] != after[::2], "memory": before[1::2] != after[1::2]}
     return any(
@@ -208,7 +215,7 @@ def _compute(resources: ResourceRequirements) -> ResourceRequirements:
 
 
 def resize_step(snapshot: Snapshot, pod: Pod) -> Plan:
-    """Resize or restart the containers whose resources are not those of the spec."""
+    """Plan the resize or restart of containers whose resources differ from the spec."""
     changes = wanted(pod, snapshot.runtime, snapshot.applied)
     reason, _ = resize_pending(snapshot, pod) if changes else ("", "")
     if reason:
@@ -232,7 +239,7 @@ def resize_step(snapshot: Snapshot, pod: Pod) -> Plan:
 
 
 def resource_fields(pod: Pod, container: Container, snapshot: Snapshot) -> dict[str, Any]:
-    """Return a container's `resources` (actual) and `allocatedResources` (reserved)."""
+    """Return `resources` (actual) and `allocatedResources` (reserved) of a container status."""
     record, asked = newest(snapshot.runtime, container.name), container.resources
     if record is None:
         return {}
@@ -240,7 +247,10 @@ def resource_fields(pod: Pod, container: Container, snapshot: Snapshot) -> dict[
 
 
 def pod_level_fields(pod: Pod, snapshot: Snapshot) -> dict[str, Any]:
-    """Return the same two fields for a pod that has pod-level resources."""
+    """Return the pod status fields `resources` and `allocatedResources`.
+
+    The dict is empty if the pod has no pod-level resources.
+    """
     if (asked := pod.spec.resources) is None:
         return {}
     return _fields(asked, _pod_level(pod, snapshot.runtime, snapshot.applied), pod, snapshot)
@@ -257,7 +267,10 @@ def _fields(
 
 
 def resize_conditions(pod: Pod, snapshot: Snapshot) -> list[tuple[str, bool, str, str]]:
-    """Return the condition of a resize that is pending or in progress, if there is one."""
+    """Return PodResizePending or PodResizeInProgress as (type, status, reason, message).
+
+    The list is empty if no resize is under way.
+    """
     changing = wanted(pod, snapshot.runtime, snapshot.applied)
     if not changing or ending(snapshot) is not None:
         return []

@@ -33,7 +33,7 @@ LOST_REASON: Final = "Unknown"
 
 
 def rule_action(container: Container, record: ContainerRecord) -> str:
-    """Return the action of the first rule that matches the container's end, "" if none does."""
+    """Return the action of the first `restartPolicyRules` entry matching the exit code, or ""."""
     for rule in container.restart_policy_rules if record.state is ContainerState.EXITED else ():
         if (record.exit_code in rule.exit_codes.values) == (rule.exit_codes.operator == "In"):
             return rule.action
@@ -41,7 +41,10 @@ def rule_action(container: Container, record: ContainerRecord) -> str:
 
 
 def will_restart(pod: Pod, record: ContainerRecord) -> bool:
-    """Tell whether its rules, else its policy, else the pod's policy restart an ended container."""
+    """Tell whether an exited container is to be restarted.
+
+    Its `restartPolicyRules` decide first, then its own `restartPolicy`, then the pod's.
+    """
     container = pod.container(record.name)
     if container is None or container in pod.spec.ephemeral_containers:
         return False
@@ -59,7 +62,7 @@ def can_restart_all(pod: Pod) -> bool:
 
 
 def current_round(pod: Pod, runtime: RuntimePod) -> int:
-    """Return how often all containers of the pod have been restarted, or are to be."""
+    """Return how often RestartAllContainers has been triggered, a pending restart included."""
     found = 0
     for record in runtime.containers:
         container = pod.container(record.name)
@@ -69,7 +72,7 @@ def current_round(pod: Pod, runtime: RuntimePod) -> int:
 
 
 def superseded(pod: Pod, runtime: RuntimePod, record: ContainerRecord) -> bool:
-    """Tell whether an init or app container is of an earlier round."""
+    """Tell whether an init or app container predates the pod's last RestartAllContainers."""
     if not can_restart_all(pod) or pod.container(record.name) in pod.spec.ephemeral_containers:
         return False
     return record.round < current_round(pod, runtime)
@@ -93,7 +96,10 @@ def restart_at(record: ContainerRecord, snapshot: Snapshot) -> float:
 
 
 def next_backoff_s(record: ContainerRecord | None) -> float:
-    """Return the annotation of the next attempt: how long the attempt after it will wait."""
+    """Return the CrashLoopBackOff delay to store on the container that succeeds `record`.
+
+    The delay applies if that successor crashes too. It is 0 if `record` is None.
+    """
     if record is None:
         return 0.0
     if _reset(record) or not record.backoff_s:

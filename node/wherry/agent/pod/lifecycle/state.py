@@ -24,7 +24,7 @@ DEADLINE_MESSAGE: Final = "Pod was active on the node longer than the specified 
 
 
 def deadline(pod: Pod) -> float | None:
-    """Return when activeDeadlineSeconds runs out, None where there is none."""
+    """Return the Unix time at which `activeDeadlineSeconds` runs out; None without a deadline."""
     if pod.spec.active_deadline_seconds is None or pod.status.start_time is None:
         return None
     return parse_time(pod.status.start_time) + pod.spec.active_deadline_seconds
@@ -58,7 +58,7 @@ def usable_sandbox(pod: Pod, runtime: RuntimePod) -> Sandbox | None:
 
 
 def changed(container: Container, record: ContainerRecord) -> bool:
-    """Tell whether another image or a resize replaces the container, whatever the policy."""
+    """Tell whether a new image or a resize replaces the container, whatever `restartPolicy`."""
     made_from = record.annotations.get(IMAGE_ANNOTATION)
     return record.replaced or made_from not in (None, container.image)
 
@@ -79,7 +79,10 @@ def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
 
 
 def _reported_ended(pod: Pod, record: ContainerRecord) -> bool:
-    """Tell whether the container ended before its image changed; one stopped for that is waiting."""
+    """Tell whether the pod's status already shows this run of the container as terminated.
+
+    If so, it ended before its image changed; one stopped for the new image is shown as waiting.
+    """
     said = pod.container_status(record.name)
     return said is not None and "terminated" in said.state and said.container_id.endswith(record.id)
 
@@ -97,10 +100,10 @@ def finished(pod: Pod, snapshot: Snapshot) -> bool:
 
 
 def _lost_only_sandbox(pod: Pod, runtime: RuntimePod) -> bool:
-    """Tell whether a pod with the policy Never has run in a sandbox that is dead.
+    """Tell whether a `restartPolicy: Never` pod lost the sandbox it ran in, and gets no other.
 
-    A second one would run the init containers again. Only a pod whose containers ask for restarts
-    themselves gets one; sidecars do not count.
+    A second sandbox would run the init containers again. Only a pod whose containers ask for
+    restarts themselves gets one; sidecars do not count.
     """
     if usable_sandbox(pod, runtime) is not None or not any(map(ended, runtime.containers)):
         return False
@@ -112,7 +115,7 @@ def _lost_only_sandbox(pod: Pod, runtime: RuntimePod) -> bool:
 
 
 def initialized(pod: Pod, runtime: RuntimePod, started: frozenset[str]) -> bool:
-    """Tell whether app containers may start: every init container is through, sidecars are up."""
+    """Tell whether app containers may start: init containers succeeded, sidecars started."""
     sandbox = runtime.sandbox
     if sandbox is None:
         return not pod.spec.init_containers
@@ -139,7 +142,10 @@ def init_done(
 
 
 def ends_sooner(old: Pod, new: Pod | None) -> bool:
-    """Tell whether the pod was deleted or its grace period shortened, which interrupts an action."""
+    """Tell whether a pod update deletes the pod or shortens its deletion grace period.
+
+    Either interrupts the worker's current action.
+    """
     if new is None:
         return True
     if new.metadata.deleting and not old.metadata.deleting:
@@ -149,7 +155,10 @@ def ends_sooner(old: Pod, new: Pod | None) -> bool:
 
 
 def only_status(old: Pod | None, new: Pod | None) -> bool:
-    """Tell whether an update leaves spec and deletion alone, as the echo of a status write does."""
+    """Tell whether a pod update keeps the spec and the pod is not being deleted.
+
+    The watch event for the agent's own status write is such an update.
+    """
     return (
         old is not None and new is not None and old.spec == new.spec and not new.metadata.deleting
     )

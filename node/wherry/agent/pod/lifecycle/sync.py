@@ -124,7 +124,10 @@ def _replace_sandbox(snapshot: Snapshot, pod: Pod) -> Plan:
 def _kill(
     pod: Pod, record: ContainerRecord, message: str, probe: Probe | None = None
 ) -> KillContainer:
-    """Stop one container of a pod that goes on; a probe that failed may set the grace period."""
+    """Return the action that kills one container while its pod keeps running.
+
+    A failed `probe` may override the pod's `terminationGracePeriodSeconds`.
+    """
     grace_s = probe.termination_grace_period_seconds if probe is not None else None
     return KillContainer(
         record.id, record.name, grace_s or pod.spec.termination_grace_period_seconds, message
@@ -145,7 +148,7 @@ def _run(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
 
 
 def _init_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
-    """Restart sidecars that have ended, and start the next init container."""
+    """Plan the restart of sidecars that have ended, and the start of the next init container."""
     steps: list[Plan] = []
     past = initialized(pod, snapshot.runtime, snapshot.started)
     for container in pod.spec.init_containers:
@@ -159,7 +162,7 @@ def _init_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
 
 
 def _ephemeral_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container) -> Plan:
-    """Start a container for debugging, once; it is never restarted, and is not waited for."""
+    """Plan the start of an ephemeral container, which is never restarted or waited for."""
     record = newest(snapshot.runtime, container.name)
     if record is not None and record.state is not ContainerState.CREATED:
         return Plan()
@@ -183,7 +186,7 @@ def _runs(record: ContainerRecord | None) -> bool:
 def _container_step(
     snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container, *, init: bool
 ) -> Plan:
-    """Take the next step to start or restart one container."""
+    """Plan the next step for one container: start it, kill it, or wait for its back-off."""
     name, round_ = container.name, current_round(pod, snapshot.runtime)
     record = newest(snapshot.runtime, name)
     if record is not None and record.sandbox_id == sandbox.id:
@@ -214,7 +217,7 @@ def _container_step(
 
 
 def _resized(snapshot: Snapshot, pod: Pod, container: Container, record: ContainerRecord) -> bool:
-    """Tell whether the next attempt gets other resources, such as more memory after an OOM kill."""
+    """Tell whether the container's next run gets new resources, as after an OOM kill."""
     if pod_level_granted(snapshot, pod, record):
         return True
     had = actual(pod, record, snapshot.applied)
@@ -244,16 +247,19 @@ def _failed_probe(
 
 
 def _first_attempt(pod: Pod, name: str) -> int:
-    """Return the attempt of a container that the runtime knows nothing of.
+    """Return the restart count for a container of which the runtime has no record.
 
-    If the pod's status says that it ran before, the runtime has lost it, and its count continues.
+    It is 0, unless the pod's status shows an earlier run that the runtime has lost.
     """
     ran = pod.container_status(name)
     return 0 if ran is None or not ran.container_id else ran.restart_count + 1
 
 
 def _garbage(runtime: RuntimePod) -> Iterator[Action]:
-    """Keep of each name the newest container and the one before it (`logs --previous`)."""
+    """Yield the actions that remove old dead containers and unused old sandboxes.
+
+    The last two runs of each container are kept, for `kubectl logs --previous`.
+    """
     kept: dict[str, int] = {}
     homes: set[str] = set()
     for record in runtime.containers:

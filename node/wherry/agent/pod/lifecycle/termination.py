@@ -1,4 +1,4 @@
-"""When a terminating pod's time is up, and which of its containers stop next. Pure.
+"""Computes a terminating pod's deadline, and the order in which its containers stop. Pure.
 
 A pod has one end time, which preStop hooks, app containers and sidecars share. With sidecars s1 and
 s2, and a deletion at 0 s with a grace period of 30 s:
@@ -23,13 +23,13 @@ LEAST_GRACE_S: Final = 2.0
 
 
 def alive(runtime: RuntimePod) -> list[ContainerRecord]:
-    """Return the containers that may have processes."""
+    """Return the pod's containers that are running or in an unknown state."""
     states = (ContainerState.RUNNING, ContainerState.UNKNOWN)
     return [c for c in runtime.containers if c.state in states]
 
 
 def next_kills(snapshot: Snapshot) -> tuple[KillContainer, ...]:
-    """Return the containers of a terminating pod to stop now, together."""
+    """Return the kill actions that are due now for a terminating pod, to run in parallel."""
     records = alive(snapshot.runtime)
     if not records:
         return ()

@@ -32,7 +32,10 @@ OURS: Final = (
 def render_conditions(
     pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json], apps: list[Json]
 ) -> list[Json]:
-    """Return the agent's conditions, then those of others; `inits` and `apps` are statuses."""
+    """Return the pod conditions that the agent owns, followed by those of other writers.
+
+    `inits` and `apps` are the rendered statuses of the init and app containers.
+    """
     sandboxed = usable_sandbox(pod, snapshot.runtime) is not None
     serving = [s for s, c in zip(inits, pod.spec.init_containers, strict=True) if c.sidecar] + apps
     wanted = [

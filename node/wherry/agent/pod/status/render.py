@@ -34,7 +34,7 @@ LOST_EXIT_CODE: Final = 137
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """The input of a status besides the snapshot.
+    """The inputs to a pod's status that the `Snapshot` lacks, such as probe results.
 
     `ready`: ids of running containers whose readiness probe passes, or that have none.
     `messages`: termination messages by container id. `runtime_name`: prefix of container ids.
@@ -100,7 +100,7 @@ def _pod_ips(pod: Pod, snapshot: Snapshot, observed: Observed) -> tuple[str, ...
 
 @dataclass(frozen=True, slots=True)
 class _Subject:
-    """One container and all that its status is made from."""
+    """A container with all the inputs needed to render its `ContainerStatus`."""
 
     container: Container
     init: bool
@@ -186,7 +186,7 @@ def _state(of: _Subject) -> Json:
 
 
 def _had_its_turn(of: _Subject) -> bool:
-    """Tell whether a container may have run; behind an init container that failed, none has."""
+    """Tell whether a container may have run, which it has not if an earlier init one failed."""
     return (
         of.container in of.pod.spec.init_containers[:1]
         or (of.before is not None and "waiting" not in of.before.state)
@@ -218,7 +218,10 @@ def _waiting(of: _Subject) -> Json:
 
 
 def _completed(before: ContainerStatus | None) -> Json:
-    """Return the state of an init container that was removed after the app containers began."""
+    """Return the Completed state for an init container that the runtime no longer has.
+
+    It was removed after the app containers started. A successful state in `before` is kept.
+    """
     if before is not None and before.state.get("terminated", {}).get("exitCode") == 0:
         return before.state
     return {
@@ -227,7 +230,10 @@ def _completed(before: ContainerStatus | None) -> Json:
 
 
 def _lost(before: ContainerStatus | None) -> Json:
-    """Return the state of a container that was not found after its pod ended: not "waiting"."""
+    """Return the `terminated` state for a missing container of a pod that has ended.
+
+    The one in `before` is kept; otherwise the reason is ContainerStatusUnknown.
+    """
     if before is not None and "terminated" in before.state:
         return before.state
     return {
@@ -249,7 +255,7 @@ def crash_loop_message(name: str, pod: Pod, backoff_s: float) -> str:
 
 
 def terminated(record: ContainerRecord, observed: Observed) -> Json:
-    """Return the state of a container that has ended."""
+    """Return the `state.terminated` JSON of a container that has exited."""
     state: Json = {
         "exitCode": record.exit_code,
         "reason": record.reason or ("Completed" if record.exit_code == 0 else "Error"),

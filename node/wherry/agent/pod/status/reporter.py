@@ -27,7 +27,10 @@ _TERMINATED: Final = Counter(
 
 
 class PodReporter:
-    """Reports one pod's status; `conflicted` is called if a status came from an outdated pod."""
+    """Reports one pod's status.
+
+    `conflicted` is called if a status was computed from an outdated copy of the pod.
+    """
 
     def __init__(
         self, ref: PodRef, node: NodeServices, prober: Prober, conflicted: Callable[[], None]
@@ -79,7 +82,7 @@ class PodReporter:
         )
 
     async def _read_messages(self, pod: Pod, runtime: RuntimePod) -> None:
-        """Read each container's termination message once, and count its end."""
+        """Read each exited container's termination message once, and count the exit in a metric."""
         for record in runtime.containers:
             if record.state is ContainerState.EXITED and record.id not in self._messages:
                 text = await self._node.host.termination_message(pod, record)

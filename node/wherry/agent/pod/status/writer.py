@@ -104,7 +104,7 @@ class StatusWriter:
         self._queue.add_after(pod.uid, 0.0 if remove else wait_s)
 
     def mirror(self, uid: str, mirror_uid: str) -> None:
-        """Write the status of a static pod to this mirror pod from now on."""
+        """Direct the status of static pod `uid` to the mirror pod `mirror_uid` from now on."""
         if self._mirrors.get(uid) != mirror_uid:
             self._mirrors[uid] = mirror_uid
             self._queue.add(uid)
@@ -126,12 +126,12 @@ class StatusWriter:
             entry.conflicted()
 
     def forget(self, uid: str) -> None:
-        """Forget a pod that is gone."""
+        """Drop the queued and remembered status of pod `uid`, which is gone."""
         self._entries.pop(uid, None)
         self._mirrors.pop(uid, None)
 
     async def run(self) -> None:
-        """Write until cancelled."""
+        """Write the queued pod statuses to the API server, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for _ in range(self._writers):
                 tasks.create_task(self._work())

@@ -24,10 +24,10 @@ _V1: Final = ("cpu", "cpuacct", "memory", "pids")
 
 
 class Cgroups(Protocol):
-    """Pod cgroups."""
+    """The interface for creating, listing and removing the cgroups of pods."""
 
     def ensure(self, cgroup: PodCgroup) -> None:
-        """Make the cgroup and set its bounds."""
+        """Create the cgroup if it is missing, and set its limits."""
         ...
 
     def remove(self, path: str) -> None:
@@ -39,7 +39,7 @@ class Cgroups(Protocol):
         ...
 
     def children(self, path: str) -> list[str]:
-        """Return the paths of the cgroups right below this one."""
+        """Return the paths of the direct child cgroups of `path`."""
         ...
 
 
@@ -60,7 +60,7 @@ class LinuxCgroups:
         self._complained: set[str] = set()
 
     def ensure(self, cgroup: PodCgroup) -> None:
-        """Make the cgroup and set its bounds."""
+        """Create the cgroup if it is missing, and set its limits."""
         if cgroup.path.endswith(".slice"):
             self._ensure_slice(cgroup)
         elif self._unified:
@@ -71,7 +71,7 @@ class LinuxCgroups:
             self._limit_hugepages(cgroup)
 
     def _limit_hugepages(self, cgroup: PodCgroup) -> None:
-        """Write the files, also those of a slice: systemd does not know this controller."""
+        """Write the cgroup's hugetlb limits directly, even for a slice: systemd lacks them."""
         if self._unified:
             path, file = self._make_v2(cgroup.path, "+hugetlb"), "max"
         else:
@@ -134,12 +134,15 @@ class LinuxCgroups:
                 self._attempt(Path(directory).rmdir, missing_ok=True)
 
     def children(self, path: str) -> list[str]:
-        """Return the paths of the cgroups right below this one."""
+        """Return the paths of the direct child cgroups of `path`."""
         found = (child for top in self._directories(path) for child in top.iterdir())
         return sorted({f"{path}/{child.name}" for child in found if child.is_dir()})
 
     def kill(self, path: str) -> None:
-        """Kill the processes, for a few seconds at most; one that survives makes `remove` fail."""
+        """Send SIGKILL to the processes in and below the cgroup, for a few seconds at most.
+
+        A process that survives makes `remove` fail.
+        """
         directories = [d for top in self._directories(path) for d, _, _ in os.walk(top)]
         for _ in range(_KILL_ROUNDS):
             listed = {pid for d in directories for pid in read_text(f"{d}/cgroup.procs").split()}
@@ -152,7 +155,7 @@ class LinuxCgroups:
             time.sleep(0.05)
 
     def _directories(self, path: str) -> list[Path]:
-        """Return where the cgroup is: one place on cgroup v2, one a hierarchy on v1."""
+        """Return the cgroup's existing directories: one on cgroup v2, one per hierarchy on v1."""
         return [Path(top + path) for top in self._tops if os.access(top + path, os.F_OK)]
 
     def _mkdir(self, path: Path) -> None:
@@ -162,7 +165,7 @@ class LinuxCgroups:
         self._attempt(lambda: path.write_text(str(value)))
 
     def _attempt(self, act: Callable[[], object], *, missing_ok: bool = False) -> bool:
-        """Return whether a file operation worked; a failure is logged once for each reason."""
+        """Run the cgroup operation `act`; return whether it worked, logging each new error once."""
         try:
             act()
         except SystemdError as error:

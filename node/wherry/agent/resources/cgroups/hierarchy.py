@@ -62,7 +62,10 @@ class NodeCgroups:
         self._lock = asyncio.Lock()
 
     async def ensure(self, pod: Pod, before: Pod) -> None:
-        """Make or update the pod's cgroup and those above; `before` is the pod before a resize."""
+        """Create or update the pod's cgroup and its QoS parents.
+
+        `before` is the pod with its resources before a resize; the larger limits of the two apply.
+        """
         driver = await self._driver()
         inputs = (driver, pod.spec, before.spec)
         if self._made_from.get(pod.metadata.uid) == inputs:
@@ -75,9 +78,9 @@ class NodeCgroups:
         self._made_from[pod.metadata.uid] = inputs
 
     async def remove(self, uid: str) -> None:
-        """Remove the cgroup of a pod that is gone, under either driver's name.
+        """Kill the processes in a deleted pod's cgroup, and remove it under both drivers' paths.
 
-        A containerd that died while it made a container leaves `runc init` in there.
+        A containerd that died while creating a container leaves `runc init` in the cgroup.
         """
         self._made_from.pop(uid, None)
         paths = pod_cgroups(uid, self._root)
@@ -89,7 +92,7 @@ class NodeCgroups:
             self._cgroups.kill(path)
 
     async def sweep(self, alive: Callable[[], Iterable[str]]) -> None:
-        """Remove the cgroups of pods that are not among these uids: an agent may have died meanwhile."""
+        """Remove the cgroups of pods whose uid `alive` does not return, left by a dead agent."""
         parents = class_paths(self._root)
         there = await asyncio.to_thread(
             lambda: [c for p in parents for c in self._cgroups.children(p)]
@@ -100,7 +103,7 @@ class NodeCgroups:
         await self._change(remove=[path for path in of_pods if path not in wanted])
 
     async def _change(self, *, make: Sequence[PodCgroup] = (), remove: Sequence[str] = ()) -> None:
-        """Change cgroups of pods, and bring the shares of their classes up to date."""
+        """Create and remove pod cgroups, and update the cpu shares of the QoS class cgroups."""
         driver = await self._driver()
         async with self._lock:
             classes = class_cgroups(

@@ -31,7 +31,7 @@ class SystemdError(WherryError):
 
 
 class Slices:
-    """The slices of pods.
+    """Creates, updates and stops the transient systemd slices that serve as pod cgroups.
 
     Args:
         unified: Whether the machine has cgroup v2; the names of limits differ.
@@ -43,7 +43,7 @@ class Slices:
         self._call = call or _busctl
 
     def ensure(self, cgroup: PodCgroup) -> None:
-        """Make the slice, or give it other limits.
+        """Create the systemd slice for `cgroup`, or update its limits if it exists.
 
         Raises:
             SystemdError: systemd can neither make nor change the slice.
@@ -99,7 +99,7 @@ def _quota_per_second_us(quota_us: int) -> int:
 
 
 def _counted(properties: Sequence[str]) -> list[str]:
-    """Write an array of properties, each a name, a type and a value, as busctl wants it."""
+    """Prefix flat (name, type, value) triples with their count, as busctl expects an array."""
     return [str(len(properties) // 3), *properties]
 
 

@@ -47,7 +47,7 @@ def cpu_weight(shares: int) -> int:
 
 
 def cpu_quota_us(limit_millicores: int) -> int:
-    """Return the quota per 100 ms of a limit, 0 for none."""
+    """Convert a cpu limit to the CFS quota in microseconds per 100 ms; 0 means no limit."""
     if not limit_millicores:
         return 0
     return max(MIN_QUOTA_US, limit_millicores * PERIOD_US // 1000)
@@ -58,7 +58,8 @@ def container_resources(
 ) -> Resources:
     """Return the cgroup values of one container.
 
-    With `oom_group`, which needs cgroup v2, the kernel kills all of its processes or none.
+    With `oom_group`, which needs cgroup v2, the kernel kills all of the container's processes or
+    none on an OOM.
     """
     limits = container_limits(pod, container)
     return replace(
@@ -69,7 +70,10 @@ def container_resources(
 
 
 def sandbox_resources(pod: Pod) -> tuple[Resources, Resources | None]:
-    """Return the values of all containers together, and those of the pod's overhead."""
+    """Return the cgroup values of all the pod's containers together, and of its `overhead`.
+
+    The second is None if the pod has no overhead.
+    """
     overhead = amounts_of(pod.spec.overhead)
     inside = _values(pod_requests(pod) - overhead, pod_limits(pod) - overhead)
     return inside, _values(overhead, overhead) if overhead else None
@@ -86,7 +90,10 @@ def _values(requests: Counter[str], limits: Counter[str]) -> Resources:
 
 
 def _hugepages(limits: Counter[str], sizes: Iterable[int] = ()) -> tuple[tuple[str, int], ...]:
-    """Return limits by the kernel's names of page sizes (`2MB`); 0 for other `sizes`."""
+    """Return (page size as the kernel names it, limit in bytes) for each huge page size.
+
+    A name is like `2MB`. Page `sizes` that are missing from `limits` get the limit 0.
+    """
     asked = {
         whole(name.removeprefix(HUGEPAGES)): limit
         for name, limit in limits.items()
@@ -135,7 +142,7 @@ UNLIMITED: Final = NodeLimits()
 
 @dataclass(frozen=True, slots=True)
 class PodCgroup:
-    """A cgroup of a pod, or above pods: its path below the hierarchy's root, and its bounds (0: none).
+    """The path and limits of a pod's cgroup or a QoS class cgroup; a limit of 0 means none.
 
     A path that ends in `.slice` belongs to systemd.
     """
@@ -148,7 +155,7 @@ class PodCgroup:
     hugepage_limits: tuple[tuple[str, int], ...] = ()
 
     def covering(self, other: "PodCgroup") -> "PodCgroup":
-        """Return this cgroup with limits that are no lower than the other's."""
+        """Return a copy whose cpu and memory limits are the larger of its own and `other`'s."""
         quotas = (self.cpu_quota_us, other.cpu_quota_us)
         limits = (self.memory_limit_bytes, other.memory_limit_bytes)
         return replace(
@@ -166,7 +173,7 @@ def pod_cgroup_path(pod: Pod, root: str, driver: CgroupDriver) -> str:
 def pod_cgroup(
     pod: Pod, root: str, driver: CgroupDriver, node: NodeLimits = UNLIMITED
 ) -> PodCgroup:
-    """Return the cgroup above the pod's containers.
+    """Return the path and limits of the pod-level cgroup.
 
     A limit binds the pod if it is the pod's own, or if every container has one.
     """
@@ -188,7 +195,7 @@ def pod_cgroup(
 def class_cgroups(
     pods: Iterable[Pod], node: NodeLimits, root: str, driver: CgroupDriver
 ) -> list[PodCgroup]:
-    """Return the cgroups above those of these pods, outermost first."""
+    """Return the cgroups `kubepods`, `burstable` and `besteffort`, sized for these `pods`."""
     burstable = sum(
         pod_requests(p)["cpu"]
         for p in pods
@@ -212,7 +219,7 @@ def pod_cgroups(uid: str, root: str) -> list[str]:
 
 
 def class_paths(root: str) -> list[str]:
-    """Return where cgroups of pods may be, for both drivers."""
+    """Return the paths of the three QoS class cgroups, in the form of each cgroup driver."""
     paths = [cgroup_of_class(qos, root) for qos in _CLASSES]
     return [driver_path(path, driver) for driver in CgroupDriver for path in paths]
 

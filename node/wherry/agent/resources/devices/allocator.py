@@ -44,7 +44,10 @@ class _Checkpoint(msgspec.Struct):
 
 
 class DeviceAllocator(PodPlugin):
-    """Allocates devices; `directory` has the plugins' sockets, `file` the allocations."""
+    """Allocates the devices of device plugins to containers.
+
+    `directory` holds the plugins' sockets, and `file` is the checkpoint of the allocations.
+    """
 
     def __init__(self, directory: Path, file: Path) -> None:
         self.registry = DeviceRegistry(directory, self._registered)
@@ -67,7 +70,10 @@ class DeviceAllocator(PodPlugin):
                 raise PrepareError("FailedAllocateDevices", message) from error
 
     async def _allocate_all(self, pod: Pod, resource: str) -> None:
-        """Allocate in the order of starts; the devices of an init container go to later ones."""
+        """Allocate the devices of `resource` to the pod's containers, in their start order.
+
+        Later containers reuse the devices of an init container.
+        """
         plugin, uid = self.registry.plugins[resource], pod.metadata.uid
         reusable: set[str] = set()
         for container in (*pod.spec.init_containers, *pod.spec.containers):
@@ -109,7 +115,10 @@ class DeviceAllocator(PodPlugin):
         return (reused + free)[:count]
 
     async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
-        """Return the plugins' Allocate responses, after PreStartContainer where that is required."""
+        """Return the variables, mounts and devices that device plugins allocated to a container.
+
+        PreStartContainer is called first where required. Return None without an allocation.
+        """
         allocations = self._of(pod.metadata.uid, container)
         if not allocations:
             return None
@@ -154,7 +163,10 @@ class DeviceAllocator(PodPlugin):
         self._save(self._allocations)
 
     def _save(self, allocations: list[Allocation]) -> None:
-        """Write in the event loop: the thread of a cancelled call could overwrite a later one's."""
+        """Write `allocations` to the checkpoint file, synchronously.
+
+        In a thread, the write of a cancelled call could overwrite that of a later call.
+        """
         checkpoint = _Checkpoint(sorted(self.registry.plugins), allocations)
         atomic_write(self._file, msgspec.json.encode(checkpoint), mode=0o600)
         self._allocations = allocations

@@ -33,7 +33,7 @@ _NAME: Final = re.compile(r"[a-z0-9]([-a-z0-9.]{0,242}[a-z0-9])?/[^\W_]([-.\w]{0
 
 @dataclass(slots=True)
 class DevicePlugin:
-    """One registration; `listed` and `healthy` are ids of devices."""
+    """A registered device plugin; `listed` and `healthy` are the ids of its devices."""
 
     endpoint: str = ""
     options: pb.DevicePluginOptions = field(default_factory=pb.DevicePluginOptions)
@@ -42,9 +42,9 @@ class DevicePlugin:
 
 
 class DeviceRegistry(rpc.RegistrationServicer):
-    """Serves `kubelet.sock`, and keeps `plugins` by resource name.
+    """Serves device plugin registration on `kubelet.sock`; `plugins` is by resource name.
 
-    `registered` is called before a new plugin's devices count.
+    `registered` is called before a new plugin's devices are counted.
     """
 
     def __init__(self, directory: Path, registered: Callable[[], None]) -> None:
@@ -54,7 +54,10 @@ class DeviceRegistry(rpc.RegistrationServicer):
         self.plugins: dict[str, DevicePlugin] = {}
 
     async def run(self) -> None:
-        """Serve until cancelled; without its directory the node works without device plugins."""
+        """Accept and watch device plugins until cancelled.
+
+        If the socket cannot be created, log a warning and return; the node works without plugins.
+        """
         server = grpc.aio.server()
         rpc.add_RegistrationServicer_to_server(self, server)
         try:
@@ -100,7 +103,7 @@ class DeviceRegistry(rpc.RegistrationServicer):
                 path.unlink(missing_ok=True)
 
     async def Register(self, request: pb.RegisterRequest, context: Any) -> pb.Empty:  # noqa: N802
-        """Accept a plugin; it replaces an earlier one of its resource."""
+        """Accept a device plugin, replacing an earlier plugin for the same resource name."""
         if problem := _problem(request):
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, problem)
         self._requests.put_nowait(request)

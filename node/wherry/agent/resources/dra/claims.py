@@ -67,7 +67,7 @@ class ResourceClaims(PodPlugin):
                 log.warning("%s is ignored: %s", path, error)
 
     async def prepare(self, pod: Pod) -> None:
-        """Prepare all claims of the pod, also those that no container names."""
+        """Have DRA drivers prepare all the pod's ResourceClaims, even those no container uses."""
         try:
             for entry in pod.spec.resource_claims:
                 if record := await self._find(pod, entry):
