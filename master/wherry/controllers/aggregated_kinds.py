@@ -22,21 +22,31 @@ AGGREGATED_KIND: Final = Kind("*", "*", "AggregatedKind", "aggregatedkinds", nam
 
 
 class AggregatedKind(View, frozen=True):
-    """A kind in its preferred version. Its resourceVersion changes with it, and with its availability."""
+    """A kind that an aggregated API serves, in its preferred version.
+
+    The synthetic resourceVersion changes when the kind's discovery entry or the API's availability
+    changes.
+    """
 
     metadata: ObjectMeta
     kind: Kind
     verbs: frozenset[str]
 
     def served(self) -> Kind | None:
-        """Return the kind if its objects are cached: those that the garbage collector can collect."""
+        """Return the kind if it supports list, watch and delete, otherwise None.
+
+        Only such kinds are cached, because the garbage collector needs these three verbs.
+        """
         return self.kind if self.verbs >= {"delete", "list", "watch"} else None
 
 
 def discovered(
     apis: Sequence[AggregatedApi], before: Iterable[AggregatedKind] = ()
 ) -> dict[str, AggregatedKind]:
-    """Return the kinds by their `group_kind`; an API that is not available keeps those of `before`."""
+    """Return the kinds that `apis` serve, keyed by `group/Kind`.
+
+    An API that is unavailable keeps the kinds that it had in `before`, the previous result.
+    """
     found: dict[str, AggregatedKind] = {}
     for api in apis:
         for each in api.resources or ():
@@ -61,13 +71,13 @@ def unavailable(apis: Sequence[AggregatedApi]) -> list[str]:
 
 
 def aggregated_kind(caches: Caches, name: str) -> Kind | None:
-    """Return the kind of a `group_kind`, if one can ask for its objects."""
+    """Return the aggregated kind `name` (`group/Kind`); None if it is unknown or unreadable."""
     found: AggregatedKind | None = caches[AGGREGATED_KIND].get(name)
     return found.kind if found is not None and (found.served() or "get" in found.verbs) else None
 
 
 async def live_aggregated_apis(env: Environment) -> list[AggregatedApi]:
-    """Ask the API server for the aggregated APIs."""
+    """Fetch the aggregated APIs from the API server; return [] if it is too old to list them."""
     try:
         return msgspec.convert(await env.fetch_objects(AGGREGATED_API, ""), list[AggregatedApi])
     except NotFoundError:  # an API server of an earlier release

@@ -52,7 +52,11 @@ class SharedInformers(InformerSet):
         self._custom_listeners: list[Listener[Any]] = []
 
     def want(self, kind: Kind) -> Informer[Any]:
-        """Return the informer of `kind`; those of the definitions and of discovery are followed."""
+        """Return the informer of `kind`, creating it if needed.
+
+        Wanting CustomResourceDefinitions or aggregated kinds also installs the listener that starts
+        and stops an informer for each kind that they define.
+        """
         if kind == AGGREGATED_KIND and kind not in self:
             self._informers[kind] = Discovery(self._api, self.want(API_SERVICE), self._rng)
             self._informers[kind].add_listener(self._follow_definition)
@@ -103,7 +107,7 @@ class SharedInformers(InformerSet):
         self._forget(kind)
 
     def _stop(self, kind: Kind) -> dict[str, CustomObject]:
-        """Stop an informer, and return the objects that it knew."""
+        """Stop the informer of the custom `kind`, and return its cached objects by key."""
         self._custom.pop(kind).cancel()
         return self._informers.pop(kind).items
 
@@ -121,7 +125,10 @@ class SharedInformers(InformerSet):
         return [informer for kind, informer in self._informers.items() if kind not in optional]
 
     async def wait_synced(self) -> None:
-        """Wait until every kind has been listed once; for custom kinds, not for long."""
+        """Wait until every kind has been listed once; optional kinds get only 5 s more.
+
+        Optional are custom and aggregated kinds, and those that an older API server does not serve.
+        """
         await super().wait_synced()
         with suppress(TimeoutError):
             async with asyncio.timeout(_CUSTOM_SYNC_S):

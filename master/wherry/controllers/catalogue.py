@@ -1,4 +1,4 @@
-"""All controllers, a row each, and which of them `--controllers` chooses.
+"""The table of all controllers, and the selection among them by `--controllers`.
 
 A new controller needs a row here, a role, and often a view (docs/new-controller.md).
 """
@@ -57,14 +57,14 @@ Make = Callable[[Config, Clock], Sequence[Controller]]
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One name for `--controllers`.
+    """A controller that `--controllers` can name, with its factory and its settings.
 
     Attributes:
-        name: As kube-controller-manager's.
-        make: Makes it, in parts if need be; () where the flags lack what it needs.
+        name: The controller's name, the same as in kube-controller-manager.
+        make: Builds the controller's loops; returns () if a flag that it needs is unset.
         alias: The name that kube-controller-manager had for it before 1.28.
         workers: Keys worked on at once.
-        source: Its name in events, where that is another.
+        source: The component name in its Events, if that differs from its name.
         account: Its ServiceAccount in kube-system, where that has another name; "": it acts as the
             manager itself. The roles are in `apiserver/access/authorization/default_roles.py`.
     """
@@ -78,7 +78,7 @@ class Row:
 
     @property
     def service_account(self) -> str:
-        """Return the account as which the controller acts."""
+        """Return the name of the ServiceAccount that the controller impersonates; "" for none."""
         return self.name if self.account is None else self.account
 
 
@@ -346,12 +346,12 @@ CONTROLLERS: Final = (
 
 
 def choose(words: Iterable[str]) -> list[Row]:
-    """Return the rows that `--controllers` means: `*` all, `foo` this one too, `-foo` not this one.
+    """Return the controllers that the items of `--controllers` enable.
 
-    The first word about a controller counts, as upstream's.
+    `*` enables all, `foo` enables foo, and `-foo` disables foo. As upstream, the first item that
+    names a controller decides.
 
-    Raises:
-        ValueError: there is no controller of that name.
+    Raises ValueError if an item names an unknown controller.
     """
     names = {row.alias or row.name: row.name for row in CONTROLLERS}
     said: dict[str, bool] = {}

@@ -42,7 +42,7 @@ def _duration(_context: click.Context, _param: click.Parameter, text: str) -> fl
 def _controllers(
     _context: click.Context, _param: click.Parameter, values: tuple[str, ...]
 ) -> tuple[str, ...]:
-    """Read lists like `*,-deployment-controller`."""
+    """Split the `--controllers` values at commas, and reject unknown controller names."""
     words = tuple(word.strip() for value in values for word in value.split(",") if word.strip())
     try:
         choose(words)
@@ -57,7 +57,7 @@ def _time(default: str) -> Flag:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AutoscalerFlags:
-    """How HorizontalPodAutoscalers act where they do not say so themselves."""
+    """The `--horizontal-pod-autoscaler-*` flags: timings and defaults for all autoscalers."""
 
     horizontal_pod_autoscaler_sync_period: Annotated[
         float, "Time between two looks at the metrics of an autoscaler.", _time("15s")
@@ -102,7 +102,7 @@ class AutoscalerFlags:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IpamFlags:
-    """How nodes get their podCIDRs in a cluster without the overlay."""
+    """The flags that allocate Nodes' podCIDRs in a cluster that runs without the overlay."""
 
     allocate_node_cidrs: Annotated[
         bool,

@@ -37,10 +37,10 @@ class ControllerManager:
     """Runs the chosen controllers on shared caches while this process is the elected leader.
 
     Args:
-        config: What the flags say.
-        api: Where everything is.
-        clock: Dates and measured time.
-        rng: Jitter, event names.
+        config: The settings from the flags.
+        api: The client of the API server.
+        clock: The source of wall-clock and monotonic time.
+        rng: Randomness for jitter and the names of Events.
         acting_as: Returns a client that impersonates a user. Each controller then acts as its own
             ServiceAccount; informers, events and the election use `api`. None: all use `api`.
     """
@@ -72,7 +72,7 @@ class ControllerManager:
             )
 
     def not_ready(self) -> str | None:
-        """Say what is missing before this process can act, None if nothing (readiness check)."""
+        """Return why the controller manager is not ready, or None if it is (readiness check)."""
         if self._caches is not None:
             return None if self._caches.synced else "caches are not synced"
         if self._elector is None or not self._elector.informed:
@@ -80,7 +80,7 @@ class ControllerManager:
         return None
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run the controllers whenever this process wins the leader election, until cancelled."""
         if self._masters is None:
             await self._compete()
             return
@@ -108,7 +108,7 @@ class ControllerManager:
         await self._elector.run(self._lead)
 
     async def _lead(self) -> None:
-        """Run every controller, on caches that begin now."""
+        """Start fresh informers, wait for them to sync, then run the chosen controllers."""
         caches = SharedInformers(self._api, self._rng)
         drivers = []
         recorders = []

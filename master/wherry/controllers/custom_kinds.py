@@ -23,7 +23,10 @@ class CustomObject(View, frozen=True):
 
 
 class Unserved(CustomObject, frozen=True):
-    """An object that leaves the cache because its kind is no longer served. It may still be stored."""
+    """A custom object that is dropped from the cache because its kind is no longer served.
+
+    This is not a deletion: the object may still be in the store.
+    """
 
 
 class _Names(View, frozen=True):
@@ -56,7 +59,11 @@ class Definition(View, frozen=True):
     status: _Status = _Status()
 
     def served(self, preferred: str = "") -> Kind | None:
-        """Return the defined kind if it is served; by default the storage version, without a webhook."""
+        """Return the custom kind, or None unless it is established and has a served version.
+
+        The version is `preferred` if that is served, and otherwise preferably the storage version,
+        which needs no conversion webhook.
+        """
         spec, conditions = self.spec, self.status.conditions
         versions = [each for each in spec.versions if each.served]
         established = any((c.type, c.status) == ("Established", "True") for c in conditions)
@@ -69,12 +76,12 @@ class Definition(View, frozen=True):
 
 
 def group_kind(api_version: str, kind: str) -> str:
-    """Return `example.com/Widget`, which names a kind in all its versions."""
+    """Return `group/Kind`, such as `example.com/Widget`, which names a kind without its version."""
     return f"{api_version.rpartition('/')[0]}/{kind}"
 
 
 def group_kind_index(definition: Definition) -> Iterable[str]:
-    """Index served definitions by `group_kind`."""
+    """Return the index key `group/Kind` of a CustomResourceDefinition; none if it is not served."""
     kind = definition.served()
     return () if kind is None else (group_kind(kind.api_version, kind.kind),)
 
@@ -85,11 +92,17 @@ def custom_kinds(caches: Caches) -> list[Kind]:
 
 
 def custom_kind(caches: Caches, name: str, version: str = "") -> Kind | None:
-    """Return the kind of a `group_kind`; without a version, in the version of its cache."""
+    """Return the custom kind `name` (`group/Kind`), or None if it is not served.
+
+    The result has `version` if that is served, otherwise the version that the informer watches.
+    """
     found: Iterable[Definition] = caches[CUSTOM_RESOURCE_DEFINITION].by_index(GROUP_KIND, name)
     return next((each.served(version) for each in found), None)
 
 
 def referenced_kind(caches: Caches, api_version: str, kind: str) -> Kind | None:
-    """Return the kind that a reference names, in its version if that is served."""
+    """Return the custom kind that an object reference names, or None if it is not served.
+
+    The result has the reference's version if that version is served.
+    """
     return custom_kind(caches, group_kind(api_version, kind), api_version.rpartition("/")[2])

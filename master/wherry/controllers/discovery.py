@@ -1,4 +1,4 @@
-"""`Discovery`: the cache of `AGGREGATED_KIND`. Without an APIService it makes no request."""
+"""Caches the kinds that aggregated APIs serve; makes no request if there is no APIService."""
 
 import asyncio
 import logging
@@ -22,7 +22,10 @@ _decode = Decoder(AggregatedApi)
 
 
 class Discovery(Informer[AggregatedKind]):
-    """Polls, because discovery cannot be watched; `services` is the informer of APIServices."""
+    """An informer of aggregated kinds that polls discovery, which cannot be watched.
+
+    `services` is the informer of APIServices; a change there triggers a poll.
+    """
 
     def __init__(self, api: Api, services: Informer[Any], rng: Random) -> None:
         super().__init__(api, AGGREGATED_KIND, AggregatedKind, rng=rng)
@@ -32,7 +35,7 @@ class Discovery(Informer[AggregatedKind]):
         services.add_listener(lambda _old, _new: self._changed.set())
 
     async def run(self) -> None:
-        """Follow discovery until cancelled."""
+        """Poll discovery periodically and after each APIService change, until cancelled."""
         await self._services.synced.wait()
         while True:
             self._changed.clear()

@@ -21,12 +21,12 @@ BEHIND: Final = Result(again_s=0.5)
 
 
 def deletes(result: Result) -> bool:
-    """Tell whether a pass deletes anything."""
+    """Tell whether a reconcile result contains a Delete action."""
     return any(isinstance(action, Delete) for action in result.actions)
 
 
 async def same_spec(env: Environment, kind: Kind, cached: ObjectMeta) -> bool:
-    """Tell whether the API server still has this object, with the spec that the cache shows."""
+    """Tell whether the live object has the uid, generation and deletion state of `cached`."""
     live = await env.fetch(kind, cached.name, cached.namespace)
     return live is not None and _spec_version(live.metadata) == _spec_version(cached)
 
@@ -36,12 +36,15 @@ def _spec_version(meta: ObjectMeta) -> tuple[str, int, bool]:
 
 
 async def confirmed(result: Result, env: Environment, kind: Kind, owner: ObjectMeta) -> Result:
-    """Return `result`, unless it deletes because of a spec that its owner no longer has."""
+    """Return `result`, or a requeue if it deletes something and the cached `owner` is stale.
+
+    The owner is read from the API server only if `result` contains a deletion.
+    """
     return result if not deletes(result) or await same_spec(env, kind, owner) else BEHIND
 
 
 async def live_node(env: Environment, name: str) -> Node | None:
-    """Read a Node from the API server."""
+    """Read the Node `name` from the API server, bypassing the cache; None if it does not exist."""
     try:
         return msgspec.convert(await env.fetch_object(NODE, name, ""), Node)
     except NotFoundError:
@@ -49,7 +52,7 @@ async def live_node(env: Environment, name: str) -> Node | None:
 
 
 async def live_custom_kinds(env: Environment) -> list[Kind] | None:
-    """Return the custom kinds that are served; None while the cache may miss one."""
+    """Return the served custom kinds; None if the CustomResourceDefinition cache is behind."""
     try:
         defined = await env.fetch_all(CUSTOM_RESOURCE_DEFINITION, "")
     except NotFoundError:  # an API server of an earlier release

@@ -66,7 +66,7 @@ class Replicator:
 
 
 def from_replica_set(rs: ReplicaSet) -> Replicator:
-    """Read a ReplicaSet."""
+    """Convert a ReplicaSet to a `Replicator`."""
     spec = rs.spec
     return Replicator(
         REPLICA_SET,
@@ -80,7 +80,7 @@ def from_replica_set(rs: ReplicaSet) -> Replicator:
 
 
 def from_replication_controller(rc: ReplicationController) -> Replicator:
-    """Read a ReplicationController; without a selector it selects its template's labels."""
+    """Convert a ReplicationController; a missing selector defaults to the template's labels."""
     spec = rc.spec
     labels = spec.selector or template_meta(spec.template).get("labels") or {}
     return Replicator(
@@ -108,7 +108,7 @@ def reconcile(
     Args:
         owner: The desired state.
         pods: The pods that it controls.
-        now: The date.
+        now: The current time, in epoch seconds.
         current: False while the cache lacks writes of an earlier pass; then only the
             status is decided.
         failure: Why the last pass could not create or delete, "" if it could.
@@ -136,9 +136,10 @@ def reconcile(
 
 
 def _is_new(owner: Replicator, now: float) -> bool:
-    """Tell whether the owner was created moments ago and has no status yet.
+    """Tell whether a ReplicaSet or ReplicationController is under 2 s old and has no status.
 
-    The time is short: if creations time out, the Deployment needs a status to roll back.
+    The time is short because, if pod creations time out, the Deployment needs a status to roll
+    back.
     """
     created = None if owner.status.observed_generation else owner.meta.creation_timestamp
     return created is not None and abs(now - parse_time(created)) < _NEW_S
@@ -188,7 +189,10 @@ def _status(
     *,
     current: bool,
 ) -> ReplicaSetStatus:
-    """Count the pods. A count from a stale cache does not set `observedGeneration`."""
+    """Compute the status from the pods; `observedGeneration` advances only if `current`.
+
+    `current` is false while the cache lacks the controller's earlier writes.
+    """
     wanted = (template_meta(owner.template).get("labels") or {}).items()
     conditions = list(owner.status.conditions)
     if failure:
@@ -208,7 +212,7 @@ def _status(
 
 
 def _set_status(owner: Replicator, status: ReplicaSetStatus) -> Patch:
-    """Write the whole status; most zero counters are left out of the object, as upstream does."""
+    """Return the patch of the owner's whole status; most zero counters are omitted, as upstream."""
     body: Json = {
         "replicas": status.replicas,
         "fullyLabeledReplicas": status.fully_labeled_replicas or None,
@@ -230,7 +234,7 @@ def _set_status(owner: Replicator, status: ReplicaSetStatus) -> Patch:
 
 
 class ReplicaSetController:
-    """Runs `reconcile` for ReplicaSets."""
+    """Keeps the number of each ReplicaSet's pods at `.spec.replicas`."""
 
     name = "replicaset-controller"
     kind = REPLICA_SET
@@ -255,7 +259,7 @@ class ReplicaSetController:
 
 
 class ReplicationControllerController:
-    """Runs `reconcile` for ReplicationControllers."""
+    """Keeps the number of each ReplicationController's pods at `.spec.replicas`."""
 
     name = "replicationcontroller-controller"
     kind = REPLICATION_CONTROLLER
@@ -284,7 +288,7 @@ def _sources(kind: Kind) -> tuple[Source, ...]:
 
 
 def _pod_keys(kind: Kind) -> Any:
-    """Wake the owner; a pod without one wakes the controllers that might adopt it."""
+    """Return a key function that queues a pod's controller of `kind`, or its possible adopters."""
     owners = controller_keys(kind)
 
     def keys(caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:

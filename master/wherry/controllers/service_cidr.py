@@ -46,7 +46,10 @@ class ServiceCIDRController:
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Add the finalizer, then the condition; remove the finalizer when no Service needs it."""
+        """Give the ServiceCIDR `key` its finalizer and Ready condition, or let its deletion end.
+
+        The finalizer is removed once no Service needs the range.
+        """
         cidr: ServiceCIDR | None = env.caches[SERVICE_CIDR].get(key)
         if cidr is None or cidr.is_default or not env.current:
             return NOTHING
@@ -64,7 +67,7 @@ class ServiceCIDRController:
 
 
 async def _is_needed(cidr: ServiceCIDR, env: Environment) -> bool:
-    """Tell whether a Service has an address of `cidr` that no lasting ServiceCIDR covers."""
+    """Tell whether a Service has a clusterIP in `cidr` that no undeleted ServiceCIDR covers."""
     own = cidr.networks
     lasting = [
         network
@@ -81,7 +84,7 @@ async def _is_needed(cidr: ServiceCIDR, env: Environment) -> bool:
 
 
 def _report(cidr: ServiceCIDR, state: tuple[str, str, str], now: float) -> list[Patch]:
-    """Return the write that gives the condition Ready this status, reason and message."""
+    """Return the patch that sets Ready to `state` (status, reason, message); [] if it is so."""
     status, reason, message = state
     old = conditions.find(cidr.status.conditions, "Ready")
     if old is not None and (old.status, old.reason, old.message) == state:

@@ -63,7 +63,7 @@ class ReplicaSetStatus(View, frozen=True):
 
 
 class ReplicaSet(View, frozen=True):
-    """A ReplicaSet."""
+    """The fields of a ReplicaSet that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ReplicaSetSpec = ReplicaSetSpec()
@@ -71,12 +71,12 @@ class ReplicaSet(View, frozen=True):
 
     @property
     def replicas(self) -> int:
-        """Return how many pods are wanted; absent means one."""
+        """Return `.spec.replicas`, or 1 if it is unset."""
         return 1 if self.spec.replicas is None else self.spec.replicas
 
 
 class ReplicationController(View, frozen=True):
-    """A ReplicationController."""
+    """The fields of a ReplicationController that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ReplicationControllerSpec = ReplicationControllerSpec()
@@ -125,7 +125,7 @@ class DeploymentStatus(View, frozen=True):
 
 
 class Deployment(View, frozen=True):
-    """A Deployment."""
+    """The fields of a Deployment that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: DeploymentSpec = DeploymentSpec()
@@ -133,12 +133,12 @@ class Deployment(View, frozen=True):
 
     @property
     def replicas(self) -> int:
-        """Return how many pods are wanted; absent means one."""
+        """Return `.spec.replicas`, or 1 if it is unset."""
         return 1 if self.spec.replicas is None else self.spec.replicas
 
 
 class ControllerRevision(View, frozen=True):
-    """A ControllerRevision; `data` is the patch that brings a pod template back."""
+    """A ControllerRevision; `data` is the patch that restores the revision's pod template."""
 
     metadata: ObjectMeta = ObjectMeta()
     data: dict[str, Any] = {}
@@ -185,7 +185,7 @@ class DaemonSetStatus(View, frozen=True):
 
 
 class DaemonSet(View, frozen=True):
-    """A DaemonSet."""
+    """The fields of a DaemonSet that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: DaemonSetSpec = DaemonSetSpec()
@@ -193,7 +193,7 @@ class DaemonSet(View, frozen=True):
 
 
 class ClaimRetention(View, frozen=True):
-    """`.spec.persistentVolumeClaimRetentionPolicy`: Retain or Delete, for two occasions."""
+    """A StatefulSet's `persistentVolumeClaimRetentionPolicy`; each field is Retain or Delete."""
 
     when_deleted: str = "Retain"
     when_scaled: str = "Retain"
@@ -236,7 +236,7 @@ class StatefulSetStatus(View, frozen=True):
 
 
 class StatefulSet(View, frozen=True):
-    """A StatefulSet."""
+    """The fields of a StatefulSet that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: StatefulSetSpec = StatefulSetSpec()
@@ -244,7 +244,7 @@ class StatefulSet(View, frozen=True):
 
     @property
     def replicas(self) -> int:
-        """Return how many pods are wanted; absent means one."""
+        """Return `.spec.replicas`, or 1 if it is unset."""
         return 1 if self.spec.replicas is None else self.spec.replicas
 
 
@@ -262,7 +262,7 @@ class NamespaceStatus(View, frozen=True):
 
 
 class Namespace(View, frozen=True):
-    """A Namespace."""
+    """The fields of a Namespace that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: NamespaceSpec = NamespaceSpec()
@@ -270,7 +270,7 @@ class Namespace(View, frozen=True):
 
 
 class SecretData(View, frozen=True):
-    """The one field of `.data` that a controller reads: of a bootstrap token, base64."""
+    """A Secret's `.data`, reduced to a bootstrap token's base64-encoded `expiration`."""
 
     expiration: str | None = None
 
@@ -284,13 +284,13 @@ class Secret(View, frozen=True):
 
 
 class AggregationRule(View, frozen=True):
-    """Which ClusterRoles give their rules to this one."""
+    """A ClusterRole's `aggregationRule`: selectors of the ClusterRoles whose rules it gets."""
 
     cluster_role_selectors: list[LabelSelector] = []
 
 
 class ClusterRole(View, frozen=True):
-    """A ClusterRole; its rules are only copied."""
+    """A ClusterRole, with its rules as undecoded JSON because they are only copied."""
 
     metadata: ObjectMeta = ObjectMeta()
     rules: list[dict[str, Any]] | None = None
@@ -323,7 +323,7 @@ class SigningRequestStatus(View, frozen=True):
 
 
 class SigningRequest(View, frozen=True):
-    """A CertificateSigningRequest."""
+    """The fields of a CertificateSigningRequest that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: SigningRequestSpec = SigningRequestSpec()
@@ -331,7 +331,7 @@ class SigningRequest(View, frozen=True):
 
 
 class DisruptionBudgetSpec(View, frozen=True):
-    """`.spec` of a PodDisruptionBudget: one of two numbers, or percentages."""
+    """`.spec` of a PodDisruptionBudget; each bound is a pod count or a percentage."""
 
     min_available: int | str | None = None
     max_unavailable: int | str | None = None
@@ -351,19 +351,19 @@ class DisruptionBudgetStatus(View, frozen=True):
 
 
 class DisruptionBudget(View, frozen=True):
-    """A PodDisruptionBudget."""
+    """The fields of a PodDisruptionBudget that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: DisruptionBudgetSpec = DisruptionBudgetSpec()
     status: DisruptionBudgetStatus = DisruptionBudgetStatus()
 
     def covers(self, labels: dict[str, str]) -> bool:
-        """Tell whether a pod with these labels is meant; no selector means none (policy/v1)."""
+        """Tell whether the budget selects a pod with `labels`; a nil selector selects none."""
         return self.spec.selector is not None and self.spec.selector.compiled().matches(labels)
 
 
 class ResourceQuota(View, frozen=True):
-    """A ResourceQuota, as it is on the wire: its names are data."""
+    """A ResourceQuota; spec and status stay undecoded JSON, as resource names are their keys."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: dict[str, Any] = {}
@@ -380,7 +380,7 @@ class EndpointAddress(View, frozen=True):
 
 
 class EndpointSubset(View, frozen=True):
-    """Addresses that share their ports."""
+    """An entry of an Endpoints' `subsets`: ready and unready addresses with the same ports."""
 
     addresses: list[EndpointAddress] = []
     not_ready_addresses: list[EndpointAddress] = []
@@ -388,7 +388,7 @@ class EndpointSubset(View, frozen=True):
 
 
 class Endpoints(View, frozen=True):
-    """An Endpoints object."""
+    """The fields of an Endpoints object that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     subsets: list[EndpointSubset] = []
@@ -433,7 +433,7 @@ class SlicePort(View, frozen=True):
 
 
 class EndpointSlice(View, frozen=True):
-    """An EndpointSlice as it is written, not only as it is read by proxies."""
+    """An EndpointSlice with every field that controllers write, more than proxies read."""
 
     metadata: ObjectMeta = ObjectMeta()
     address_type: str = "IPv4"

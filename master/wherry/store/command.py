@@ -176,7 +176,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 async def _admitted(
     flags: Flags, runtime: Runtime, network: Sockets, others: dict[str, str], address: str
 ) -> tuple[str, Joined]:
-    """Ask the other members until one admits this one; return cluster id and membership."""
+    """Ask the other members until one admits this member; return cluster id and membership."""
     runtime.health.add_check("raft", lambda: "no member of the cluster has admitted it yet")
     asked, before = list(others.values()), read_pin(pin_file(flags.socket))
     welcome = await join(network, asked, flags.name, address, runtime.rng, prefer=before)
@@ -184,7 +184,10 @@ async def _admitted(
 
 
 async def _naming(directory: Path, name: str, serving: Awaitable[None]) -> None:
-    """Run `serving`; add the directory to a corruption error, and set a diverged one aside."""
+    """Await `serving`, adding the data directory's path to a `CorruptError`.
+
+    After a `DivergedError`, the directory is set aside before the error is raised.
+    """
     damage: BaseException | None = None
     try:
         await serving
@@ -201,10 +204,10 @@ def _first(error: BaseException) -> BaseException:
 
 
 def _written(disk: Directory) -> tuple[str, Joined | None]:
-    """Return the cluster id and the membership that the data directory has recorded.
+    """Return the cluster id and join record stored in the data directory; "" and None if new.
 
-    It wins over the flags: a cluster that was restored or recovered has another identity than
-    follows from them, and so has one that this member was added to.
+    These win over the flags: a cluster that was restored, recovered or joined later has another
+    identity than the flags imply.
     """
     meta = identity(disk)
     if meta is None:
@@ -213,7 +216,7 @@ def _written(disk: Directory) -> tuple[str, Joined | None]:
 
 
 async def _settle(replica: Replica) -> None:
-    """Keep the garbage collector from walking through the whole state again and again."""
+    """Once the replica is ready, `gc.freeze()` its state, so Python's collector skips it."""
     while not replica.ready:  # noqa: ASYNC110  # it may cease and begin to be
         await asyncio.sleep(0.1)
     gc.collect()
@@ -221,9 +224,10 @@ async def _settle(replica: Replica) -> None:
 
 
 async def _tidy(replica: Replica) -> None:
-    """Return to the system the memory that compaction and the log have freed.
+    """Periodically return to the OS the memory freed by compaction and by log truncation.
 
-    Only once it is swept, for nothing may follow: memory would stay until the next compaction.
+    After a compaction it waits for the sweep to end, since memory that is freed later would
+    otherwise stay until the next compaction.
     """
     given = kept = since = 0
     shrunk = False

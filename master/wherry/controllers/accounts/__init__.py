@@ -1,1 +1,1 @@
-"""ServiceAccounts, their tokens, and aggregated roles."""
+"""Controllers for ServiceAccounts, their tokens, bootstrap tokens and aggregated ClusterRoles."""

@@ -1,4 +1,4 @@
-"""Fills a ClusterRole that has an `aggregationRule` with the rules of those that it selects.
+"""Fills a ClusterRole that has an `aggregationRule` with the rules of the roles it selects.
 
 Pure. Source: kubernetes `pkg/controller/clusterroleaggregation`.
 """
@@ -35,7 +35,7 @@ class ClusterRoleAggregationController:
     sources = (Source(CLUSTER_ROLE, _all_aggregated),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Replace the rules of the role `key`, in the order of selectors and names."""
+        """Copy the selected roles' rules into the ClusterRole `key`, by selector, then name."""
         role: ClusterRole | None = env.caches[CLUSTER_ROLE].get(key)
         if role is None or role.aggregation_rule is None:
             return NOTHING

@@ -1,4 +1,4 @@
-"""Restores the ServiceAccount and ConfigMap that every namespace has.
+"""Keeps the `default` ServiceAccount and the ConfigMap `kube-root-ca.crt` in every namespace.
 
 Pure. Source: kubernetes `pkg/controller/serviceaccount`, `pkg/controller/certificates/rootcacertpublisher`.
 """
@@ -22,7 +22,7 @@ from wherry.controllers.views import ConfigMap, Namespace
 
 
 def _named(name: str) -> Callable[[Caches, Any, Any], Iterable[str]]:
-    """Wake the namespace of an object of that name, when it is changed or gone."""
+    """Return a key function that queues a namespace when its object `name` changes or is gone."""
 
     def keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
         meta = (old if new is None else new).metadata
@@ -49,7 +49,7 @@ class ServiceAccountController:
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Create the account where it is missing; `key` is the namespace."""
+        """Create the `default` ServiceAccount in the namespace `key` if it is missing."""
         have = env.caches[SERVICE_ACCOUNT].get(f"{key}/{DEFAULT_ACCOUNT}")
         if have is not None or not _alive(env, key):
             return Result()
@@ -57,7 +57,7 @@ class ServiceAccountController:
 
 
 class RootCAPublisher:
-    """Keeps the cluster's authority in every namespace.
+    """Publishes the cluster's CA certificate as ConfigMap `kube-root-ca.crt` in every namespace.
 
     Args:
         ca: The certificate, PEM.
@@ -74,7 +74,7 @@ class RootCAPublisher:
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Create or mend the ConfigMap; `key` is the namespace."""
+        """Create or repair the ConfigMap `kube-root-ca.crt` in the namespace `key`."""
         if not _alive(env, key):
             return Result()
         have: ConfigMap | None = env.caches[CONFIG_MAP].get(f"{key}/{ROOT_CA}")

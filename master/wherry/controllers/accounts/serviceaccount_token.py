@@ -49,7 +49,7 @@ class ServiceAccountTokenController:
 
     Args:
         key: The API servers' EC P-256 key for ServiceAccount tokens, PEM.
-        ca: The cluster's authority, PEM; "" for none.
+        ca: The cluster's CA certificate, PEM; "" for none.
     """
 
     name = "serviceaccount-token-controller"
@@ -61,7 +61,7 @@ class ServiceAccountTokenController:
         self._ca = ca
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Fill or delete the Secret `key`."""
+        """Add a token to the Secret `key`, or delete the Secret if its ServiceAccount is gone."""
         secret: Secret | None = env.caches[SECRET].get(key)
         if secret is None or secret.type != _TYPE or secret.metadata.deleting:
             return NOTHING

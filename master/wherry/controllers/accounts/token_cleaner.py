@@ -1,7 +1,7 @@
 """Deletes bootstrap tokens that have expired (`tokencleaner`). Pure.
 
-With a master's token goes what masters share, which its Secret holds encrypted.
-Source: kubernetes `pkg/controller/bootstrap/tokencleaner.go`.
+The Secret of a master's join token also holds the masters' shared secrets, encrypted, so these are
+deleted with it. Source: kubernetes `pkg/controller/bootstrap/tokencleaner.go`.
 """
 
 import base64
@@ -26,7 +26,10 @@ NAMESPACE: Final = "kube-system"
 
 
 def expires_s(secret: Secret) -> float | None:
-    """Return when a Secret's token expires, epoch seconds; None: never, or it is no token."""
+    """Return when the bootstrap token in `secret` expires, in epoch seconds.
+
+    Return None if the Secret is not a bootstrap token or has no valid `expiration`.
+    """
     if secret.type != TOKEN or secret.metadata.namespace != NAMESPACE:
         return None
     try:
@@ -43,7 +46,7 @@ class TokenCleaner:
     sources = (Source(SECRET, own_key),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Delete the token if it has expired; `key` is its Secret's namespace and name."""
+        """Delete the Secret `key` if its bootstrap token has expired, else requeue it."""
         secret: Secret | None = env.caches[SECRET].get(key)
         until_s = None if secret is None else expires_s(secret)
         if secret is None or until_s is None:

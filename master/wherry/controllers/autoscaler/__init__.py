@@ -1,1 +1,1 @@
-"""HorizontalPodAutoscalers."""
+"""The HorizontalPodAutoscaler controller and its calculations."""

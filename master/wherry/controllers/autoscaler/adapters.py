@@ -24,12 +24,14 @@ _LARGEST: Final = 2**63 - 1
 async def read(
     env: Environment, metric: Metric, namespace: str, pods: str, described: Kind | None
 ) -> Reading:
-    """Read a metric; one of type Resource or ContainerResource has no values here.
+    """Fetch a Pods, Object or External metric from its adapter; return its values or an error text.
+
+    For a Resource or ContainerResource metric, return no values.
 
     Args:
         env: Reads from the API server.
-        metric: One of the autoscaler's.
-        namespace: The autoscaler's.
+        metric: An entry of the autoscaler's `.spec.metrics`.
+        namespace: The autoscaler's namespace.
         pods: The selector of the workload's pods.
         described: The kind of an Object metric's object, None if it is not served.
     """

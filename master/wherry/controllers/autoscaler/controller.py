@@ -91,7 +91,7 @@ class Memory:
     changes: list[Change] = field(default_factory=list)
 
     def begin(self, replicas: int, now: float) -> None:
-        """Begin a pass: drop old recommendations, and start from `replicas` if none is left."""
+        """Drop history older than an hour; if no recommendation is left, add `replicas`."""
         self.recent = [r for r in self.recent if r.at >= now - _REMEMBERED_S]
         self.changes = [c for c in self.changes if c.at >= now - _REMEMBERED_S]
         if not self.recent:
@@ -100,14 +100,14 @@ class Memory:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The facts that a pass has read about the scaled workload.
+    """The workload that an autoscaler scales, as read from the API for one reconcile pass.
 
     Attributes:
-        scale: Its scale, or why that cannot be read.
-        pods: Those that the scale's selector matches.
-        usage: Their usage, or why that cannot be read.
+        scale: The `scale` subresource, or the error message if it cannot be read.
+        pods: The pods that the scale's selector matches.
+        usage: The pods' resource usage, or the error message if it cannot be read.
         autoscalers: Keys of all autoscalers that scale these pods.
-        custom: Its kind, if that is a custom one.
+        custom: The workload's kind if it is a custom resource, otherwise None.
         readings: What adapters have answered, by the index of the metric.
     """
 
@@ -128,15 +128,15 @@ def reconcile(
     failure: str,
     now: float,
 ) -> Result:
-    """Decide about an autoscaler.
+    """Return the scale patch, status patch and Events for one HorizontalPodAutoscaler.
 
     Args:
-        hpa: It.
-        target: What it scales, read just now.
-        memory: Its past, to which the metrics' answer is added.
+        hpa: The HorizontalPodAutoscaler.
+        target: The scaled workload and its metrics, freshly read.
+        memory: Earlier recommendations and scalings; the new recommendation is appended.
         config: The flags.
         failure: Why the workload could not be scaled a moment ago, "" if it could.
-        now: The date.
+        now: The current time, in epoch seconds.
     """
     this = _Pass(hpa, config, now)
     scale = target.scale
@@ -183,7 +183,7 @@ def _status(current: int, desired: int | None, metrics: Sequence[Json] = ()) -> 
 
 
 class _Pass:
-    """Collects events and conditions of one pass."""
+    """Collects the actions and status conditions of one reconcile of a HorizontalPodAutoscaler."""
 
     def __init__(self, hpa: HorizontalPodAutoscaler, config: AutoscalerConfig, now: float) -> None:
         self.hpa = hpa
@@ -194,11 +194,11 @@ class _Pass:
         self._conditions: list[Json] = list(hpa.status.get("conditions", ()))
 
     def warn(self, reason: str, message: str) -> None:
-        """Record a warning."""
+        """Add a Warning Event about the autoscaler to the actions."""
         self._actions.append(Emit(self._ref, "Warning", reason, message))
 
     def set(self, type_: str, status: str, why: Reason) -> None:
-        """Set a condition in its place; its date is that of the last change of `status`."""
+        """Add or replace the condition `type_`; its time changes only with its `status`."""
         places = [at for at, each in enumerate(self._conditions) if each["type"] == type_]
         old = self._conditions[places[0]] if places else {}
         new = {
@@ -212,7 +212,7 @@ class _Pass:
         self._conditions[at : at + 1] = [new]
 
     def scale(self, kind: Kind | None, replicas: int, why: str) -> None:
-        """Scale the workload."""
+        """Add a patch that scales the workload to `replicas`, unless `kind` is None."""
         size = f"New size: {replicas}; reason: {why}"
         telling = Telling(
             self._ref, ("SuccessfulRescale", size), ("FailedRescale", f"{size}; error: {{error}}")
@@ -225,7 +225,7 @@ class _Pass:
             )
 
     def result(self, status: Json) -> Result:
-        """Return the pass's actions; the status is written only if it changes."""
+        """Return the collected actions, plus a status patch if `status` or a condition changed."""
         old = self.hpa.status
         new = status | {"conditions": self._conditions}
         if any(old.get(name) != value for name, value in new.items()):
@@ -254,7 +254,10 @@ class _Unknown:
 def _by_metrics(
     this: _Pass, target: Target, scale: Scale, memory: Memory
 ) -> tuple[int, str, Sequence[Json]] | _Unknown:
-    """Return the desired number of replicas, the reason, and the current metrics."""
+    """Return the replicas that metrics and scaling rules give, the reason, and `currentMetrics`.
+
+    Return `_Unknown` if the selector is unusable or the metrics give no number.
+    """
     selector, spec, now = scale.status.selector, this.hpa.spec, this.now
     current = scale.spec.replicas
     if wrong := _wrong_selector(selector, target.autoscalers):
@@ -313,7 +316,10 @@ def _by_metrics(
 
 
 def _wrong_selector(selector: str, autoscalers: Sequence[str]) -> tuple[str, str, str] | None:
-    """Return the condition's reason, the event's reason and the message for a bad selector."""
+    """Return condition reason, Event reason and message for an unusable selector, else None.
+
+    A selector is unusable if it is empty or invalid, or if several `autoscalers` scale its pods.
+    """
     if not selector:
         return "InvalidSelector", "SelectorRequired", "selector is required"
     try:
@@ -336,7 +342,7 @@ def _tolerance(hpa: HorizontalPodAutoscaler, default: float) -> Tolerance:
 
 
 def scaled_kind(ref: TargetRef) -> Kind | None:
-    """Return the kind that an autoscaler means, in whichever version it names it."""
+    """Return the built-in kind with the group and kind of `ref`, ignoring the version, or None."""
     found = (k for k in BUILT_IN if (k.group, k.kind) == (ref.group, ref.kind))
     return next(found, None)
 
@@ -346,7 +352,7 @@ def _any_kind(caches: Caches, ref: TargetRef) -> Kind | None:
 
 
 class HorizontalPodAutoscalerController:
-    """Scales for every autoscaler."""
+    """Reads the workload and metrics of each HorizontalPodAutoscaler, and scales the workload."""
 
     name = "horizontal-pod-autoscaler-controller"
     indices = (
@@ -368,7 +374,11 @@ class HorizontalPodAutoscalerController:
         old: HorizontalPodAutoscaler | None,
         new: HorizontalPodAutoscaler | None,
     ) -> Iterable[str]:
-        """Record the change of replicas that a status reports, and wake the autoscaler."""
+        """Record a new `lastScaleTime` from a watch event; return the autoscaler's key to queue.
+
+        The recorded change of replicas feeds the rate limits. A deleted autoscaler's history is
+        dropped.
+        """
         if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
             self._memories.pop(old.metadata.key, None)
         if new is None:
@@ -433,7 +443,7 @@ class HorizontalPodAutoscalerController:
 
 
 async def _usage(env: Environment, namespace: str, selector: str) -> Sequence[PodMetrics] | str:
-    """Return the usage of pods, or why it cannot be read."""
+    """Fetch the PodMetrics of the pods that match `selector`; return a message on failure."""
     try:
         found = await env.fetch_objects(POD_METRICS, namespace, labels=selector)
     except (StatusError, UnavailableError) as error:

@@ -49,10 +49,10 @@ class Asked:
     """The combined proposal of all metrics.
 
     Attributes:
-        replicas: The largest proposal; None where nothing may be done.
-        metric: Whose it is.
+        replicas: The largest proposal; None if failed metrics forbid scaling.
+        metric: The name of the metric with the largest proposal.
         statuses: For `.status.currentMetrics`, one for each metric.
-        failures: Of the metrics that say nothing.
+        failures: One for each metric that gave no proposal.
     """
 
     replicas: int | None
@@ -80,13 +80,13 @@ def ask(
     """Compute each metric's proposal, and combine the proposals.
 
     Args:
-        metrics: The autoscaler's.
-        usage: Of the workload's pods, or why it cannot be read.
+        metrics: The autoscaler's `.spec.metrics`.
+        usage: The usage of the workload's pods, or the error message of reading it.
         readings: What adapters have answered, by the index of the metric.
         propose: Calculates from a value for each pod.
         propose_total: Calculates from one value.
-        current: Replicas that there should be now.
-        namespace: The autoscaler's.
+        current: The workload's present `.spec.replicas`.
+        namespace: The autoscaler's namespace.
     """
     most, name = 0, ""
     statuses: list[Json] = []
@@ -164,7 +164,10 @@ def _resource(
 
 
 def _amount(resource: str, thousandths: int) -> str:
-    """Write an amount as metrics-server does: memory in Ki, Mi, ..."""
+    """Format `thousandths` of a unit as a quantity; memory gets Ki, Mi, ...
+
+    as in metrics-server.
+    """
     if resource == "memory":
         return quantity(f"{Decimal(thousandths) / 1_024_000:f}Ki")
     return quantity(f"{thousandths}m")

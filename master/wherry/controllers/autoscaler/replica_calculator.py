@@ -1,4 +1,4 @@
-"""How many replicas the usage of pods asks for. Pure.
+"""Calculates the replica count that one metric of an autoscaler asks for. Pure.
 
     wanted = ceil(pods that count * usage / target)
 
@@ -36,7 +36,7 @@ Amounts = Mapping[str, int]
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """Usage of a pod in thousandths: an average over `window_s` seconds that ended `at`."""
+    """A pod's usage in thousandths of a unit, averaged over the `window_s` seconds before `at`."""
 
     amount: int
     at: float
@@ -45,24 +45,23 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class Tolerance:
-    """How far usage may be from its target, as a share of it, without a change."""
+    """The fractions by which usage may be below or above its target without causing a rescale."""
 
     down: float
     up: float
 
     def covers(self, ratio: float) -> bool:
-        """Tell whether usage / target is near enough to 1."""
+        """Tell whether `ratio`, usage divided by target, is within the tolerance around 1."""
         return 1.0 - self.down <= ratio <= 1.0 + self.up
 
 
 @dataclass(frozen=True, slots=True)
 class StartUp:
-    """How long after a pod's start its CPU usage is ignored as start-up load.
+    """How long after a pod's start the autoscaler ignores its CPU usage as start-up load.
 
-    Attributes:
-        cpu_initialization_s: So long after its start a pod counts only while it is ready, and from
-            the first sample on that began after it became ready.
-        readiness_delay_s: A pod that has not been ready since so long after its start never was.
+    For `cpu_initialization_s` after its start, a pod counts only while it is ready, and only with a
+    sample that began after it became ready. Later, an unready pod is ignored only if its readiness
+    last changed within `readiness_delay_s` of its start, which means that it never was ready.
     """
 
     cpu_initialization_s: float = 300.0
@@ -71,10 +70,10 @@ class StartUp:
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """The answer for one metric, with the usage that it follows from.
+    """The replica count that one metric asks for, with the usage that the count follows from.
 
-    `average` is in thousandths of a unit for each pod, or for all where the target is a `value`;
-    `percent` only where the target is one.
+    `average` is the usage per pod in thousandths of a unit, or the total if the target is a
+    `value`. `percent` is the share of the request, set only if the target is a utilization.
     """
 
     replicas: int
@@ -83,7 +82,10 @@ class Proposal:
 
 
 def samples(metric: ResourceMetric, metrics: Iterable[PodMetrics]) -> dict[str, Sample]:
-    """Return the usage of each pod, or of the metric's container in it; nothing where it is unknown."""
+    """Return the usage of the metric's resource by pod name, omitting pods that lack data.
+
+    If the metric names a container, only that container counts.
+    """
     found = {}
     for pod in metrics:
         containers = [c for c in pod.containers if metric.container in ("", c.name)]
@@ -112,13 +114,13 @@ def propose(
     """Return the replicas that a metric asks for, or why they cannot be computed.
 
     Args:
-        metric: It, with its target.
+        metric: The metric, with its target.
         used: Usage of pods; see `samples`.
         pods: All pods of the workload.
         current: Replicas that the workload should have now.
-        tolerance: What is no reason to change them.
-        start_up: See there.
-        now: The date.
+        tolerance: The deviation from the target that causes no change.
+        start_up: How long the CPU usage of a starting pod is ignored.
+        now: The current time, in epoch seconds.
     """
     if not pods:
         return _NO_PODS
@@ -184,7 +186,7 @@ def _sorted_out(
     start_up: StartUp,
     now: float,
 ) -> tuple[dict[str, int], set[str], set[str]]:
-    """Return the usage of pods that count, the pods that start, and those whose usage is unknown."""
+    """Classify `pods`: return usable usage by name, starting pods' names, and unmeasured ones."""
     known: dict[str, int] = {}
     starting, missing = set(), set()
     for pod in pods:
@@ -224,7 +226,7 @@ class _Usage(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _Target:
-    """A percentage of each pod's request, or an amount for each pod."""
+    """A metric's target: a percentage of the pods' `requests`, or else an amount per pod."""
 
     target: int
     requests: Amounts | None = None
@@ -239,7 +241,10 @@ class _Target:
         return _Usage(percent / self.target, average, percent)
 
     def full(self, pod: str) -> int:
-        """Return the usage of a pod that is at its target, or at its request."""
+        """Return the usage assumed for an unmeasured `pod` when scaling down.
+
+        That is the target amount, or for a percentage target at least 100 % of the pod's request.
+        """
         if self.requests is None:
             return self.target
         return self.requests[pod] * max(100, self.target) // 100

@@ -93,16 +93,16 @@ def allow(
     window_s: float,
     now: float,
 ) -> Allowed:
-    """Return how many replicas there may be.
+    """Apply stabilization, rate limits, `minReplicas` and `maxReplicas` to the count `asked`.
 
     Args:
-        spec: The autoscaler's; `current` is not 0 and within its minimum and maximum.
+        spec: The autoscaler's spec; `current` is not 0 and within its minimum and maximum.
         asked: Replicas that the metrics ask for.
-        current: Replicas that there should be now.
+        current: The workload's present `.spec.replicas`.
         recent: Earlier recommendations.
         changes: What the autoscaler did earlier.
         window_s: Stabilisation window for scaling down where `behavior` has none.
-        now: The date.
+        now: The current time, in epoch seconds.
     """
     if spec.behavior is None:
         steady = max([asked, *(r.replicas for r in recent if r.at >= now - window_s)])
@@ -133,7 +133,7 @@ def _stabilized(
     window_s: float,
     now: float,
 ) -> int:
-    """Return the number nearest to `current` that both windows allow."""
+    """Return the replica count nearest to `current` that both stabilization windows allow."""
     up_s = behavior.scale_up.stabilization_window_seconds or 0
     own_s = behavior.scale_down.stabilization_window_seconds
     down_s = window_s if own_s is None else own_s
@@ -166,7 +166,7 @@ def _rated(
 
 
 def _most(behavior: Behavior, current: int, changes: Sequence[Change], now: float) -> int:
-    """Return how far the policies allow to scale up: never below `current`."""
+    """Return the most replicas that the `scaleUp` policies allow, at least `current`."""
     rules = behavior.scale_up
     if rules.select_policy == "Disabled" or not rules.policies:
         return current
@@ -183,7 +183,7 @@ def _most(behavior: Behavior, current: int, changes: Sequence[Change], now: floa
 
 
 def _least(behavior: Behavior, current: int, changes: Sequence[Change], now: float) -> int:
-    """Return how far the policies allow to scale down: never above `current`."""
+    """Return the fewest replicas that the `scaleDown` policies allow, at most `current`."""
     rules = behavior.scale_down
     if rules.select_policy == "Disabled" or not rules.policies:
         return current

@@ -6,7 +6,7 @@ from wherry.api.objects import ObjectMeta, View
 
 
 class TargetRef(View, frozen=True):
-    """`.spec.scaleTargetRef`."""
+    """An autoscaler's `.spec.scaleTargetRef`, or the `describedObject` of a metric."""
 
     api_version: str = ""
     kind: str = ""
@@ -28,12 +28,12 @@ class MetricTarget(View, frozen=True):
 
     @property
     def per_pod(self) -> bool:
-        """Tell whether `average_value` counts; where both quantities are set, `type` decides."""
+        """Tell whether the target is `averageValue`, not `value`; with both, `type` decides."""
         return self.value is None or (self.type != "Value" and self.average_value is not None)
 
 
 class ResourceMetric(View, frozen=True):
-    """Usage of pods, or of the container of that name in them."""
+    """A Resource or ContainerResource metric; `container` is "" for the usage of whole pods."""
 
     name: str = ""
     container: str = ""
@@ -41,7 +41,7 @@ class ResourceMetric(View, frozen=True):
 
 
 class MetricIdentifier(View, frozen=True):
-    """Name of a metric of an adapter; its selector is a LabelSelector."""
+    """The name of a custom or external metric, with an optional LabelSelector."""
 
     name: str = ""
     selector: dict[str, Any] | None = None
@@ -56,7 +56,7 @@ class OtherMetric(View, frozen=True):
 
 
 class Metric(View, frozen=True):
-    """Entry of `.spec.metrics`; the field that `type` names is there."""
+    """An entry of an autoscaler's `.spec.metrics`; only the field that `type` names is set."""
 
     type: str = ""
     resource: ResourceMetric = ResourceMetric()
@@ -67,7 +67,7 @@ class Metric(View, frozen=True):
 
 
 class ScalingPolicy(View, frozen=True):
-    """At most so many pods, or so many percent, in a period."""
+    """A `behavior` policy: replicas change by at most `value` pods or percent per period."""
 
     type: str = ""
     value: int = 0
@@ -84,7 +84,7 @@ class ScalingRules(View, frozen=True):
 
 
 class Behavior(View, frozen=True):
-    """`.spec.behavior`."""
+    """A HorizontalPodAutoscaler's `.spec.behavior`: the rules for scaling up and down."""
 
     scale_up: ScalingRules = ScalingRules()
     scale_down: ScalingRules = ScalingRules()
@@ -101,7 +101,7 @@ class AutoscalerSpec(View, frozen=True):
 
 
 class HorizontalPodAutoscaler(View, frozen=True):
-    """A HorizontalPodAutoscaler; its status stays as it is on the wire."""
+    """A HorizontalPodAutoscaler, with its status as an undecoded JSON object."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: AutoscalerSpec = AutoscalerSpec()
@@ -129,7 +129,7 @@ class Scale(View, frozen=True):
 
 
 class MetricValue(View, frozen=True):
-    """An item of an adapter's answer; an external metric describes no object."""
+    """One value from the custom or external metrics API; the latter has no `describedObject`."""
 
     value: str | float = ""
     described_object: TargetRef = TargetRef()

@@ -1,4 +1,4 @@
-"""Approves or denies requests for nodes' certificates (`csrapproving`), by `policy.py`.
+"""Approves or denies CertificateSigningRequests for nodes (`csrapproving`), by `policy.py`.
 
 Pure. Source: kubernetes `pkg/controller/certificates/approver`.
 """
@@ -28,7 +28,9 @@ _MASTERS = "default/kubernetes"
 
 
 async def reserved_hosts(csr: SigningRequest, env: Environment) -> frozenset[str]:
-    """Return the hosts at which clients expect an API server or a Service, for a node's request.
+    """Return the hosts of API servers and Services, which no node certificate may name.
+
+    The set is empty if `csr` is not for the node signer.
 
     A certificate cannot be revoked, so the API servers' names are read past the cache.
 
@@ -43,7 +45,7 @@ async def reserved_hosts(csr: SigningRequest, env: Environment) -> frozenset[str
 
 
 async def own_hosts(csr: SigningRequest, env: Environment) -> list[str]:
-    """Return the name and the addresses of the Node that has made a request, if there is one."""
+    """Return the name and addresses of the Node that created `csr`; [] if no Node did."""
     if name := asking_node(csr):
         with suppress(NotFoundError):
             status = (await env.fetch_object(NODE, name, "")).get("status", {})
@@ -62,7 +64,7 @@ def _addresses(caches: Caches) -> set[str]:
 
 
 def condition(type_: str, reason: str, message: str, now: float) -> Condition:
-    """Build a condition of a request; all of them are "True"."""
+    """Build a CertificateSigningRequest condition with the status "True"."""
     date = format_time(now)
     return Condition(
         type=type_,
@@ -75,7 +77,7 @@ def condition(type_: str, reason: str, message: str, now: float) -> Condition:
 
 
 def add_condition(csr: SigningRequest, new: Condition, subresource: str) -> Patch:
-    """Return the patch that adds a condition to the request as it was seen."""
+    """Return the patch that appends the condition `new` to `csr`, at its resourceVersion."""
     conditions = [to_json(c, updated=True) for c in (*csr.status.conditions, new)]
     return Patch(
         CERTIFICATE_SIGNING_REQUEST,
@@ -96,7 +98,7 @@ class CSRApprovingController:
     sources = CSR_SOURCES
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Decide once; `key` is the request's name."""
+        """Approve or deny the CertificateSigningRequest `key`, if it is for a node and pending."""
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
         if csr is None or csr.status.certificate or has(csr, APPROVED, DENIED):
             return NOTHING

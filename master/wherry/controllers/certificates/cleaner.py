@@ -1,7 +1,7 @@
-"""Deletes old certificate requests (`csrcleaner`). Pure.
+"""Deletes old CertificateSigningRequests (`csrcleaner`). Pure.
 
-Who asked has had an hour to fetch the answer; what nobody decided about is given up after a day.
-Source: kubernetes `pkg/controller/certificates/cleaner`.
+An issued, denied or failed request stays for an hour, so that the requester can read the result.
+Any other request stays for a day. Source: kubernetes `pkg/controller/certificates/cleaner`.
 """
 
 from typing import Final
@@ -25,7 +25,7 @@ PENDING_S: Final = 86_400.0
 
 
 def until(csr: SigningRequest) -> float:
-    """Return until when the request is kept, epoch seconds."""
+    """Return the time, in epoch seconds, after which `csr` may be deleted."""
     began = parse_time(csr.metadata.creation_timestamp or "")
     dates = [parse_time(c.last_update_time) for c in csr.status.conditions if c.last_update_time]
     if csr.status.certificate or has(csr, DENIED, FAILED):
@@ -41,7 +41,7 @@ class CSRCleanerController:
     sources = (Source(CERTIFICATE_SIGNING_REQUEST, own_key),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Delete the request if it is old enough; `key` is its name."""
+        """Delete the CertificateSigningRequest `key` if it is old enough, else requeue it."""
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
         if csr is None:
             return NOTHING

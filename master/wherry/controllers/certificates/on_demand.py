@@ -1,7 +1,7 @@
-"""Starts the controllers of certificate requests when the first request appears.
+"""Loads the CertificateSigningRequest controllers only when the first request appears.
 
-They need the library of cryptography, 8 MB of memory and a tenth of a start, and a cluster to
-which nobody joins never asks it.
+They import `cryptography`, which costs 8 MB of memory and a tenth of the start-up time. A cluster
+that no node joins never needs it.
 """
 
 import importlib
@@ -28,11 +28,9 @@ CSR_SOURCES = (
 
 
 class OnDemand:
-    """A controller of certificate requests that is made when it is first needed.
+    """A CertificateSigningRequest controller that is imported and built at its first reconcile.
 
-    Args:
-        module: Where it is.
-        make: Makes it from its module.
+    `module` is the name of the module to import, and `make` builds the controller from that module.
     """
 
     indices: tuple[Index, ...] = ()

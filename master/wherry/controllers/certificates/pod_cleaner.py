@@ -12,14 +12,14 @@ KEPT_S: Final = 900.0
 
 
 class PodCertificateCleaner:
-    """Deletes a request a quarter of an hour after it was made."""
+    """Deletes each PodCertificateRequest 15 minutes after its creation."""
 
     name = "podcertificaterequest-cleaner-controller"
     indices: tuple[Index, ...] = ()
     sources = (Source(POD_CERTIFICATE_REQUEST, own_key),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Delete the request if it is old enough."""
+        """Delete the PodCertificateRequest `key` if it is 15 minutes old, else requeue it."""
         request: Meta | None = env.caches[POD_CERTIFICATE_REQUEST].get(key)
         if request is None:
             return NOTHING

@@ -59,7 +59,7 @@ _REMEDY: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The condition to set: `type_` is Approved or Denied."""
+    """The decision on a CertificateSigningRequest, as a condition of type Approved or Denied."""
 
     type_: str
     reason: str
@@ -88,7 +88,9 @@ def asking_node(csr: SigningRequest) -> str:
 
 
 def judge(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()) -> Verdict | None:
-    """Approve or deny a request for a node's certificate; None leaves it to others.
+    """Return the verdict on a node's CertificateSigningRequest.
+
+    Return None for another signer, or if the requester is neither a node nor a bootstrap token.
 
     Args:
         csr: The request.
@@ -146,12 +148,12 @@ def order(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
 
 
 def lifetime_s(wanted_s: float | None, most_s: float, ca_left_s: float) -> float:
-    """Return how long a certificate is to last, never longer than its authority.
+    """Return a new certificate's lifetime in seconds, never beyond the expiry of the CA.
 
     Args:
-        wanted_s: What the request says, None for as long as possible.
+        wanted_s: The request's `expirationSeconds`, None for as long as possible.
         most_s: `--cluster-signing-duration`.
-        ca_left_s: How long the authority lasts.
+        ca_left_s: Seconds until the CA certificate expires.
     """
     asked_s = most_s if wanted_s is None else min(most_s, max(wanted_s, LEAST_S))
     return min(asked_s, ca_left_s)

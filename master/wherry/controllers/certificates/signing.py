@@ -1,8 +1,7 @@
-"""Signs approved certificate requests with the cluster's authority (`csrsigning`).
+"""Signs approved CertificateSigningRequests with the cluster's CA (`csrsigning`).
 
-What a signer may sign is checked again here: a person's approval does not make a request
-for another signer's certificate one of ours.
-Source: kubernetes `pkg/controller/certificates/signer`.
+The signer's rules are checked again here, because a manual approval must not yield a certificate
+that the signer may not issue. Source: kubernetes `pkg/controller/certificates/signer`.
 """
 
 import base64
@@ -65,7 +64,7 @@ class CSRSigningController:
         self._ca_until_s = validity(ca.certificate)[1]
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Sign once, or say why not; `key` is the request's name."""
+        """Issue the certificate of the approved request `key`, or add a Failed condition."""
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
         if csr is None or not env.current or csr.spec.signer_name not in _SIGNERS:
             return NOTHING

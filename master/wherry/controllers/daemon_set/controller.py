@@ -74,7 +74,7 @@ _COALESCE_S: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class _Cluster:
-    """One DaemonSet's part of the cluster; `pods` are by node, the oldest first."""
+    """A snapshot of one DaemonSet with all nodes and its pods, grouped by node, oldest first."""
 
     ds: DaemonSet
     nodes: Sequence[tuple[str, Fit]]
@@ -95,13 +95,13 @@ class _Cluster:
 
     @property
     def surges(self) -> bool:
-        """Tell whether a node may have two pods for the time of an update."""
+        """Tell whether `maxSurge` lets a node run an old and a new pod during an update."""
         return self.bounds.max_surge > 0
 
 
 @dataclass(slots=True)
 class _Plan:
-    """Nodes that get a pod, and pods that go."""
+    """The plan of a DaemonSet pass: nodes that get a pod, pods to delete, Events, a delay."""
 
     create: list[str] = field(default_factory=list)
     delete: list[Pod] = field(default_factory=list)
@@ -130,7 +130,7 @@ def reconcile(
         pods: The pods that it controls.
         nodes: All nodes.
         revisions: The ControllerRevisions that it controls.
-        now: The date.
+        now: The current time, in epoch seconds.
         current: False while the cache lacks writes of an earlier pass; then only the
             status is decided.
         name_taken: An object that is not its own has the name that the template's revision
@@ -184,7 +184,7 @@ def hash_of(revision: ControllerRevision) -> str:
 def _look(
     ds: DaemonSet, pods: Sequence[Pod], nodes: Iterable[Node], history: History, now: float
 ) -> tuple[_Cluster, float | None]:
-    """Return the DaemonSet's pods by node, and when the next pod becomes available."""
+    """Return the DaemonSet's snapshot, and the seconds until another pod is available, or None."""
     by_node: defaultdict[str, list[Pod]] = defaultdict(list)
     for pod in sorted(pods, key=_by_age):
         if not (pod.finished and pod.metadata.deleting):  # a finalizer may keep it for long
@@ -205,7 +205,7 @@ def _look(
 
 
 def _bounds(ds: DaemonSet, wanted: int) -> Bounds:
-    """Resolve the strategy's bounds for the number of nodes; both round up."""
+    """Return `maxSurge` and `maxUnavailable` as pod counts for `wanted` nodes, rounded up."""
     strategy = ds.spec.update_strategy
     if strategy.type != ROLLING_UPDATE:
         return Bounds(0, 0)
@@ -216,13 +216,13 @@ def _bounds(ds: DaemonSet, wanted: int) -> Bounds:
 
 
 def _by_age(pod: Pod) -> tuple[bool, str, str]:
-    """Sort pods that were bound first, then the oldest."""
+    """Return a sort key that puts pods bound to a node first, and among them the oldest."""
     meta = pod.metadata
     return not pod.spec.node_name, meta.creation_timestamp or "", meta.name
 
 
 def _settle(cluster: _Cluster, wait_s: Callable[[str], float]) -> _Plan:
-    """Bring every node to one pod, or to none where it does not fit."""
+    """Plan the creations and deletions that leave one pod on each eligible node, none elsewhere."""
     plan = _Plan()
     for node, fit in cluster.nodes:
         alive = cluster.alive(node)
@@ -244,7 +244,7 @@ def _settle(cluster: _Cluster, wait_s: Callable[[str], float]) -> _Plan:
 
 
 def _replace_ended(cluster: _Cluster, node: str, pod: Pod, plan: _Plan, wait_s: float) -> None:
-    """Delete a pod that has ended; one that failed only when its node's back-off is over."""
+    """Add the deletion of a finished `pod` to `plan`; a Failed pod first waits out `wait_s`."""
     meta = pod.metadata
     ref = reference(DAEMON_SET, cluster.ds.metadata)
     if pod.status.phase == "Succeeded":
@@ -260,10 +260,10 @@ def _replace_ended(cluster: _Cluster, node: str, pod: Pod, plan: _Plan, wait_s: 
 
 
 def _surplus_on_node(cluster: _Cluster, running: Sequence[Pod]) -> Sequence[Pod]:
-    """Return the pods of one node that are too many, given those that have not ended.
+    """Return the pods to delete among `running`, the unfinished daemon pods of one node.
 
-    During a surge there may be an old pod and a new one, until the new one is available or
-    the old one serves nobody any more.
+    With `maxSurge`, an old and a new pod may coexist until the new pod is available or the old pod
+    is no longer ready.
     """
     if not cluster.surges:
         return running[1:]
@@ -274,10 +274,10 @@ def _surplus_on_node(cluster: _Cluster, running: Sequence[Pod]) -> Sequence[Pod]
 
 
 def _roll(cluster: _Cluster, plan: _Plan) -> None:
-    """Take one step of a rolling update.
+    """Add the next step of a DaemonSet's rolling update to `plan`.
 
-    Only nodes that should have a pod count and are touched. A silent node is none of them:
-    it does not use up `maxUnavailable`, and its pod is replaced when it is back.
+    Only nodes that should run a pod are counted and updated. An unreachable node is not among them:
+    it does not use up `maxUnavailable`, and its pod is replaced when the node is back.
     """
     pairs = [(node, cluster.alive(node)) for node, fit in cluster.nodes if fit.wanted]
     old = [
@@ -321,7 +321,10 @@ def _perform(ds: DaemonSet, plan: _Plan, revision_hash: str) -> list[Action]:
 
 
 def _status(cluster: _Cluster, *, current: bool) -> DaemonSetStatus:
-    """Count the nodes. A count from a stale cache does not set `observedGeneration`."""
+    """Compute the DaemonSet's status; `observedGeneration` advances only if `current` is true.
+
+    `current` is false while the cache lacks the controller's earlier writes.
+    """
     wanted = [node for node, fit in cluster.nodes if fit.wanted]
     first = [pods[0] for node in wanted if (pods := cluster.pods.get(node))]
     available = sum(map(cluster.is_available, first))
@@ -342,7 +345,7 @@ def _status(cluster: _Cluster, *, current: bool) -> DaemonSetStatus:
 
 
 def _set_status(ds: DaemonSet, status: DaemonSetStatus) -> Patch:
-    """Write the counters; those that upstream leaves out of the object at zero are left out."""
+    """Return the DaemonSet's status patch, omitting the zero counters that upstream omits."""
     body: Json = {
         "observedGeneration": status.observed_generation or None,
         "desiredNumberScheduled": status.desired_number_scheduled,
@@ -361,22 +364,22 @@ def _set_status(ds: DaemonSet, status: DaemonSetStatus) -> Patch:
 
 
 class Backoff:
-    """How long a failed pod stays before it is replaced: not at all, then 1 s, 2 s, ... 15 minutes.
+    """The delay before a node's failed daemon pod is replaced: 0 s, 1 s, 2 s, ... up to 15 minutes.
 
-    A node that has been quiet for twice the longest time begins anew. A new controller
-    manager does, too.
+    The delay is reset after 30 minutes without a failure on the node, and when the controller
+    manager restarts.
     """
 
     def __init__(self) -> None:
         self._waits: dict[tuple[str, str], tuple[float, float]] = {}  # key -> (since, wait)
 
     def wait_s(self, key: tuple[str, str], now: float) -> float:
-        """Return how long from now a failed pod must stay; at most 0 for no longer."""
+        """Return the seconds of back-off left for `key` (DaemonSet, node); 0 or less if none."""
         since, wait = self._waits.get(key, (now, 0.0))
         return since + wait - now
 
     def replaced(self, key: tuple[str, str], now: float) -> None:
-        """Note that a failed pod is replaced now."""
+        """Double the back-off of `key` (DaemonSet, node), whose failed pod is replaced `now`."""
         self._waits = {
             k: (since, wait)
             for k, (since, wait) in self._waits.items()
@@ -387,7 +390,7 @@ class Backoff:
 
 
 class DaemonSetController:
-    """Runs `reconcile` for DaemonSets."""
+    """The DaemonSet control loop: gathers pods, nodes and revisions, and calls `reconcile`."""
 
     name = "daemonset-controller"
 
@@ -432,7 +435,7 @@ class DaemonSetController:
 
 
 def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Iterable[str]:
-    """Wake every DaemonSet, if the change can matter to where pods belong."""
+    """Return all DaemonSets' keys if a Node was added, removed, relabelled or retainted."""
     if old is not None and new is not None:
         before, after = old.metadata.labels, new.metadata.labels
         if before == after and old.spec.taints == new.spec.taints:

@@ -1,9 +1,9 @@
-"""Where the pods of a DaemonSet belong, and how one is made. Pure.
+"""Decides on which nodes a DaemonSet's pods belong, and builds those pods. Pure.
 
-A DaemonSet's pod is meant for one node, which it names in a node affinity on the field `metadata.name`;
-the scheduler binds it there once the node has room. It tolerates what befalls its node, so
-that neither silence nor pressure moves it.
-Source: kubernetes `pkg/controller/daemon/util/daemonset_util.go`.
+Each pod names its node in a node affinity on the field `metadata.name`; the scheduler binds it
+there once the node has room. The pod tolerates the taints for node problems, so that neither an
+unreachable node nor resource pressure evicts it. Source: kubernetes
+`pkg/controller/daemon/util/daemonset_util.go`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -39,10 +39,10 @@ _TOLERATED_ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "
 
 
 def tolerations(spec: Mapping[str, Any]) -> list[Json]:
-    """Return the tolerations of a template's spec and those that every daemon has.
+    """Return the tolerations of the pod `spec`, plus the standard tolerations of daemon pods.
 
-    Those replace a toleration of the same key and effect: `tolerationSeconds` for a silent
-    node would have the pod evicted from the only node that it may run on.
+    A standard toleration replaces the template's with the same key and effect, because
+    `tolerationSeconds` would evict the pod from the only node that it may run on.
     """
     own: list[Json] = list(spec.get("tolerations") or ())
     always = [*_TOLERATED, *([_TOLERATED_ON_HOST_NETWORK] if spec.get("hostNetwork") else [])]
@@ -83,17 +83,17 @@ def target_node(pod: Pod) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Fit:
-    """Whether a node should get a daemon, and whether one that runs there may stay."""
+    """Whether a node should get a DaemonSet's pod, and whether an existing pod may stay there."""
 
     wanted: bool
     may_stay: bool
 
 
 def fitting(template: Mapping[str, Any]) -> Callable[[Node], Fit]:
-    """Compile a pod template into a function that tells whether its daemon fits a node.
+    """Compile a DaemonSet's pod template into a function that returns a node's `Fit`.
 
-    A taint that the pods do not tolerate keeps new ones away; only one of effect NoExecute
-    takes those away that run already.
+    An untolerated NoSchedule taint only keeps new pods away; an untolerated NoExecute taint also
+    removes running pods.
     """
     raw = template.get("spec") or {}
     spec = msgspec.convert({**raw, "tolerations": tolerations(raw)}, PodSpec)

@@ -69,7 +69,7 @@ _FIRST_PODS_S: Final = 0.05
 
 @dataclass(slots=True)
 class _Pass:
-    """One pass: the desired ReplicaSets, and the other actions."""
+    """The working state of one Deployment reconcile: desired ReplicaSets, conditions, actions."""
 
     d: Deployment
     new: ReplicaSet | None
@@ -83,7 +83,7 @@ class _Pass:
         return [*self.old, *([self.new] if self.new is not None else [])]
 
     def resize(self, sizes: rollout.Sizes) -> bool:
-        """Give the sets another size and fresh annotations; tell whether a size changed."""
+        """Apply `sizes` and replica annotations to the ReplicaSets; True if the total changed."""
         before = rollout.total(self.sets)
         self.old = [self._resized(rs, sizes) for rs in self.old]
         if self.new is not None:
@@ -153,7 +153,7 @@ def reconcile(
     Args:
         d: The Deployment.
         sets: The ReplicaSets that it controls.
-        now: The date.
+        now: The current time, in epoch seconds.
         old_pods: Pods of old ReplicaSets that have not ended yet, for Recreate.
         new_pods: Those of the new ReplicaSet, from which a rollback takes its reason.
         name_taken: A ReplicaSet that is not one of `sets` has the name that the new one
@@ -254,7 +254,7 @@ def _create_new(this: _Pass, size: int) -> None:
 
 
 def _adopt_revision(this: _Pass) -> None:
-    """Give the new ReplicaSet the highest revision, and the Deployment the same."""
+    """Give the new ReplicaSet the highest revision annotation, and copy that to the Deployment."""
     new, d = this.new, this.d
     if new is None:
         return
@@ -331,7 +331,7 @@ def _ref(d: Deployment) -> dict[str, Any]:
 
 
 class DeploymentController:
-    """Runs `reconcile` for Deployments."""
+    """The Deployment control loop: adopts and gathers ReplicaSets, and calls `reconcile`."""
 
     name = "deployment-controller"
 
@@ -384,7 +384,7 @@ def _unfinished(env: Environment, rs: ReplicaSet) -> int:
 
 
 def _ended_pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """Wake a Recreate Deployment that waits for its old pods to be gone."""
+    """Return the key of the Recreate Deployment whose pod has just finished or been deleted."""
     if old is None or (new is not None and not new.finished):
         return ()
     found = set()

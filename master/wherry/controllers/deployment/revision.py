@@ -45,12 +45,12 @@ def find_new(d: Deployment, sets: Iterable[ReplicaSet]) -> ReplicaSet | None:
 
 
 def by_age(rs: ReplicaSet) -> tuple[str, str]:
-    """Sort the oldest first; by name where they are of the same second."""
+    """Return a sort key that orders ReplicaSets by `creationTimestamp`, then by name."""
     return rs.metadata.creation_timestamp or "", rs.metadata.name
 
 
 def revision_of(rs: ReplicaSet) -> int:
-    """Return the revision in the annotation, 0 where there is none."""
+    """Return the ReplicaSet's `deployment.kubernetes.io/revision` annotation, 0 if it has none."""
     text = rs.metadata.annotations.get(REVISION, "")
     return int(text) if text.isdigit() else 0
 
@@ -86,7 +86,7 @@ def replica_annotations(d: Deployment, max_surge: int) -> dict[str, str]:
 
 
 def replica_set_name(d: Deployment) -> str:
-    """Return the name of the current template's ReplicaSet; a long name is cut for the hash."""
+    """Return the new ReplicaSet's name: the Deployment's, cut to fit, plus the template hash."""
     ending = f"-{_hash_of(d)}"
     return d.metadata.name[: _LONGEST_NAME - len(ending)].rstrip(".") + ending
 

@@ -40,13 +40,17 @@ def enabled(d: Deployment) -> bool:
 
 
 def target(d: Deployment, sets: Sequence[ReplicaSet]) -> ReplicaSet | None:
-    """Return the ReplicaSet to which the current rollout would be rolled back."""
+    """Return the last complete ReplicaSet, to which a failed rollout would be rolled back.
+
+    Return None if automatic rollback is off, or no ReplicaSet other than the current one is marked
+    as complete.
+    """
     marked = next((rs for rs in sets if LAST_COMPLETE in rs.metadata.annotations), None)
     return marked if enabled(d) and marked is not find_new(d, sets) else None
 
 
 def obstacle(d: Deployment, sets: Sequence[ReplicaSet]) -> str:
-    """Say why a Deployment with the annotation is not rolled back; "" if it is, or does not ask."""
+    """Return why automatic rollback is impossible for `d`; "" if it is possible or not enabled."""
     value = d.metadata.annotations.get(ON_FAILURE, "false")
     if value not in ("true", "false"):
         return f'the annotation {ON_FAILURE} must be "true" or "false", not {value[:40]!r}'
@@ -58,7 +62,10 @@ def obstacle(d: Deployment, sets: Sequence[ReplicaSet]) -> str:
 
 
 def record(d: Deployment, sets: Sequence[ReplicaSet]) -> list[Action]:
-    """Return the patches that update LAST_COMPLETE and ROLLED_BACK; they must precede all others."""
+    """Return the patches that update the annotations `wherry.io/last-complete` and `rolled-back`.
+
+    These patches must be applied before any other action of the pass.
+    """
     marked = {rs.metadata.name for rs in sets if LAST_COMPLETE in rs.metadata.annotations}
     progress = find(d.status.conditions, PROGRESSING)
     wanted = marked if enabled(d) else set()
@@ -94,7 +101,11 @@ def _names(progress: Condition, rs: ReplicaSet) -> bool:
 def with_own_deadline(
     conditions: list[Condition], d: Deployment, new: ReplicaSet, now: float
 ) -> list[Condition]:
-    """Start the progress deadline anew if it began with another ReplicaSet."""
+    """Return `conditions`, with Progressing restarted if it names a ReplicaSet other than `new`.
+
+    This gives `new` a full progress deadline. It applies only to an unpaused Deployment with
+    automatic rollback.
+    """
     progress = find(conditions, PROGRESSING)
     if not enabled(d) or d.spec.paused or progress is None or _names(progress, new):
         return conditions
@@ -104,7 +115,10 @@ def with_own_deadline(
 
 
 def roll_back(d: Deployment, sets: Sequence[ReplicaSet], pods: Sequence[Pod]) -> list[Action]:
-    """Return the rollback, if it is due; `pods` are those of the current ReplicaSet."""
+    """Return the patch and Event that roll back a timed-out rollout; [] if no rollback is due.
+
+    `pods` are the current ReplicaSet's pods, from which the message takes the cause.
+    """
     progress, new = find(d.status.conditions, PROGRESSING), find_new(d, sets)
     if progress is None or progress.reason != TIMED_OUT or new is None or not _names(progress, new):
         return []
@@ -138,7 +152,7 @@ def roll_back(d: Deployment, sets: Sequence[ReplicaSet], pods: Sequence[Pod]) ->
 
 
 def _replacing(actual: Mapping[str, Any], desired: Mapping[str, Any]) -> Json:
-    """Return a merge patch that makes `desired` of `actual`: keys that only `actual` has are null."""
+    """Return a merge patch that turns `actual` into `desired`, with null for each removed key."""
     return dict.fromkeys(actual) | {
         key: _replacing(actual[key], value)
         if isinstance(value, dict) and isinstance(actual.get(key), dict)
@@ -148,7 +162,10 @@ def _replacing(actual: Mapping[str, Any], desired: Mapping[str, Any]) -> Json:
 
 
 def _cause(rs: ReplicaSet, pods: Sequence[Pod]) -> str:
-    """Say what is wrong with the new pods, which the rollback deletes together with their status."""
+    """Return why the pods of `rs` did not become available, for the rollback's message.
+
+    The rollback deletes these pods, so their status cannot be inspected afterwards.
+    """
     if refused := find(rs.status.conditions, "ReplicaFailure"):
         return refused.message
     for pod in sorted(pods, key=lambda pod: pod.metadata.name):

@@ -30,7 +30,7 @@ Sizes = Mapping[str, int]
 
 
 def bounds_of(d: Deployment) -> Bounds:
-    """Resolve the strategy's bounds for the wanted number of pods."""
+    """Return the Deployment's `maxSurge` and `maxUnavailable` in pods; both 0 for Recreate."""
     if d.spec.strategy.type != ROLLING_UPDATE:
         return Bounds(0, 0)
     rolling = d.spec.strategy.rolling_update or RollingUpdate()
@@ -47,22 +47,28 @@ def total(sets: Iterable[ReplicaSet]) -> int:
 
 
 def all_observed(sets: Iterable[ReplicaSet]) -> bool:
-    """Tell whether the controller of every set has counted its pods since its spec last changed."""
+    """Tell whether every ReplicaSet's `observedGeneration` has caught up with its generation."""
     return all(rs.status.observed_generation >= rs.metadata.generation for rs in sets)
 
 
 def occupied(sets: Iterable[ReplicaSet]) -> int:
-    """Return how many pods there are or will be: a set that was shrunk may still have to delete."""
+    """Return the pods that the ReplicaSets have or want: the sum of max(spec, status) replicas.
+
+    A ReplicaSet that was scaled down may not have deleted its pods yet.
+    """
     return sum(max(rs.replicas, rs.status.replicas) for rs in sets)
 
 
 def available(rs: ReplicaSet) -> int:
-    """Return how many available pods will stay: those beyond `.spec.replicas` are about to go."""
+    """Return the ReplicaSet's `availableReplicas`, capped at `.spec.replicas`.
+
+    Pods beyond that number are about to be deleted.
+    """
     return min(rs.replicas, rs.status.available_replicas)
 
 
 def active(sets: Iterable[ReplicaSet]) -> list[ReplicaSet]:
-    """Return the sets with replicas."""
+    """Return the ReplicaSets whose `.spec.replicas` is above 0."""
     return [rs for rs in sets if rs.replicas > 0]
 
 
@@ -71,7 +77,7 @@ def new_size(d: Deployment, new_replicas: int, occupied_replicas: int) -> int:
 
     Args:
         d: The Deployment.
-        new_replicas: What it wants already (0 when it is about to be created).
+        new_replicas: The new ReplicaSet's `.spec.replicas` (0 when it is about to be created).
         occupied_replicas: `occupied` of all ReplicaSets, the new one included.
     """
     if d.spec.strategy.type != ROLLING_UPDATE or new_replicas > d.replicas:
@@ -118,7 +124,7 @@ def _give_up_working(
 
 
 def is_scaling(d: Deployment, sets: Iterable[ReplicaSet]) -> bool:
-    """Tell whether the Deployment was resized since its ReplicaSets were."""
+    """Tell whether the Deployment's `.spec.replicas` changed since its ReplicaSets were sized."""
     return any(
         (text := rs.metadata.annotations.get(DESIRED_REPLICAS, "")).isdigit()
         and int(text) != d.replicas

@@ -30,7 +30,7 @@ TIMED_OUT = "ProgressDeadlineExceeded"
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """The sums of the ReplicaSets' status counters."""
+    """The status counters of a Deployment's ReplicaSets, summed up."""
 
     replicas: int
     updated: int
@@ -43,7 +43,7 @@ class Observed:
 
     @staticmethod
     def of(new: ReplicaSet | None, sets: Sequence[ReplicaSet]) -> "Observed":
-        """Sum up; `new` is among `sets` if there is one."""
+        """Sum the status counters of `sets`, which include the ReplicaSet `new`, if any."""
         failures = [
             c
             for rs in [*([new] if new is not None else []), *sets]
@@ -76,7 +76,7 @@ class Observed:
 
 
 def next_status(d: Deployment, seen: Observed, *, failure: str, now: float) -> DeploymentStatus:
-    """Return the status that the Deployment should show; `failure`: creating a set failed."""
+    """Return the Deployment's next status; `failure` is why a ReplicaSet was not created."""
     conditions = _availability(d, seen, now)
     if d.spec.progress_deadline_seconds is None:
         conditions = without(conditions, PROGRESSING)
@@ -100,7 +100,7 @@ def next_status(d: Deployment, seen: Observed, *, failure: str, now: float) -> D
 
 
 def replace_conditions(d: Deployment, conditions: list[Condition]) -> Deployment:
-    """Return `d` with these conditions."""
+    """Return a copy of the Deployment with `conditions` as its `.status.conditions`."""
     return replace(d, status=replace(d.status, conditions=conditions))
 
 
@@ -127,7 +127,7 @@ def _availability(d: Deployment, seen: Observed, now: float) -> list[Condition]:
 def with_progress(
     conditions: list[Condition], d: Deployment, status: str, reason: str, message: str, now: float
 ) -> list[Condition]:
-    """Set Progressing, where the Deployment has a deadline to progress at all."""
+    """Return `conditions` with Progressing set; unchanged without `progressDeadlineSeconds`."""
     if d.spec.progress_deadline_seconds is None:
         return conditions
     return with_condition(conditions, condition(PROGRESSING, status, reason, message, now))
@@ -163,7 +163,10 @@ def _progress(d: Deployment, seen: Observed, failure: str, now: float) -> list[C
 
 
 def _touched(conditions: list[Condition], new: Condition) -> list[Condition]:
-    """Move `lastUpdateTime`, from which the deadline runs, even where status and reason stay."""
+    """Copy `lastUpdateTime` from `new` to the condition of equal type, status and reason.
+
+    The progress deadline runs from that time, so it must move even if nothing else changes.
+    """
     return [
         replace(c, last_update_time=new.last_update_time)
         if (c.type, c.status, c.reason) == (new.type, new.status, new.reason)
@@ -186,7 +189,7 @@ def _paused(conditions: list[Condition], d: Deployment, reason: str, now: float)
 
 
 def _deadline(d: Deployment, current: Condition | None) -> float | None:
-    """Return the progress deadline as a date, None if there is none."""
+    """Return the epoch time at which the progress deadline expires; None if none is running."""
     limit_s = d.spec.progress_deadline_seconds
     if (
         limit_s is None
@@ -206,7 +209,7 @@ def _timed_out(d: Deployment, current: Condition | None, now: float) -> bool:
 
 
 def again_after(d: Deployment, seen: Observed, now: float) -> float | None:
-    """Return when to look at the deadline, in seconds from now."""
+    """Return the seconds until just after the progress deadline; None if none is running."""
     deadline = _deadline(d, find(d.status.conditions, PROGRESSING))
     if deadline is None or d.spec.paused or seen.complete(d):
         return None
@@ -214,7 +217,7 @@ def again_after(d: Deployment, seen: Observed, now: float) -> float | None:
 
 
 def status_patch(d: Deployment, status: DeploymentStatus) -> Patch:
-    """Write the whole status; most zero counters are left out of the object, as upstream does."""
+    """Return the patch of the Deployment's status; most zero counters are omitted, as upstream."""
     body: Json = {
         "observedGeneration": status.observed_generation,
         "replicas": status.replicas or None,

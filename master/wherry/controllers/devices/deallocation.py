@@ -49,7 +49,11 @@ class DeallocationController:
     sources = (Source(CLAIM, own_key), Source(POD, _claims_of_ended))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Take the next step for the claim `key`."""
+        """Drop ended pods from the ResourceClaim `key`; once unused, deallocate it and clean up.
+
+        Cleaning up removes the finalizer of a claim that is being deleted, or deletes a claim that
+        was generated for a pod that has ended.
+        """
         claim: ResourceClaim | None = env.caches[CLAIM].get(key)
         if claim is None or not env.current:
             return NOTHING

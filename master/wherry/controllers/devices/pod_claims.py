@@ -67,7 +67,7 @@ class PodClaimsController:
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Give the pod `key` its claims."""
+        """Create the missing ResourceClaims of the pod `key`, and name them in its status."""
         pod: Pod | None = env.caches[POD].get(key)
         if pod is None or not pod.active or not env.current:
             return NOTHING
@@ -108,7 +108,10 @@ def _create(pod: Pod, entry: PodResourceClaim, caches: Caches) -> Action:
 
 
 def _reserve(pod: Pod, caches: Caches) -> Iterator[Action]:
-    """Let a pod that bypassed the scheduler use claims that are allocated already."""
+    """Yield patches that add an already bound pod to `reservedFor` of its allocated claims.
+
+    A pod that bypassed the scheduler gets its reservations in this way.
+    """
     keys = resource_claim_keys(pod) if pod.spec.node_name else ()
     for claim in filter(None, map(caches[RESOURCE_CLAIM].get, keys)):
         room = len(claim.status.reserved_for) < MAX_CONSUMERS and not claim.metadata.deleting

@@ -61,7 +61,7 @@ class DeviceTaintEvictionController:
         self._first_seen: dict[str, dict[TaintId, float]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Evict the pods of the claim `key` when its tolerations have run out."""
+        """Evict the pods of the ResourceClaim `key` once its device tolerations have expired."""
         claim: ResourceClaim = env.caches[CLAIM].get(key) or ResourceClaim()
         tainted = [
             (each, taints) for each in claim.results if (taints := _taints(each, env.caches))

@@ -67,13 +67,13 @@ def reconcile(
     have: Endpoints | None,
     memo: PodMemo[_Entry | None] | None = None,
 ) -> list[Action]:
-    """Decide how to bring the Endpoints of a Service up to date.
+    """Return the actions that create or update the Endpoints object of a Service.
 
     Args:
-        service: With a selector.
+        service: A Service that has a selector.
         pods: The pods that it selects.
-        have: The object as it is, None if there is none yet.
-        memo: Of the last pass; it changes the speed, not the decision.
+        have: The existing Endpoints object, None if there is none yet.
+        memo: Per-pod results of the last pass; they change the speed, not the decision.
     """
     subsets, truncated = _subsets((memo or PodMemo()).map(_entry, service, list(pods)))
     labels = {k: v for k, v in service.metadata.labels.items() if k != HEADLESS}
@@ -133,7 +133,7 @@ def _entry(service: Service, pod: Pod) -> _Entry | None:
 
 
 def _subsets(entries: Iterable[_Entry | None]) -> tuple[list[Json], bool]:
-    """Return the subsets of the primary family, and whether addresses had to be left out."""
+    """Return the Endpoints' `subsets`, and whether they were truncated to 1000 addresses."""
     listed = sorted(filter(None, entries), key=lambda entry: entry.order)
     groups: dict[PortSet, tuple[list[Json], list[Json]]] = {}
     for entry in listed[:MAX_ADDRESSES]:
@@ -167,7 +167,7 @@ def _address(service: Service, pod: Pod, ip: str) -> Json:
 
 
 class EndpointsController:
-    """Runs `reconcile` for Services with a selector."""
+    """Maintains the Endpoints object of each Service that has a selector."""
 
     name = "endpoints-controller"
 
@@ -183,7 +183,7 @@ class EndpointsController:
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Update the Endpoints of the Service `key`.
 
-        The Endpoints of a Service that is gone go too, if they are of our making.
+        If the Service is gone, delete its Endpoints, provided that this controller manages them.
         """
         if not env.current:
             return Result()

@@ -1,4 +1,4 @@
-"""EndpointSlice mirroring: Endpoints that somebody wrote for a Service without a selector. Pure.
+"""Mirrors the Endpoints of Services without a selector into EndpointSlices. Pure.
 
 Proxies and DNS read EndpointSlices alone, so this is how a Service reaches a database outside of
 the cluster. Endpoints with the label `skip-mirror`, and those that old clients elect a leader by,
@@ -56,11 +56,9 @@ Group = tuple[str, tuple[SlicePort, ...]]
 
 
 def reconcile(endpoints: Endpoints, slices: Sequence[EndpointSlice]) -> list[Action]:
-    """Decide which slices to create, change and delete.
+    """Return the actions that make EndpointSlices mirror the Endpoints object `endpoints`.
 
-    Args:
-        endpoints: To be mirrored.
-        slices: Those that mirror it already.
+    `slices` are the EndpointSlices that mirror it already.
     """
     wanted, left_out = _wanted(endpoints)
     actions: list[Action] = []
@@ -86,7 +84,7 @@ def reconcile(endpoints: Endpoints, slices: Sequence[EndpointSlice]) -> list[Act
 
 
 def _wanted(endpoints: Endpoints) -> tuple[dict[Group, list[Json]], int]:
-    """Return the endpoints of each group, and how many are too many."""
+    """Return the endpoints to mirror by (family, ports), and the number over the limit."""
     found: dict[Group, dict[str, Json]] = {}
     for subset in endpoints.subsets:
         ports = tuple(msgspec.convert({"name": "", **port}, SlicePort) for port in subset.ports)
@@ -167,7 +165,7 @@ def _is_mirrored(endpoints: Endpoints, service: Service | None) -> bool:
 
 
 def _index(slice_: EndpointSlice) -> Sequence[str]:
-    """Index the slices of this controller by the key of the Endpoints."""
+    """Return the key of the Endpoints that the slice mirrors; none for another manager's slice."""
     labels, namespace = slice_.metadata.labels, slice_.metadata.namespace
     mine = labels.get(MANAGED_BY) == MANAGER and SERVICE_NAME_LABEL in labels
     return (f"{namespace}/{labels[SERVICE_NAME_LABEL]}",) if mine else ()
@@ -178,7 +176,7 @@ def _slice_keys(_caches: Caches, old: EndpointSlice | None, new: EndpointSlice |
 
 
 class EndpointSliceMirroringController:
-    """Runs `reconcile` for Endpoints of Services without a selector."""
+    """Mirrors the Endpoints of each Service without a selector into EndpointSlices."""
 
     name = "endpointslice-mirroring-controller"
     sources = (

@@ -68,7 +68,7 @@ FEWEST_PODS: Final = 100
 
 
 class PodMemo(Generic[T]):
-    """Remembers one function's result for each pod of a large Service, since few change in a pass.
+    """Caches a function's result for each pod of a large Service, as few pods change per pass.
 
     Callers must not change the results.
     """
@@ -81,7 +81,10 @@ class PodMemo(Generic[T]):
     def map(
         self, compute: Callable[[Service, Pod], T], service: Service, pods: Sequence[Pod]
     ) -> list[T]:
-        """Return the result for each pod. Views are frozen: a changed pod is another object."""
+        """Return `compute(service, pod)` for each pod, reusing the results for unchanged pods.
+
+        Views are frozen, so an unchanged pod or Service is recognized by object identity.
+        """
         known = self._known if service is self._service else {}
         results = [known[id(pod)] if id(pod) in known else compute(service, pod) for pod in pods]
         self._service, self._pods = service, tuple(pods)
@@ -91,7 +94,7 @@ class PodMemo(Generic[T]):
 
 @dataclass(slots=True)
 class _Slice:
-    """A slice as it should be; `old` is None for one to be created."""
+    """A desired EndpointSlice; `old` is the existing slice, or None if it must be created."""
 
     family: str
     ports: PortSet
@@ -115,12 +118,12 @@ def reconcile(
     """Decide which slices of a Service to create, change and delete.
 
     Args:
-        service: With a selector; without one its slices are somebody else's.
+        service: A Service with a selector; the slices of others are not managed here.
         pods: The pods that it selects.
-        nodes: By name, for the zones.
+        nodes: The Nodes by name, from which the endpoints' zones are read.
         slices: The slices that this controller manages for the Service.
-        shares: Of the zones in the CPUs, for a Service whose topology mode is Auto.
-        memo: Of the last pass; it changes the speed, not the decision.
+        shares: Each zone's share of all CPUs if the topology mode is Auto, otherwise None.
+        memo: Per-pod results of the last pass; they change the speed, not the decision.
     """
     wanted = _desired(service, (memo or PodMemo()).map(_entries, service, list(pods)), nodes)
     living = [s for s in slices if not s.metadata.deleting]
@@ -145,7 +148,7 @@ def reconcile(
 def _add_hints(
     service: Service, placed: Sequence[_Slice], shares: Mapping[str, float] | None
 ) -> list[Emit]:
-    """Add topology hints to the endpoints; return the events that say whether there are any."""
+    """Add topology hints to the endpoints in `placed`; return TopologyAwareHints Events."""
     if shares is None:
         add_near(service, (e for item in placed for e in item.endpoints))
         return []
@@ -168,12 +171,12 @@ def _add_hints(
 
 
 def eligible(pod: Pod) -> bool:
-    """Tell whether a pod can be an endpoint at all."""
+    """Tell whether a pod can be an endpoint: it has an IP address and has not finished."""
     return bool(pod.status.pod_ip) and not pod.finished
 
 
 def addresses_of(pod: Pod) -> list[str]:
-    """Return the pod's addresses, one a family."""
+    """Return the pod's IP addresses, one for each IP family."""
     return [p.ip for p in pod.status.pod_ips if p.ip] or [pod.status.pod_ip]
 
 
@@ -206,18 +209,18 @@ def _named_port(pod: Pod, name: str, protocol: str) -> int | None:
 
 
 def is_headless(service: Service) -> bool:
-    """Tell whether the Service has no address of its own."""
+    """Tell whether the Service is headless (`clusterIP: None`)."""
     return service.spec.cluster_ip == "None"
 
 
 def hostname_of(service: Service, pod: Pod) -> str:
-    """Return the name under which the pod is found below the Service's, "" for none."""
+    """Return the pod's `spec.hostname` if its `subdomain` is the Service's name, otherwise ""."""
     spec, same = pod.spec, pod.metadata.namespace == service.metadata.namespace
     return spec.hostname if same and spec.subdomain == service.metadata.name else ""
 
 
 def pod_reference(pod: Pod) -> Json:
-    """Return `targetRef`."""
+    """Return the `targetRef` of an endpoint that points to `pod`."""
     meta = pod.metadata
     return {"kind": "Pod", "namespace": meta.namespace, "name": meta.name, "uid": meta.uid}
 
@@ -296,7 +299,10 @@ def _place(
 
 
 def _reuse(placed: Sequence[_Slice], slices: Sequence[EndpointSlice]) -> None:
-    """Turn a creation and a deletion into one update, so that no reader sees both or neither."""
+    """Let each new slice in `placed` take over an existing slice that would be deleted.
+
+    One update replaces a creation and a deletion, so that no reader sees both slices or neither.
+    """
     kept = {item.name for item in placed}
     for spare in (s for s in slices if s.metadata.name not in kept):
         for item in placed:
@@ -331,7 +337,7 @@ def _labels(service: Service) -> dict[str, str]:
 
 
 def ports_to_json(ports: PortSet) -> list[Json]:
-    """Return the wire form; an unnamed port keeps its empty name, as upstream writes it."""
+    """Return `ports` as an EndpointSlice's JSON; an unnamed port keeps `name: ""`, as upstream."""
     return [
         {"name": name, "protocol": protocol, "port": port} | ({"appProtocol": app} if app else {})
         for name, protocol, port, app in ports
@@ -357,7 +363,7 @@ def _create(service: Service, item: _Slice) -> Create:
 
 
 def _patch(service: Service, item: _Slice, old: EndpointSlice) -> Patch:
-    """Replace a slice's endpoints at the revision that was read, so that no other write is lost."""
+    """Return the patch that updates the EndpointSlice `old`, guarded by its resourceVersion."""
     body = {
         "metadata": {"labels": {**dict.fromkeys(old.metadata.labels), **_labels(service)}},
         "endpoints": item.endpoints,
@@ -375,7 +381,10 @@ def _patch(service: Service, item: _Slice, old: EndpointSlice) -> Patch:
 
 
 def pod_service_keys(caches: Caches, old: Pod | None, new: Pod | None) -> set[str]:
-    """Wake the Services that selected the pod before or select it now, if it matters to them."""
+    """Return the keys of the Services that select the old or the new version of a pod.
+
+    Return none if the change does not affect the pod's endpoints.
+    """
     if old is not None and new is not None and _looks(old) == _looks(new):
         return set()
     found: set[str] = set()
@@ -434,7 +443,11 @@ def _service_index(slice_: EndpointSlice) -> tuple[str, ...]:
 
 
 def _zone_keys(caches: Caches, old: Node | None, new: Node | None) -> set[str]:
-    """Wake every Service when a node's zone changes, and those with mode Auto when its capacity does."""
+    """Return the keys of the Services whose EndpointSlices a Node's change affects.
+
+    A new zone affects all Services with a selector; new CPU capacity or readiness affects those
+    with topology mode Auto.
+    """
     before, after = (_capacity(node) if node is not None else None for node in (old, new))
     if before == after:
         return set()
@@ -447,7 +460,7 @@ def _zone_keys(caches: Caches, old: Node | None, new: Node | None) -> set[str]:
 
 
 def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> set[str]:
-    """Wake the Services of the pods on a node that comes or goes."""
+    """Return the keys of the Services that have pods on a Node that was added or deleted."""
     node = new or old
     if node is None or (old is not None and new is not None):
         return set()
@@ -461,7 +474,7 @@ def _capacity(node: Node) -> tuple[str | None, bool, str]:
 
 
 class EndpointSliceController:
-    """Runs `reconcile` for Services with a selector."""
+    """Maintains the EndpointSlices of each Service that has a selector."""
 
     name = "endpointslice-controller"
 

@@ -43,7 +43,7 @@ _OVERLOADED: Final = "Unable to allocate minimum required endpoints to each zone
 
 @dataclass(frozen=True, slots=True)
 class Allocation:
-    """How many endpoints a zone should have."""
+    """The least, most and ideal number of a Service's endpoints to hint to one zone."""
 
     minimum: int
     maximum: int
@@ -51,7 +51,10 @@ class Allocation:
 
 
 def is_auto(service: Service) -> bool:
-    """Tell whether hints follow the CPUs of the zones; the older annotation wins."""
+    """Tell whether the Service's topology mode annotation is Auto.
+
+    The older `topology-aware-hints` takes precedence over `topology-mode`.
+    """
     notes = service.metadata.annotations
     value = next((notes[name] for name in _ANNOTATIONS if name in notes), "")
     return value in ("Auto", "auto")
@@ -73,7 +76,10 @@ def add_near(service: Service, endpoints: Iterable[Json]) -> None:
 
 
 def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
-    """Return each zone's share of the CPUs of ready nodes; {} where that is not known, or all is one zone."""
+    """Return each zone's fraction of the allocatable CPU of ready nodes, masters excluded.
+
+    Return {} if a node lacks a zone or CPU, or if there is only one zone.
+    """
     cores: Counter[str] = Counter()
     for node in nodes:
         labels = node.metadata.labels
@@ -87,7 +93,7 @@ def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
 
 
 def allocate(count: int, shares: Mapping[str, float]) -> dict[str, Allocation] | str:
-    """Divide endpoints among zones; return why, in upstream's words, where that is impossible."""
+    """Divide `count` endpoints among zones by CPU share, or return upstream's error message."""
     if not shares:
         return _FEW_NODES
     counts = f"({count} endpoints, {len(shares)} zones)"
@@ -106,7 +112,7 @@ def allocate(count: int, shares: Mapping[str, float]) -> dict[str, Allocation] |
 def add_by_cpu(
     slices: Sequence[tuple[Sequence[Json], Sequence[Json]]], shares: Mapping[str, float]
 ) -> str:
-    """Add hints by the zones' shares of CPU; return why there are none, "" if there are.
+    """Add zone hints to endpoints by CPU share; return "" or the reason why none were added.
 
     Args:
         slices: The endpoints of each slice, and what the slice has now. One that changes in nothing
@@ -147,7 +153,11 @@ def _kept(
     given: Mapping[str, int],
     allocations: Mapping[str, Allocation],
 ) -> dict[str, str]:
-    """Return the zones by address of a slice whose hints may stay, {} where they may not."""
+    """Return a slice's existing zone hints by address if they can be kept, otherwise {}.
+
+    They can be kept if nothing else changed from `old` to `new`, and no zone would exceed its
+    maximum with the hints already `given`.
+    """
     if [{k: v for k, v in e.items() if k != "hints"} for e in old] != list(new):
         return {}
     zones: dict[str, str] = {}
@@ -163,7 +173,7 @@ def _kept(
 def _moves(
     allocations: Mapping[str, Allocation], given: Mapping[str, int]
 ) -> tuple[dict[str, int], list[str]]:
-    """Return how many endpoints each zone gives away, and a zone for each of them."""
+    """Balance zone hints: return how many endpoints each zone gives up, and their new zones."""
     surplus = {
         zone: given.get(zone, 0) - (allocations[zone].desired if zone in allocations else 0.0)
         for zone in {*allocations, *given}

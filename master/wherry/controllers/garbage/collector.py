@@ -78,9 +78,10 @@ class OwnerState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Dependent:
-    """An object that names the reconciled object as its owner.
+    """An object whose ownerReferences name the object that is being reconciled.
 
-    `blocks`: the owner has to wait for it, unless both are part of a circle that waits.
+    `blocks` is true if the owner's foreground deletion must wait for this dependent. It is false in
+    an ownership cycle whose members would wait for each other.
     """
 
     kind: Kind
@@ -94,11 +95,11 @@ def reconcile(
     owners: Sequence[OwnerState],
     dependents: Sequence[Dependent],
 ) -> Result:
-    """Decide about one object.
+    """Return the garbage collector's actions for one object, given its owners and dependents.
 
     Args:
-        kind: Its kind.
-        meta: Its metadata.
+        kind: The object's kind.
+        meta: The object's metadata.
         owners: The state of each of its ownerReferences, in their order.
         dependents: The objects that name it as owner.
     """
@@ -127,7 +128,11 @@ def reconcile(
 def _propagation(
     meta: ObjectMeta, owners: Sequence[OwnerState], dependents: Sequence[Dependent]
 ) -> str:
-    """Choose the propagation policy: Foreground if an owner waits, else by the object's finalizers."""
+    """Return the propagationPolicy with which to delete an object whose owners are gone.
+
+    It is Foreground if an owner waits for the object and the object has dependents; otherwise the
+    object's finalizers decide.
+    """
     if OwnerState.WAITING in owners and dependents:
         return "Foreground"
     if ORPHAN in meta.finalizers:
@@ -167,7 +172,7 @@ def _without_finalizer(kind: Kind, meta: ObjectMeta, finalizer: str) -> Patch:
 
 
 def _waits(meta: ObjectMeta) -> bool:
-    """Tell whether an object is kept until its dependents are deleted."""
+    """Tell whether an object is terminating with the finalizer `foregroundDeletion`."""
     return meta.deleting and FOREGROUND in meta.finalizers
 
 
@@ -187,7 +192,7 @@ def _dependents(caches: Caches, graph: OwnerGraph, owner: ObjectMeta) -> list[De
 
 
 def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -> bool:
-    """Tell whether `first` waits in the foreground for `uid`, perhaps by way of others."""
+    """Tell whether the foreground deletion of `first` waits, even indirectly, for object `uid`."""
     todo, seen = [first], {first.uid}
     while todo:
         meta = todo.pop()
@@ -204,7 +209,10 @@ def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -
 
 
 def _is_behind(caches: Caches, cached: Kind, kind: Kind, meta: ObjectMeta) -> bool:
-    """Tell whether the cache of `cached` may lag behind this version of another object."""
+    """Tell whether the cache of kind `cached` may be older than the resourceVersion in `meta`.
+
+    This is always assumed if `kind` is aggregated, since its resourceVersions are not comparable.
+    """
     elsewhere = aggregated_kind(caches, group_kind(kind.api_version, kind.kind)) is not None
     return elsewhere or caches[cached].revision < int(meta.resource_version)
 
@@ -215,7 +223,9 @@ async def _knows_all_kinds(env: Environment, kind: Kind, meta: ObjectMeta) -> bo
 
 
 async def _aggregated_objects(env: Environment, namespace: str) -> dict[Kind, Sequence[Meta]]:
-    """List the aggregated objects that can have an owner in a namespace; "" is none.
+    """List, by kind, the objects of aggregated APIs that an owner in `namespace` could own.
+
+    The namespace "" stands for a cluster-scoped owner.
 
     A server that fails is skipped, as upstream: it would hold up every orphaning in the cluster.
     """
@@ -228,7 +238,10 @@ async def _aggregated_objects(env: Environment, namespace: str) -> dict[Kind, Se
 
 
 class GarbageCollector:
-    """Runs `reconcile` for every object of every kind but Events, which own and are owned by nothing."""
+    """Deletes objects whose owners are gone, and completes foreground and orphan deletions.
+
+    It covers every kind except Events, which neither own nor are owned.
+    """
 
     name = "garbage-collector-controller"
     indices: tuple[Index, ...] = ()
@@ -247,7 +260,11 @@ class GarbageCollector:
         )
 
     def _keys(self, kind: Kind) -> Keys:
-        """Return the keys to wake after a change: the object, its dependents and its waiting owners."""
+        """Return the watch handler for `kind`, which updates the owner graph and returns keys.
+
+        The keys to queue are the changed object, its dependents if it is being deleted, and the
+        owners that wait for it.
+        """
 
         def keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
             if new is not None and not self._concerns(old, new):
@@ -266,7 +283,7 @@ class GarbageCollector:
 
     @staticmethod
     def _concerns(old: Any, new: Any) -> bool:
-        """Skip the many changes that are of status only."""
+        """Tell whether a change affects uid, ownerReferences, finalizers or deletion state."""
         if old is None:
             return bool(new.metadata.owner_references) or new.metadata.deleting
         before, after = old.metadata, new.metadata
@@ -285,9 +302,9 @@ class GarbageCollector:
             yield new
 
     def _waiting_owners(self, caches: Caches, obj: Any) -> Iterable[str]:
-        """Return the owners that are being deleted and may have waited for `obj`.
+        """Yield the keys of the terminating owners of `obj`, direct and indirect.
 
-        Those of a circle lie further up: each of them waits for `obj` by way of others.
+        Indirect owners are included because in an ownership cycle they also wait for `obj`.
         """
         todo, seen = [obj.metadata], {obj.metadata.uid}
         while todo:
@@ -303,7 +320,7 @@ class GarbageCollector:
     def _cached(
         self, caches: Caches, meta: ObjectMeta, ref: OwnerReference
     ) -> tuple[Kind | None, ObjectMeta | None]:
-        """Return an owner as the caches have it."""
+        """Return the kind and cached metadata of the owner `ref`; either is None if not cached."""
         kind = self._graph.kind_of(caches, ref)
         if kind is None or kind not in caches:
             return None, None
@@ -336,7 +353,7 @@ class GarbageCollector:
         return Result(result.actions, again_s=result.again_s or _UNSEEN_S) if unseen else result
 
     def _is_unseen(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
-        """Tell whether an owner is missing from the cache of its kind.
+        """Tell whether the owner `ref` has a cached kind, but is missing from that cache.
 
         An owner may come and go between two lists of its informer; no event then wakes its dependents.
         """
@@ -377,7 +394,7 @@ class GarbageCollector:
         return owner is not None and not _waits(owner)
 
     def _namespaced_owners(self, caches: Caches, meta: ObjectMeta) -> list[OwnerReference]:
-        """Return the owners that an object without a namespace cannot have."""
+        """Return the ownerReferences to namespaced kinds, invalid on a cluster-scoped object."""
         found = [(ref, self._graph.kind_of(caches, ref)) for ref in meta.owner_references]
         return [ref for ref, kind in found if kind is not None and kind.namespaced]
 
@@ -403,7 +420,10 @@ class GarbageCollector:
         return state
 
     def _remember(self, place: tuple[Kind, str, str, str], state: OwnerState) -> None:
-        """Remember that an owner is gone; a uid never comes back, so other dependents need not ask."""
+        """Cache that the owner at `place` (kind, namespace, name, uid) is gone.
+
+        A uid never comes back, so the owner's other dependents need no request.
+        """
         self._absent[place] = state
         if len(self._absent) > _REMEMBERED:
             del self._absent[next(iter(self._absent))]

@@ -89,18 +89,18 @@ def reconcile(
     unlisted: Sequence[str] = (),
     now: float,
 ) -> Result:
-    """Decide for a namespace that is being deleted.
+    """Return the next actions for emptying and finalizing a terminating namespace.
 
     Args:
-        namespace: It has a deletionTimestamp.
-        content: What is to go next, by kind, as the server has it: pods, or else the rest.
+        namespace: A Namespace with a deletionTimestamp.
+        content: The objects to delete next, listed live, by kind: the pods, or else all others.
         failure: Why the last deletion of content was refused.
         undiscovered: `GROUP/VERSION` of the aggregated APIs that are not available.
         unlisted: Why lists of aggregated kinds failed.
-        now: The date.
+        now: The current time, in epoch seconds.
 
     Returns:
-        Deletions of what is not going yet; or conditions that say what
+        Deletions of objects that are not terminating yet; or conditions that say what
         remains; or the finalizer's removal when nothing does.
     """
     meta = namespace.metadata
@@ -137,7 +137,10 @@ def _told(namespace: Namespace, wrong: _Wrong, now: float) -> list[Action]:
 
 
 def _conditions(old: Sequence[Condition], wrong: _Wrong, now: float) -> list[Condition]:
-    """Return all conditions; each keeps its date as long as its status does."""
+    """Return a terminating namespace's conditions: True for the types in `wrong`, else False.
+
+    A condition keeps its `lastTransitionTime` while its status stays the same.
+    """
     conditions = list(old)
     for type_, fine in _FINE.items():
         status, (reason, message) = ("True", wrong[type_]) if type_ in wrong else ("False", fine)
@@ -186,7 +189,7 @@ def _wrong(
 
 
 def _emptied(caches: Caches, old: Any, new: Any) -> Sequence[str]:
-    """Wake a terminating namespace when something in it is gone."""
+    """Return the key of a deleted object's namespace if that namespace is terminating."""
     if new is not None:
         return ()
     namespace = caches[NAMESPACE].get(old.metadata.namespace)

@@ -27,12 +27,12 @@ def _other_kind(caches: Caches, name: str) -> Kind | None:
 
 
 def owner_uids(obj: Any) -> set[str]:
-    """Return the uid of every owner of an object, which may be None."""
+    """Return the uids in the ownerReferences of `obj`; the empty set if `obj` is None."""
     return set() if obj is None else {ref.uid for ref in obj.metadata.owner_references}
 
 
 class OwnerGraph:
-    """The owners and dependents among these built-in kinds and all custom and aggregated kinds."""
+    """Maps owner uids to dependents, among the built-in `kinds` and custom and aggregated kinds."""
 
     def __init__(self, kinds: Iterable[Kind]) -> None:
         self._by_name = {kind.qualified: kind for kind in kinds}
@@ -43,7 +43,7 @@ class OwnerGraph:
         cannot be asked for them once their definition is gone too."""
 
     def follow(self, kind: Kind, old: Any, new: Any) -> None:
-        """Take note of a change in the caches."""
+        """Update the graph for an object that changed from `old` to `new` (None: absent)."""
         key, before, after = self.key(kind, new or old), owner_uids(old), owner_uids(new)
         for uid in after - before:
             self._dependents.setdefault(uid, {})[key] = None
@@ -57,13 +57,13 @@ class OwnerGraph:
             self.deleted.add(old.metadata.uid)
 
     def key(self, kind: Kind, obj: Any) -> str:
-        """Return the key of a cached object."""
+        """Return the graph's key of an object, such as `pods:namespace/name`."""
         built_in = kind.qualified in self._by_name
         name = kind.qualified if built_in else group_kind(obj.api_version, obj.kind)
         return f"{name}:{obj.metadata.key}"
 
     def get(self, caches: Caches, key: str) -> tuple[Kind, Any] | None:
-        """Return the object of a key, with its kind."""
+        """Return the kind and the cached object for a graph key, or None if it is not cached."""
         name, _, object_key = key.partition(":")
         kind = self._by_name.get(name) or _other_kind(caches, name)
         if kind is None or kind not in caches or (obj := caches[kind].get(object_key)) is None:
@@ -75,7 +75,7 @@ class OwnerGraph:
         return self._dependents.get(uid, ())
 
     def owned_by(self, caches: Caches, uid: str) -> list[tuple[Kind, ObjectMeta]]:
-        """Return an owner's dependents."""
+        """Return the kind and metadata of each cached dependent of the owner `uid`."""
         found = filter(None, (self.get(caches, key) for key in self.keys_owned_by(uid)))
         return [(kind, obj.metadata) for kind, obj in found if uid in owner_uids(obj)]
 

@@ -39,17 +39,17 @@ def reconcile(
     terminated_threshold: int,
     now: float,
 ) -> list[Action]:
-    """Decide which pods to remove at once.
+    """Return the actions that force-delete orphaned pods and surplus finished pods.
 
-    One that has not ended is marked as failed before: its finalizers may keep it, and a Job
-    waits for its end.
+    An unfinished pod is first set to Failed: its finalizers may keep it in the API, and a Job waits
+    for it to finish.
 
     Args:
         pods: All pods.
         gone: Names of nodes that surely do not exist.
         out_of_service: Names of nodes that are not ready and declared out of service.
         terminated_threshold: How many ended pods may stay for people to look at; 0 for any number.
-        now: The date.
+        now: The current time, in epoch seconds.
     """
     marks: list[Action] = []
     actions: list[Action] = []
@@ -92,7 +92,7 @@ def _pod_keys(_caches: Caches, old: Pod | None, new: Pod | None) -> Sequence[str
 
 
 class PodGC:
-    """Runs `reconcile` over all pods from time to time.
+    """The pod garbage collector: periodically deletes orphaned and surplus finished pods.
 
     Args:
         terminated_threshold: `--terminated-pod-gc-threshold`.

@@ -78,7 +78,7 @@ def reconcile(job: Job, pods: Sequence[Pod], *, now: float) -> Result:
     Args:
         job: The Job.
         pods: The pods that it controls.
-        now: The date.
+        now: The current time, in epoch seconds.
     """
     if job.ended or not job.ours:
         return Result()
@@ -108,7 +108,10 @@ def reconcile(job: Job, pods: Sequence[Pod], *, now: float) -> Result:
 
 
 def _ending(job: Job, pods: Sequence[Pod], count: Tally, now: float) -> Ending | None:
-    """Return how the Job ends; an ending that a condition has announced does not change."""
+    """Return the Job's SuccessCriteriaMet or FailureTarget as (type, reason, message), or None.
+
+    None means that the Job goes on. A condition that is already set is returned unchanged.
+    """
     held = job.true("SuccessCriteriaMet") or job.true("FailureTarget")
     if held is not None:
         return held.type, held.reason, held.message
@@ -145,7 +148,7 @@ def _failure(job: Job, pods: Sequence[Pod], count: Tally, now: float) -> tuple[s
 
 
 def _restarted_too_often(job: Job, pods: Iterable[Pod]) -> bool:
-    """Containers that restart in their pod count as failures, too."""
+    """Tell whether container restarts under `restartPolicy: OnFailure` reach `backoffLimit`."""
     if (job.spec.template.get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
     restarts = sum(
@@ -158,7 +161,7 @@ def _restarted_too_often(job: Job, pods: Iterable[Pod]) -> bool:
 
 
 def _deadline_in(job: Job, status: JobStatus, now: float) -> float | None:
-    """Return the seconds until the deadline, None where none runs."""
+    """Return the seconds left of `activeDeadlineSeconds`; None if unset, unstarted or suspended."""
     limit_s = job.spec.active_deadline_seconds
     if limit_s is None or status.start_time is None or job.spec.suspend:
         return None
@@ -168,7 +171,10 @@ def _deadline_in(job: Job, status: JobStatus, now: float) -> float | None:
 def _end(
     job: Job, status: JobStatus, ending: Ending, now: float, told: list[Action], *, unfinished: bool
 ) -> JobStatus:
-    """Announce the end, and declare it once no pod is left that could change the counters."""
+    """Return `status` with the `ending` condition, plus Complete or Failed once no pod is left.
+
+    A pod is left while it is active, terminating or uncounted. Events are appended to `told`.
+    """
     type_, reason, message = ending
     status = _started(job, status, now)
     status = _with(status, type_, "True", reason, message, now)
@@ -188,7 +194,7 @@ def _end(
 
 
 def _stop(job: Job, active: Sequence[Pod], ending: Ending) -> list[Action]:
-    """Delete the active pods; they count as failed, unless the Job has succeeded without them."""
+    """Delete an ending Job's active pods; they count as failed unless the Job has succeeded."""
     if ending[0] == "SuccessCriteriaMet":
         return _remove(job, active)
     return [_delete(job, pod) for pod in active]
@@ -198,7 +204,10 @@ def _stop(job: Job, active: Sequence[Pod], ending: Ending) -> list[Action]:
 
 
 def _progress(job: Job, status: JobStatus, now: float, told: list[Action]) -> JobStatus:
-    """Note a start, a suspension, and a resumption, from which the deadline counts anew."""
+    """Return `status` with `startTime` and the Suspended condition matching `spec.suspend`.
+
+    Resuming resets `startTime`, and so restarts the deadline. Events are appended to `told`.
+    """
     if job.metadata.deleting:
         return status
     if job.spec.suspend:
@@ -214,7 +223,10 @@ def _progress(job: Job, status: JobStatus, now: float, told: list[Action]) -> Jo
 
 
 def _started(job: Job, status: JobStatus, now: float) -> JobStatus:
-    """Set the Job's start time; a Job that ends while suspended needs one, unless it had no work."""
+    """Return `status` with `startTime` set, except for a suspended Job with 0 completions.
+
+    A Job that ends while suspended also needs a start time.
+    """
     if status.start_time is not None or (job.spec.suspend and job.spec.completions == 0):
         return status
     return replace(status, start_time=format_time(now))
@@ -223,7 +235,7 @@ def _started(job: Job, status: JobStatus, now: float) -> JobStatus:
 def _scale(
     job: Job, active: Sequence[Pod], pods: Sequence[Pod], count: Tally, now: float
 ) -> tuple[list[Action], float | None]:
-    """Delete surplus pods, or else create the missing pods that the back-off allows."""
+    """Return actions that delete surplus or create missing Job pods, and the back-off left."""
     if job.metadata.deleting:
         return [], None
     wanted = 0 if job.spec.suspend else _wanted(job, len(active), count)
@@ -239,7 +251,7 @@ def _scale(
 def _add(
     job: Job, holders: Sequence[Pod], pods: Sequence[Pod], count: Tally, missing: int, now: float
 ) -> tuple[list[Action], float | None]:
-    """Create pods, or say how long that has to wait after failures."""
+    """Return creations of up to `missing` Job pods, and the seconds of back-off left or None."""
     if job.spec.backoff_limit_per_index is not None:
         return _replace_indexes(job, holders, count, missing, now)
     wait_s = _backoff_s(job, pods, now)
@@ -252,10 +264,9 @@ def _add(
 
 
 def _wanted(job: Job, active: int, count: Tally) -> int:
-    """Return how many pods should run.
+    """Return how many pods of the Job should be active.
 
-    Without a number of completions the pods agree among themselves when the work is done: once
-    one has succeeded no more are started.
+    Without `completions`, no more pods are started once one has succeeded.
     """
     if job.spec.completions is None:
         return active if count.succeeded else job.spec.parallelism
@@ -263,10 +274,10 @@ def _wanted(job: Job, active: int, count: Tally) -> int:
 
 
 def _surplus(job: Job, active: Sequence[Pod], number: int, now: float) -> list[Pod]:
-    """Choose at least `number` pods to delete.
+    """Choose at least `number` of the Job's active pods to delete.
 
-    First those that cannot count: without finalizer (an earlier pass had begun to remove them),
-    without a valid index, or with an index that another pod has, too.
+    Pods that cannot be counted are always chosen: those without the tracking finalizer (an earlier
+    pass began to remove them), without a valid index, or with a duplicate index.
     """
     ranked = sorted(active, key=lambda pod: cost_of_deletion(pod, now, {}), reverse=True)
     useless: list[Pod] = []
@@ -291,7 +302,7 @@ def _taken(job: Job, holders: Iterable[Pod], count: Tally) -> Indexes:
 def _replace_indexes(
     job: Job, holders: Sequence[Pod], count: Tally, missing: int, now: float
 ) -> tuple[list[Action], float | None]:
-    """Create pods where each index has its own failures and its own back-off."""
+    """Return pod creations for a Job with `backoffLimitPerIndex`, and the shortest wait left."""
     taken = _taken(job, holders, count)
     actions: list[Action] = []
     wait_s: float | None = None
@@ -312,7 +323,10 @@ def _replace_indexes(
 
 
 def _backoff_s(job: Job, pods: Sequence[Pod], now: float) -> float:
-    """Return how long to wait after failures in a row, judged by the pods that still exist."""
+    """Return the seconds of back-off left after the Job's consecutive pod failures; <= 0 if none.
+
+    Only pods that still exist are counted.
+    """
     succeeded = [finished_at(pod) for pod in pods if pod.status.phase == "Succeeded"]
     wanted = (pod for pod in pods if is_tracked(pod) or not pod.metadata.deleting)
     failed = [finished_at(pod) for pod in wanted if has_failed(job, pod)]
@@ -364,7 +378,7 @@ def _event(job: Job, type_: str, reason: str, message: str) -> Emit:
 def _with(
     status: JobStatus, type_: str, value: str, reason: str, message: str, now: float
 ) -> JobStatus:
-    """Set a condition, in its place; a Job's conditions are dated anew whenever they change."""
+    """Return `status` with the condition `type_` set; any change renews both its timestamps."""
     old = find(status.conditions, type_)
     if old is not None and (old.status, old.reason, old.message) == (value, reason, message):
         return status
@@ -383,7 +397,7 @@ def _with(
 
 
 def _set_status(job: Job, status: JobStatus) -> Patch:
-    """Write the whole status; counters that are zero are left out, as upstream does."""
+    """Return the patch of the Job's whole status, omitting zero counters as upstream does."""
     uncounted = status.uncounted_terminated_pods
     body: Json = {
         "active": status.active or None,
@@ -417,7 +431,7 @@ def _set_status(job: Job, status: JobStatus) -> Patch:
 
 
 class JobController:
-    """Runs `reconcile` for Jobs."""
+    """The Job control loop: adopts and gathers each Job's pods, and calls `reconcile`."""
 
     name = "job-controller"
 
@@ -446,7 +460,7 @@ class JobController:
 
 
 def _tracking(claims: Iterable[Action], pods: Iterable[Pod]) -> list[Action]:
-    """Add the tracking finalizer to adopted pods, and remove it from released pods."""
+    """Extend the adopt and release patches `claims` to add or remove the job-tracking finalizer."""
     by_uid = {pod.metadata.uid: pod for pod in pods}
     found: list[Action] = []
     for action in claims:

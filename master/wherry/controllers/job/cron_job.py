@@ -53,7 +53,7 @@ def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float) -> Result:
     Args:
         cron: The CronJob.
         jobs: The Jobs that it controls.
-        now: The date.
+        now: The current time, in epoch seconds.
     """
     actions: list[Action] = []
     status = _observed(cron, jobs, actions)
@@ -83,7 +83,10 @@ def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float) -> Result:
 
 
 def _observed(cron: CronJob, jobs: Sequence[Job], told: list[Action]) -> CronJobStatus:
-    """Return the status with the scheduled Jobs that run, and the last success."""
+    """Return the CronJob's status with `active` and `lastSuccessfulTime` updated from `jobs`.
+
+    Events about finished and missing Jobs are appended to `told`.
+    """
     by_uid = {job.metadata.uid: job for job in jobs}
     known = {ref.uid for ref in cron.status.active}
     active: list[ObjectReference] = []
@@ -127,7 +130,7 @@ def _reference(job: Job) -> ObjectReference:
 
 
 def _started(job: Job) -> tuple[str, str]:
-    """Order Jobs by age; those that have not started are the youngest."""
+    """Return a sort key that orders Jobs by `startTime`, with unstarted Jobs last."""
     return job.status.start_time or "~", job.metadata.name
 
 
@@ -152,11 +155,9 @@ def _history(cron: CronJob, jobs: Sequence[Job]) -> list[Action]:
 
 
 def _zone(cron: CronJob) -> tzinfo:
-    """Return the time zone of the schedule, UTC where none is said.
+    """Return the time zone of the CronJob's schedule, UTC by default.
 
-    Raises:
-        ValueError: there is no such zone.
-        OSError: likewise.
+    Raises ValueError or OSError if the zone is unknown.
     """
     name = cron.spec.time_zone or zone_in(cron.spec.schedule)
     try:
@@ -168,7 +169,11 @@ def _zone(cron: CronJob) -> tzinfo:
 def _due(
     cron: CronJob, schedule: Schedule, zone: tzinfo, now: float, told: list[Action]
 ) -> float | None:
-    """Return the last time that a Job was due at and was not made, None if there is none."""
+    """Return the latest scheduled time that has no Job yet, in epoch seconds.
+
+    Return None if nothing is due or `startingDeadlineSeconds` has passed. Warning Events are
+    appended to `told`.
+    """
     since = cron.status.last_schedule_time or cron.metadata.creation_timestamp
     begin = parse_time(since) if since else now
     first = schedule.next(begin, zone)
@@ -197,10 +202,10 @@ def _due(
 
 
 def latest(schedule: Schedule, zone: tzinfo, first: float, now: float) -> float:
-    """Return the schedule's last time up to `now`; `first` is one of its times.
+    """Return the last time of `schedule` up to `now`; `first` is a known earlier time of it.
 
-    It looks back twice as far each time: after a year the times of each minute are too many to
-    go through.
+    The search looks back in doubling steps, because stepping through a year of missed minutes would
+    take too long.
     """
     back_s, due = 60.0, first
     while now - back_s > first:
@@ -306,7 +311,7 @@ def _note(cron: CronJob, status: Json, *, revision: str = "") -> Patch:
 
 
 class CronJobController:
-    """Runs `reconcile` for CronJobs."""
+    """The CronJob control loop: starts Jobs on schedule, and deletes old ones."""
 
     name = "cronjob-controller"
 

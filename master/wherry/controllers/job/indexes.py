@@ -22,7 +22,7 @@ class Indexes:
 
     @classmethod
     def parse(cls, text: str | None, completions: int) -> "Indexes":
-        """Read a status, without the indexes that the Job does not have (any more)."""
+        """Parse text such as `0-3,7`, dropping invalid parts and indexes >= `completions`."""
         found: list[tuple[int, int]] = []
         for part in (text or "").split(","):
             try:
@@ -65,7 +65,7 @@ class Indexes:
 
 
 def indexes(numbers: Iterable[int]) -> Indexes:
-    """Return the set of some numbers."""
+    """Return the `Indexes` set that contains `numbers`."""
     return Indexes(_join((number, number) for number in numbers))
 
 

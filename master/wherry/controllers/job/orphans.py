@@ -29,7 +29,7 @@ def _job_of(caches: Caches, pod: Pod) -> Job | None:
 
 
 def is_abandoned(pod: Pod, job: Job | None) -> bool:
-    """Tell whether no Job is left that would count the pod.
+    """Tell whether a pod has the job-tracking finalizer although its Job is gone or finished.
 
     Args:
         pod: A pod.
@@ -47,7 +47,7 @@ def _pod_keys(caches: Caches, _old: Pod | None, new: Pod | None) -> Sequence[str
 
 
 def _job_keys(caches: Caches, old: Job | None, new: Job | None) -> Sequence[str]:
-    """Wake the pods of a Job that is gone or has ended."""
+    """Return the keys of the pods that a deleted or finished Job left with its finalizer."""
     job = new or old
     if job is None or (new is not None and new.ended is None):
         return ()
@@ -56,7 +56,7 @@ def _job_keys(caches: Caches, old: Job | None, new: Job | None) -> Sequence[str]
 
 
 class JobOrphanController:
-    """Releases abandoned pods, one for each key."""
+    """Removes the job-tracking finalizer from pods whose Job is gone or finished."""
 
     name = "job-orphan-pod-controller"
 
@@ -65,7 +65,10 @@ class JobOrphanController:
         self.indices = (Index(POD, CONTROLLER_UID, controller_uid_index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Release the pod if its Job is surely not there: one cache may be behind the other."""
+        """Remove the job-tracking finalizer from the pod `key` if its Job is gone or finished.
+
+        A Job missing from the cache is first looked up on the API server, since the cache may lag.
+        """
         pod: Pod | None = env.caches[POD].get(key)
         if pod is None or not env.current:
             return Result()

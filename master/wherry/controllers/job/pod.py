@@ -28,7 +28,7 @@ name has 63."""
 
 
 def is_tracked(pod: Pod) -> bool:
-    """Tell whether the pod still waits to be counted."""
+    """Tell whether the pod has the finalizer `batch.kubernetes.io/job-tracking`."""
     return TRACKING in pod.metadata.finalizers
 
 
@@ -39,7 +39,7 @@ def index_of(pod: Pod) -> int | None:
 
 
 def failures_before(pod: Pod) -> tuple[int, int]:
-    """Return how many pods of its index failed before this one: counted, and ignored."""
+    """Return the (counted, ignored) earlier failures of the pod's index, from its annotations."""
     return _number(pod, INDEX_FAILURES), _number(pod, INDEX_IGNORED)
 
 
@@ -49,7 +49,7 @@ def _number(pod: Pod, annotation: str) -> int:
 
 
 def finished_at(pod: Pod) -> float:
-    """Return when the pod ended: its last container, or the best guess."""
+    """Return when the pod's last container ended, in epoch seconds, or the best estimate."""
     ends = [s.state.terminated or {} for s in pod.status.container_statuses]
     dates = [end.get("finishedAt") for end in ends]
     if dates and all(dates):
@@ -64,12 +64,12 @@ def finished_at(pod: Pod) -> float:
 
 
 def release(pod: Pod) -> Patch:
-    """Take the tracking finalizer off, at the revision that was decided on."""
+    """Return the patch that removes the pod's job-tracking finalizer, at its resourceVersion."""
     return set_finalizers(pod, tracked=False)
 
 
 def set_finalizers(pod: Pod, *, tracked: bool) -> Patch:
-    """Write the finalizers with or without the tracking one."""
+    """Return the patch that adds (`tracked`) or removes the pod's job-tracking finalizer."""
     meta = pod.metadata
     others = [name for name in meta.finalizers if name != TRACKING]
     body = {"metadata": {"finalizers": [*others, *([TRACKING] if tracked else [])] or None}}

@@ -46,7 +46,7 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """The count of a Job's succeeded and failed pods, and the pods to release.
+    """The count of a Job's succeeded and failed pods, and the pods whose finalizer may go.
 
     Attributes:
         status: The next status, as far as it is counters and uids.
@@ -71,7 +71,10 @@ class Tally:
 
 
 def replaces_only_failed(job: Job) -> bool:
-    """Tell whether a pod that is being deleted still holds its place until it has ended."""
+    """Tell whether the Job replaces a terminating pod only after that pod has fully ended.
+
+    This holds with `podReplacementPolicy: Failed` or a `podFailurePolicy`.
+    """
     spec = job.spec
     return spec.pod_replacement_policy == "Failed" or spec.pod_failure_policy is not None
 
@@ -85,7 +88,7 @@ def has_failed(job: Job, pod: Pod) -> bool:
 
 
 def valid_index(job: Job, pod: Pod) -> int | None:
-    """Return the pod's index, None where the Job has no such index."""
+    """Return the pod's completion index; None if it has none or one beyond `completions`."""
     index = index_of(pod)
     return index if index is not None and index < (job.spec.completions or 0) else None
 
@@ -106,7 +109,7 @@ def judge(job: Job, pod: Pod) -> Verdict:
 
 
 def tally(job: Job, pods: Sequence[Pod]) -> Tally:
-    """Count the pods that a Job controls."""
+    """Count the Job's succeeded and failed pods, and choose those that lose their finalizer."""
     tracked = [pod for pod in pods if is_tracked(pod)]
     judged = [(pod, judge(job, pod)) for pod in tracked]
     uncounted = job.status.uncounted_terminated_pods
@@ -165,7 +168,7 @@ def _name(
 
 
 def _indexes(job: Job, won: Sequence[Pod], ended: Sequence[Pod]) -> tuple[Indexes, Indexes]:
-    """Return the indexes that succeeded, and those that failed for good; never one in both."""
+    """Return a Job's completed indexes and its permanently failed indexes, which are disjoint."""
     if not job.indexed:
         return Indexes(), Indexes()
     completions = job.spec.completions or 0
@@ -189,7 +192,10 @@ def _fails_its_index(job: Job, pod: Pod) -> bool:
 def _retried(
     job: Job, pods: Sequence[Pod], ended: Sequence[Pod], done: Indexes, lost: Indexes
 ) -> dict[int, Pod]:
-    """Return the last failed pod of each index without a later one; see `Tally.retried`."""
+    """Return, by index, the last failed pod of each index that still awaits a replacement.
+
+    The result is empty without `backoffLimitPerIndex`, or when the Job is ending.
+    """
     if job.spec.backoff_limit_per_index is None or job.metadata.deleting:
         return {}
     if job.true("FailureTarget") or job.true("SuccessCriteriaMet"):

@@ -10,7 +10,7 @@ from wherry.controllers.job.views import Job
 
 
 def reconcile(job: Job, now: float) -> Result:
-    """Delete a Job whose `ttlSecondsAfterFinished` has passed, or say when that will be."""
+    """Delete a Job whose `ttlSecondsAfterFinished` has passed, or requeue it for that time."""
     ttl_s, end = job.spec.ttl_seconds_after_finished, job.ended
     if ttl_s is None or end is None or not end.last_transition_time or job.metadata.deleting:
         return Result()
@@ -30,7 +30,7 @@ def reconcile(job: Job, now: float) -> Result:
 
 
 class TTLAfterFinishedController:
-    """Runs `reconcile` for Jobs."""
+    """Deletes finished Jobs after their `ttlSecondsAfterFinished`."""
 
     name = "ttl-after-finished-controller"
     indices = ()

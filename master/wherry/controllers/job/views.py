@@ -38,7 +38,7 @@ class PodFailurePolicy(View, frozen=True):
 
 
 class SuccessRule(View, frozen=True):
-    """Which indexes, how many of them, or how many of all have to succeed."""
+    """A rule of a Job's `successPolicy`: which indexes, or how many, have to succeed."""
 
     succeeded_indexes: str | None = None
     succeeded_count: int | None = None
@@ -71,7 +71,7 @@ class JobSpec(View, frozen=True):
 
 
 class UncountedPods(View, frozen=True):
-    """Uids of ended pods that may still have their finalizer and are in no counter."""
+    """A Job's `uncountedTerminatedPods`: uids of ended pods not yet in `succeeded` or `failed`."""
 
     succeeded: list[str] = []
     failed: list[str] = []
@@ -94,7 +94,7 @@ class JobStatus(View, frozen=True):
 
 
 class Job(View, frozen=True):
-    """A Job."""
+    """The fields of a batch/v1 Job that controllers read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: JobSpec = JobSpec()
@@ -112,11 +112,11 @@ class Job(View, frozen=True):
 
     @property
     def ended(self) -> Condition | None:
-        """Return the condition Complete or Failed where it holds."""
+        """Return the Job's true Complete or Failed condition, or None if it is unfinished."""
         return self.true("Complete") or self.true("Failed")
 
     def true(self, type_: str) -> Condition | None:
-        """Return the condition of that type where its status is True."""
+        """Return the Job's condition `type_` if its status is True, otherwise None."""
         held = (c for c in self.status.conditions if c.type == type_ and c.status == "True")
         return next(held, None)
 
@@ -150,7 +150,7 @@ class CronJobStatus(View, frozen=True):
 
 
 class CronJob(View, frozen=True):
-    """A CronJob."""
+    """The fields of a batch/v1 CronJob that its controller reads."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: CronJobSpec = CronJobSpec()

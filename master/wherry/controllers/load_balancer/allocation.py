@@ -1,4 +1,4 @@
-"""Decides which addresses a Service gets: one of the pool, or those of the nodes. Pure.
+"""Chooses a LoadBalancer Service's addresses: one from the pool, or those of the nodes. Pure.
 
 The statuses are the only record. What one of them holds is taken until the status has given it up,
 so no two Services have the same address and port at any moment, whichever write fails.
@@ -60,7 +60,7 @@ class Decision:
 
 
 class Allocator:
-    """One pass over all Services of type LoadBalancer, which come oldest first."""
+    """Allocates load balancer addresses in one pass; `services` must be sorted oldest first."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class Allocator:
                         self._pool_holders.setdefault((each.ip, (port.protocol, port.port)), key)
 
     def from_pool(self, service: Service) -> Decision:
-        """Return the address that the Service asks for, else the one it has, else a free one.
+        """Allocate a pool address: the requested one, else the present one, else a free one.
 
         Older releases ignored MetalLB's annotation. A Service therefore keeps the address that it
         has while the annotated one cannot be had.
@@ -121,7 +121,7 @@ class Allocator:
         return Decision("NoPoolAddress", obstacle=obstacle)
 
     def _obstacle(self, service: Service, address: str) -> str:
-        """Return why the Service cannot have an address of the pool, "" if it can."""
+        """Return why the Service cannot have the pool address `address`; "" if it can."""
         taken = self._taken_ports(service, address)
         for other in self._sharers[address]:
             if other is service:

@@ -129,7 +129,7 @@ class LoadBalancerController:
         self._reserved_ports = frozenset(reserved_ports)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Bring every status up to date."""
+        """Allocate addresses to all LoadBalancer Services, and update their statuses."""
         if not env.current:
             return Result()
         services: list[Service] = sorted(
@@ -165,10 +165,10 @@ class LoadBalancerController:
 
 
 def _installed_metallb(caches: Caches) -> set[str]:
-    """Return the classes that MetalLB serves.
+    """Return the load balancer classes that an installed MetalLB serves; empty without one.
 
-    Its definition must exist too. Otherwise any user who may create a Deployment could take the
-    addresses from all Services.
+    MetalLB's CustomResourceDefinition must exist too. Otherwise any user who may create a
+    Deployment could take the addresses from all Services.
     """
     if caches[CUSTOM_RESOURCE_DEFINITION].get(_METALLB_POOLS) is None:
         return set()
@@ -176,7 +176,10 @@ def _installed_metallb(caches: Caches) -> set[str]:
 
 
 def _class_of(service: Service, settings: Settings, *, metallb: bool = True) -> str:
-    """Return a Service's load balancer class; "" if it needs no address or another controller set one."""
+    """Return the load balancer class that applies to a Service, with defaults resolved.
+
+    Return "" if it is not of type LoadBalancer, or another controller has set its address.
+    """
     if service.spec.type != "LoadBalancer" or (addresses_of(service) and not origin_of(service)):
         return ""
     if not metallb and is_metallb_class(service.spec.load_balancer_class or ""):
@@ -224,10 +227,10 @@ def _selects(service: Service, pod: Pod) -> bool:
 
 
 def _publish(service: Service, decision: Decision, now: float) -> Iterator[Action]:
-    """Write the status if it differs.
+    """Yield the Service's status patch and Events for `decision`; no patch if nothing changed.
 
-    Proxies program only the ports that it lists. Otherwise a Service that has the nodes' addresses
-    could change its port to 22, and would get ssh's connections until the next pass.
+    Proxies program only the ports that the status lists. Otherwise a Service that has the nodes'
+    addresses could change its port to 22, and would get ssh's connections until the next pass.
     """
     errors = dict.fromkeys(decision.refused, "wherry.io/PortConflict")
     ports = [

@@ -14,7 +14,7 @@ _MAX_ADDRESSES: Final = 4096
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The pool in the order of use, the class of Services without one, and the hosts' own ports."""
+    """The load balancer's settings: address pool in order of use, default class, reserved ports."""
 
     pool: tuple[str, ...] = ()
     default_class: str = NODES
@@ -26,7 +26,7 @@ class Settings:
 def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Settings:
     """Parse the `.data` of the load balancer's ConfigMap.
 
-    `default_class` counts if it has neither a pool nor a class.
+    `default_class` applies if the data has neither `addresses` nor `defaultClass`.
 
     Raises:
         ValueError: it is invalid; the message names the key.

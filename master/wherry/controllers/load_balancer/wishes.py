@@ -1,4 +1,4 @@
-"""What a Service asks for, in the words of Kubernetes, MetalLB and k3s' ServiceLB. Pure."""
+"""Reads a Service's load balancer requests: spec fields, MetalLB's and k3s' metadata. Pure."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -19,7 +19,7 @@ def _annotation(service: Service, name: str) -> str:
 
 
 def annotated_addresses(service: Service) -> list[str]:
-    """Return the addresses of MetalLB's annotation, unless `loadBalancerIP` is set."""
+    """Return the addresses in MetalLB's `loadBalancerIPs` annotation; [] with `loadBalancerIP`."""
     if service.spec.load_balancer_ip:
         return []
     return _annotation(service, METALLB_ADDRESSES).replace(",", " ").split()
@@ -32,7 +32,7 @@ def wanted_addresses(service: Service) -> list[str]:
 
 
 def sharing_key(service: Service) -> str:
-    """Return the key of MetalLB's `allow-shared-ip`, "" for none."""
+    """Return the value of the Service's MetalLB annotation `allow-shared-ip`, "" if absent."""
     return _annotation(service, METALLB_SHARING)
 
 
@@ -54,7 +54,11 @@ def _backends(service: Service) -> object:
 
 
 def enabled_nodes(service: Service, nodes: Sequence[Node]) -> Sequence[Node]:
-    """Apply ServiceLB's labels: as soon as one node has `enablelb`, only those with "true" count."""
+    """Return the nodes that k3s' labels `enablelb` and `lbpool` allow to serve the Service.
+
+    All nodes are allowed until one has an `enablelb` label. Then a node needs `enablelb=true`, and
+    the Service's `lbpool` if it has one.
+    """
     if not any(ENABLE_LABEL in node.metadata.labels for node in nodes):
         return nodes
     needed = {ENABLE_LABEL: "true"}

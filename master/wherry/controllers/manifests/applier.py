@@ -81,7 +81,7 @@ _decode = Decoder(Meta)
 
 @dataclass(slots=True)
 class _File:
-    """How far one version of a file is applied."""
+    """The progress of applying one version of a manifest file."""
 
     stamp: Stamp
     named: frozenset[Identity] | None = None
@@ -101,7 +101,7 @@ class _File:
 
 @dataclass(frozen=True, slots=True)
 class _Record:
-    """The ConfigMap about a file."""
+    """The parsed ConfigMap that records a manifest file's applied objects and version."""
 
     objects: dict[Identity, str]
     version: Version
@@ -113,9 +113,9 @@ class Manifests:
 
     Args:
         directory: Where the files are; it may be missing.
-        api: Where they are applied.
-        clock: When to try again.
-        events: Where outcomes are told.
+        api: The client of the API server.
+        clock: Times the retries.
+        events: Records the outcomes as Events.
         custom: Finds the kinds of CustomResourceDefinitions.
         masters: Compares the files with those of the other masters; None if there are none.
     """
@@ -148,13 +148,16 @@ class Manifests:
         """The files that were seen absent, until their records are deleted."""
 
     async def run(self) -> None:
-        """Look at the directory until cancelled."""
+        """Scan the manifests directory every 2 s and apply changes, until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(PERIOD_S)
 
     async def look(self) -> None:
-        """Apply each file that has changed, and then stayed the same since the last look."""
+        """Scan the directory once: apply changed files that have settled, then prune.
+
+        A file has settled if it is the same as at the previous scan.
+        """
         before, self._listing = self._listing, list_files(self._directory)
         for path, why in self._listing.unreadable.items() - before.unreadable.items():
             log.error("cannot read %s: %s", self._directory / path, why)
@@ -179,7 +182,10 @@ class Manifests:
                 log.warning("%s: not pruned: %s", self._directory, error)
 
     async def _compare(self, *, live: bool) -> None:
-        """Compare the masters' files; `live` reads the others' fingerprints now, for a decision."""
+        """Compare all masters' manifest files, and emit an Event if they keep differing.
+
+        With `live`, the other masters' fingerprints are read anew, as an apply or a prune requires.
+        """
         if self._masters is None:
             return
         now_s, found = self._clock.monotonic(), await self._masters.compare(live=live)
@@ -197,9 +203,10 @@ class Manifests:
             self._events.event(self._masters.reference, "Warning", "ManifestsDiffer", message)
 
     async def _forget_removed(self) -> None:
-        """Delete the records of absent files, also of those removed while another process led.
+        """Delete the record ConfigMaps of manifest files that no longer exist.
 
-        The record of a file that another master may have stays.
+        This includes files removed while another process was the leader. The record of a file that
+        another master may have stays.
         """
         self._recorded |= self._files.keys()
         self._removed |= set(filter(self._listing.lacks, self._recorded))
@@ -233,7 +240,7 @@ class Manifests:
                 return found
 
     def _is_newly_served(self, file: _File) -> bool:
-        """Tell whether a kind that a file waits for is now served."""
+        """Tell whether a custom kind that `file` uses, and that was not served, is served now."""
         waiting = {each.kind for each in file.named or () if not each.kind.plural}
         found = ((kind, self._custom(kind.api_version, kind.kind)) for kind in waiting)
         return any(now is not None and now.version == kind.version for kind, now in found)
@@ -290,7 +297,7 @@ class Manifests:
     async def _step(
         self, name: str, data: bytes, record: _Record, named: frozenset[Identity]
     ) -> tuple[Step, Version]:
-        """Decide whether this content of a file is applied; return the version to record."""
+        """Return whether to apply, keep or hold the file content `data`, and its new version."""
         if self._masters is None:
             return Step.APPLY, record.version
         own, found = self._masters.own, self._comparison
@@ -306,7 +313,7 @@ class Manifests:
         return decided, record.version.followed_by(digest, own)
 
     async def _apply(self, name: str, manifests: Sequence[Manifest], file: _File) -> list[str]:
-        """Apply a file's objects that are not yet accepted, and return the refusals."""
+        """Apply a file's objects that are not yet accepted; return the API server's errors."""
         failures = []
         for position, each in enumerate(manifests):
             if position in file.accepted:
@@ -376,7 +383,7 @@ class Manifests:
             log.info("pruned", extra={"manifest": self._directory / name, "object": str(of)})
 
     async def _record(self, name: str) -> _Record:
-        """Return a file's record; create it if there is none."""
+        """Return the record ConfigMap of the manifest file `name`, creating it if needed."""
         try:
             raw = await self._api.get(CONFIG_MAP, record_name(name), NAMESPACE)
         except NotFoundError:
@@ -405,7 +412,7 @@ class Manifests:
         return await self._api.apply(CONFIG_MAP, record_name(name), body, NAMESPACE, manager=NAME)
 
     def _warn(self, name: str, reason: str, why: str) -> None:
-        """Report a file's problem, once for each version of the file."""
+        """Log and emit a Warning Event about the file `name`, once per version and message."""
         file = self._files[name]
         if why in file.told or file.record is None:
             return
@@ -416,7 +423,10 @@ class Manifests:
 
 
 def record_name(name: str) -> str:
-    """Return the name of a file's ConfigMap: `manifest-web.yaml`, if that is a valid name."""
+    """Return the name of a manifest file's record ConfigMap, such as `manifest-web.yaml`.
+
+    A file name that is not a valid object name is sanitized and gets a hash.
+    """
     if len(name) <= _LONGEST and _SUBDOMAIN.fullmatch(name):
         return f"manifest-{name}"
     safe = re.sub("[^a-z0-9]+", "-", name.lower())[:_LONGEST].strip("-")

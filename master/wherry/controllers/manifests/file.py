@@ -1,4 +1,4 @@
-"""Manifest files: text to objects, and which objects a changed file no longer names. Pure.
+"""Parses manifest files into objects, and formats the record of applied objects. Pure.
 
 web.yaml    line 1   v1 Namespace shop
 line 5   apps/v1 Deployment shop/web
@@ -31,16 +31,19 @@ CustomKinds = Callable[[str, str], Kind | None]
 
 
 def no_custom_kinds(_api_version: str, _kind: str) -> None:
-    """Find no custom kind: the `CustomKinds` of a cluster without definitions."""
+    """Return None for every kind: the custom kind lookup for a cluster without CRDs."""
 
 
 class ManifestError(ValueError):
-    """The file cannot be applied; the message begins with the line, if there is one."""
+    """A manifest file cannot be parsed; the message begins with the line number, if known."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Identity:
-    """Identifies an object across API versions. A custom kind that is not served has no plural."""
+    """A manifest object's kind, namespace and name; equality ignores the API version.
+
+    A custom kind that is not served yet has the plural "".
+    """
 
     kind: Kind
     namespace: str
@@ -62,14 +65,14 @@ class Identity:
         return hash(self._key)
 
     def __str__(self) -> str:
-        """Return `apps/v1 Deployment shop/web`."""
+        """Format the identity like `apps/v1 Deployment shop/web`."""
         place = f"{self.namespace}/" if self.namespace else ""
         return f"{self.kind.api_version} {self.kind.kind} {place}{self.name}"
 
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """An object of a file, and the line on which its document begins."""
+    """One object from a manifest file, with the line on which its document begins."""
 
     identity: Identity
     body: dict[str, Any]
@@ -101,7 +104,10 @@ def parse(
 
 
 def _kind(api_version: str, name: str, custom: CustomKinds) -> Kind | None:
-    """Return a kind; without a plural if it is not served, but a definition may still come."""
+    """Look up the kind `name` in `api_version`; return None if no CRD could ever define it.
+
+    A custom kind that is not served yet is returned with the plural "".
+    """
     group, _, version = api_version.rpartition("/")
     found = _KINDS.get((api_version, name)) or custom(api_version, name)
     if found is not None:
@@ -110,7 +116,7 @@ def _kind(api_version: str, name: str, custom: CustomKinds) -> Kind | None:
 
 
 def no_matches(line: int, api_version: str, kind: str) -> str:
-    """Say that a kind is not served, as kubectl does."""
+    """Return kubectl's "no matches for kind" message, prefixed with the line number."""
     return f'line {line}: no matches for kind "{kind}" in version "{api_version}"'
 
 
@@ -140,12 +146,12 @@ def _manifest(obj: Any, line: int, custom: CustomKinds) -> Manifest:
 
 
 def to_text(applied: Mapping[Identity, str]) -> str:
-    """Return the record of applied objects, a line each, with their uids."""
+    """Format applied objects for a manifest's record ConfigMap: one line each, with the uid."""
     return "\n".join(f"{identity} {uid}" for identity, uid in applied.items())
 
 
 def from_text(text: str, custom: CustomKinds) -> dict[Identity, str]:
-    """Parse the output of `to_text`, skipping malformed lines."""
+    """Parse the object lines of a record ConfigMap into uids by object, skipping bad lines."""
     found = {}
     for line in text.splitlines():
         version, kind_name, rest = [*line.split(" ", 2), "", ""][:3]

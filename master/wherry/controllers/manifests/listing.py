@@ -13,20 +13,23 @@ Stamp = tuple[int, int]
 
 @dataclass(slots=True)
 class Listing:
-    """The manifests below the directory, those with a `.skip`, and the paths that are unreadable."""
+    """A scan of the manifests directory: its files, those with a `.skip`, and unreadable paths."""
 
     files: dict[str, Stamp] = field(default_factory=dict)
     skipped: set[str] = field(default_factory=set)
     unreadable: dict[str, str] = field(default_factory=dict)
 
     def lacks(self, name: str) -> bool:
-        """Tell whether a file is known to be absent."""
+        """Tell whether the file `name` is surely absent: not listed, skipped or unreadable."""
         hidden = any(Path(name).is_relative_to(path) for path in self.unreadable)
         return not (hidden or name in self.files or name in self.skipped)
 
 
 def list_files(directory: Path) -> Listing:
-    """List all but hidden files; of links to directories only those in `directory` are followed."""
+    """List the YAML and JSON files below `directory`, except hidden files.
+
+    Symbolic links to directories are followed only at the top level.
+    """
     listing = Listing()
     folders = [Path()] if os.path.lexists(directory) else []
     for folder in folders:

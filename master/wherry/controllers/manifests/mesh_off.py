@@ -1,4 +1,4 @@
-"""Tells of the sidecars and policies that remain while the add-on mesh is off.
+"""Reports the sidecars and mesh policies that remain after the mesh add-on is disabled.
 
 The add-on's own process has ended by then, and its last statuses say Accepted. So the controller
 manager of each master without the add-on reports a problem, which `wherry up` and `wherry status`
@@ -49,7 +49,7 @@ class MeshOff:
         self._problem: str | None = None
 
     def problem(self) -> str | None:
-        """Return cause and remedy, None if nothing remains."""
+        """Return a message about leftover sidecars and policies, with the remedy; None if none."""
         return self._problem
 
     async def run(self) -> None:
@@ -71,7 +71,10 @@ class MeshOff:
             await asyncio.sleep(pause_s)
 
     async def _look(self) -> bool:
-        """Return whether the cluster has sidecars or the add-on's definitions."""
+        """Check once for leftovers of the mesh, and mark its objects as not Accepted.
+
+        Return whether the cluster still has sidecars or the add-on's CustomResourceDefinitions.
+        """
         definition = await self._get(kinds.CUSTOM_RESOURCE_DEFINITION, _POLICIES[1].qualified)
         defined = definition is not None and mesh.is_own_definition(definition.metadata)
         found = {kind: await self._list(kind) for kind in (*_POLICIES, *_ROUTES) if defined}
@@ -107,7 +110,10 @@ class MeshOff:
 
 
 def _status(kind: Kind, obj: Object, now: float) -> dict[str, Any]:
-    """Return the status that an object should have; of an HTTPRoute, only the mesh's part changes."""
+    """Return a mesh object's status with Accepted=False, because the add-on is off.
+
+    In an HTTPRoute, only the `parents` entries of the mesh's controller change.
+    """
 
     def marked(part: dict[str, Any]) -> dict[str, Any]:
         before = next((c for c in part.get("conditions", ()) if c.get("type") == "Accepted"), None)

@@ -1,4 +1,4 @@
-"""The ConfigMap in which the masters record what they must have in common. Pure.
+"""Keys of the ConfigMap `wherry-masters`, where masters publish what must match. Pure.
 
     NAME.settings     written by `wherry up` (`wherry.machine.shared`)
     NAME.manifests    written by the controller manager (`masters.py`)
@@ -20,10 +20,10 @@ _DIGITS: Final = 16
 
 
 def key_of(master: str, part: str) -> str:
-    """Return a master's key for `SETTINGS` or `MANIFESTS`."""
+    """Return the key `MASTER.settings` or `MASTER.manifests` of the ConfigMap `wherry-masters`."""
     return f"{master[:_LONGEST_NAME]}.{part}"
 
 
 def fingerprint(key: bytes, data: bytes = b"") -> str:
-    """Return the fingerprint of `data`; without data, that of the key (PEM) itself."""
+    """Return a short HMAC of `data` under the PEM `key`; without data it identifies the key."""
     return hmac.new(b"".join(key.split()), b"fingerprint\0" + data, "sha256").hexdigest()[:_DIGITS]

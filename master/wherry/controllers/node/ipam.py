@@ -51,7 +51,10 @@ def _span(network: IpNetwork) -> tuple[int, int]:
 
 
 def allocate(ranges: Sequence[PodRange], nodes: Sequence[Json]) -> Result:
-    """Give each node that has none the lowest free subnet of each family, the oldest node first."""
+    """Return patches that give each Node without a podCIDR the lowest free subnet per family.
+
+    The oldest Node goes first; a Node for which nothing is free gets a Warning Event.
+    """
     taken = [ip_network(cidr, strict=False) for node in nodes for cidr in _cidrs(node)]
     free = zip(*(each.free(taken) for each in ranges), strict=False)
     waiting = [node["metadata"] for node in nodes if not _cidrs(node)]

@@ -97,7 +97,7 @@ class Heartbeat:
 
 
 def observe(last: Heartbeat | None, node: Node, lease: Lease | None, now: float) -> Heartbeat:
-    """Return the present heartbeat: `last` if nothing has changed, a new one otherwise."""
+    """Return `last` if the node's Lease and status show no new heartbeat, else one seen `now`."""
     ready = find(node.status.conditions, "Ready")
     renewed = lease.spec.renew_time if lease is not None else None
     # Our own marking changes the conditions too, but never their heartbeat date.
@@ -116,13 +116,13 @@ def reconcile(
     cut_off: bool = False,
     may_evict: bool = True,
 ) -> Result:
-    """Decide about one node.
+    """Return the updates of a node's conditions, taints and labels, and of its pods' readiness.
 
     Args:
         node: The node.
         pods: The pods bound to it.
-        heartbeat: See `observe`.
-        now: The date.
+        heartbeat: The node's last heartbeat, with the time when it was seen.
+        now: The current time, in epoch seconds.
         grace_s: Silence after which the node counts as lost.
         cut_off: No node is ready, so the fault is probably ours: taints that evict are
             taken away, and pods keep their readiness, so that Services keep their endpoints.
@@ -158,7 +158,7 @@ def reconcile(
 
 
 def _unknown(node: Node, now: float) -> list[Condition]:
-    """Set the conditions that only the node's agent reports to Unknown."""
+    """Return the node's conditions with Ready and the pressure conditions set to Unknown."""
     date = format_time(now)
     conditions = list(node.status.conditions)
     for type_ in _HEARTBEAT_CONDITIONS:
@@ -186,7 +186,10 @@ def _unknown(node: Node, now: float) -> list[Condition]:
 
 
 def _mark(node: Node, conditions: list[Condition]) -> list[Action]:
-    """Write the conditions, unless the node's agent has updated its status meanwhile."""
+    """Return the patch of the node's conditions, and a NodeNotReady Event if it was ready.
+
+    The patch carries the resourceVersion, so it fails if the agent has posted a status meanwhile.
+    """
     meta = node.metadata
     body = {"status": {"conditions": [to_json(c) for c in conditions]}}
     patch = Patch(
@@ -206,7 +209,7 @@ def _mark(node: Node, conditions: list[Condition]) -> list[Action]:
 
 
 def _evicting(node: Node) -> bool:
-    """Tell whether a taint of ours evicts pods from the node."""
+    """Tell whether the node has the NoExecute taint `not-ready` or `unreachable`."""
     return any(t.effect == "NoExecute" and t.key in _EVICTING for t in node.spec.taints)
 
 
@@ -218,7 +221,7 @@ def awaits_eviction(node: Node, *, silent: bool) -> bool:
 
 
 def _taints(node: Node, now: float, *, evicts: bool) -> list[Taint]:
-    """Return the taints that the node should have; foreign ones stay as they are."""
+    """Return the taints that the node's conditions call for, plus all that others have set."""
     keys = [
         key
         for c in node.status.conditions
@@ -248,7 +251,7 @@ def _is_ours(taint: Taint) -> bool:
 
 
 def _missing_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the deprecated labels that a node lacks, or whose values differ."""
+    """Return the deprecated beta labels to set on a node, copied from its stable labels."""
     return {
         old: labels[new]
         for old, new in _OLD_LABELS.items()
@@ -280,12 +283,12 @@ def _unready(pod: Pod, now: float) -> Patch:
 
 
 def node_reference(node: Node) -> Json:
-    """Return the `involvedObject` of a node; its uid there is its name, as kubelets write it."""
+    """Return an Event's `involvedObject` for a node, with its name as uid, as kubelets write it."""
     return {**reference(NODE, node.metadata), "uid": node.metadata.name}
 
 
 def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Sequence[str]:
-    """Wake the node; and all of them when the first becomes ready or the last stops being so."""
+    """Return the changed Node's name; all Nodes' if it is the first or last one to be ready."""
     was, is_ = old is not None and node_ready(old), new is not None and node_ready(new)
     if was != is_ and sum(map(node_ready, caches[NODE].values())) <= 1:
         return [n.metadata.name for n in caches[NODE].values()]
@@ -293,13 +296,13 @@ def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Sequence[s
 
 
 class NodeLifecycleController:
-    """Runs `reconcile` for every node.
+    """Tracks node heartbeats, marks silent nodes NotReady, and sets their condition taints.
 
     Args:
         grace_s: Silence after which a node counts as lost.
         startup_grace_s: The same for a node that has never posted its status.
-        rates: How fast nodes may lose their pods.
-        monotonic: Our own clock, seconds.
+        rates: The rate limits for NoExecute taints in a zone.
+        monotonic: Returns this process's monotonic time, in seconds.
     """
 
     name = "node-lifecycle-controller"
@@ -325,7 +328,7 @@ class NodeLifecycleController:
         self.indices = (Index(POD, NODE_INDEX, node_name_index),)
 
     def _lease_keys(self, _caches: Caches, old: Lease | None, new: Lease | None) -> Sequence[str]:
-        """Return the node of a Lease; any Lease shows that the API server is reachable."""
+        """Return the name of a changed Lease's node; any Lease event proves API server contact."""
         self._contacted()
         lease = new if new is not None else old
         if lease is None or lease.metadata.namespace != LEASE_NAMESPACE:
@@ -370,7 +373,10 @@ class NodeLifecycleController:
         return Result(result.actions, None if again_s == math.inf else min(again_s, PROBE_S))
 
     def _turn_s(self, node: Node, env: Environment, *, silent: bool) -> float:
-        """Return how long a node waits for a taint that evicts; 0 if it may have it or needs none."""
+        """Return the seconds that the zone's rate limit delays the node's NoExecute taint.
+
+        Return 0 if the node may have the taint now, or needs none.
+        """
         if not awaits_eviction(node, silent=silent):
             return 0.0
         now_s, name = self._monotonic(), zone_of(node)

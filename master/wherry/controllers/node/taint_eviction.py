@@ -42,7 +42,7 @@ _WHY: Final = "DeletionByTaintManager", "Taint manager: deleting due to NoExecut
 def evict_at(
     pod: Pod, taints: Sequence[Taint], first_seen: Mapping[TaintId, float]
 ) -> float | None:
-    """Return the date at which the pod must go, None for never.
+    """Return the epoch time at which `taints` evict the pod; None if they never do.
 
     For each taint the first toleration that matches it decides.
 
@@ -68,13 +68,13 @@ def _bound_at(pod: Pod) -> float:
 def reconcile(
     pods: Iterable[Pod], taints: Sequence[Taint], first_seen: Mapping[TaintId, float], *, now: float
 ) -> Result:
-    """Decide which pods of one node are deleted now, and when to look again.
+    """Return the evictions of a tainted node's pods that are due, and the delay until the next.
 
     Args:
         pods: The pods bound to the node.
-        taints: Its NoExecute taints.
-        first_seen: See `evict_at`.
-        now: The date.
+        taints: The node's NoExecute taints.
+        first_seen: When each taint without `timeAdded` was first seen, by (key, value).
+        now: The current time, in epoch seconds.
     """
     doomed: list[Pod] = []
     next_s: float | None = None
@@ -117,7 +117,7 @@ def _node_keys(_caches: Caches, old: Node | None, new: Node | None) -> Sequence[
 
 
 def _pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> Sequence[str]:
-    """Wake the node of a pod that was bound to it, or whose tolerations changed."""
+    """Return the name of a pod's NoExecute-tainted node after binding or a toleration change."""
     if new is None or not new.spec.node_name:
         return ()
     if old is not None and (old.spec.node_name, old.spec.tolerations) == (
@@ -130,7 +130,7 @@ def _pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> Sequence[str]
 
 
 class TaintEvictionController:
-    """Runs `reconcile` for every node with NoExecute taints."""
+    """Deletes the pods that do not, or no longer, tolerate a NoExecute taint of their node."""
 
     name = "taint-eviction-controller"
 

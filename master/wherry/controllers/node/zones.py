@@ -67,7 +67,7 @@ class Zone:
 
 
 def zone_of(node: Node) -> tuple[str, str]:
-    """Return region and zone, "" where a label is missing."""
+    """Return the node's (region, zone) from its topology labels, "" for a missing label."""
     labels = node.metadata.labels
     region, zone = (
         next((labels[name] for name in names if name in labels), "") for names in (_REGION, _ZONE)
@@ -76,7 +76,7 @@ def zone_of(node: Node) -> tuple[str, str]:
 
 
 def survey(nodes: Iterable[Node]) -> dict[tuple[str, str], Zone]:
-    """Count the nodes of each zone, but for those labelled `exclude-disruption`."""
+    """Count all and ready nodes by (region, zone), except those labelled `exclude-disruption`."""
     ready: dict[tuple[str, str], list[bool]] = defaultdict(list)
     for node in nodes:
         if _EXCLUDED not in node.metadata.labels:
@@ -97,7 +97,7 @@ def state_of(zone: Zone, unhealthy_share: float) -> ZoneState:
 def rate_of(
     name: tuple[str, str], zones: Mapping[tuple[str, str], Zone], rates: EvictionRates
 ) -> float:
-    """Return how many nodes of a zone may be given an evicting taint in a second."""
+    """Return how many nodes per second may get a NoExecute taint in the zone `name`."""
     if zones and not any(zone.ready for zone in zones.values()):
         return 0.0
     zone = zones.get(name, Zone())
@@ -107,7 +107,10 @@ def rate_of(
 
 
 def wait_s(last_s: float | None, rate: float, now_s: float) -> float:
-    """Return how long the next node of a zone must wait, given when the last one had its turn."""
+    """Return the seconds until a zone's next node may be tainted, at `rate` nodes per second.
+
+    `last_s` is when the previous node was tainted, or None. A rate of 0 gives infinity.
+    """
     if not rate:
         return math.inf
     return 0.0 if last_s is None else max(0.0, last_s + 1 / rate - now_s)

@@ -40,7 +40,7 @@ class PolicyStatusController:
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Check each generation of a policy once."""
+        """Type-check the policy `key` and write `status.typeChecking`, once per generation."""
         try:
             policy = await env.fetch_object(VALIDATING_ADMISSION_POLICY, key, "")
         except NotFoundError:
@@ -64,7 +64,7 @@ class PolicyStatusController:
 
 
 async def _types(groups: set[str], env: Environment) -> dict[GVK, tuple[str, Type]]:
-    """Return the plural and the type of each kind in these groups."""
+    """Return the plural and the CEL type of each kind in the API `groups`, keyed by GVK."""
     definitions = get_schema().definitions
     found = {
         gvk_of(kind): (kind.plural, type_of(definitions.of(kind) or {}))

@@ -62,7 +62,7 @@ ALLOWED: Final = "DisruptionAllowed"
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """How many pods one controller wants, with the controller's uid."""
+    """The desired replicas of a workload that controls pods, with the workload's uid."""
 
     uid: str
     replicas: int
@@ -70,7 +70,7 @@ class Scale:
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """How many pods there should be, and how many of them healthy."""
+    """A PodDisruptionBudget's `expectedPods` and `desiredHealthy`."""
 
     pods: int
     healthy: int
@@ -87,7 +87,7 @@ def expected(
 
     Args:
         budget: The budget.
-        pods: What it selects.
+        pods: The pods that the budget selects.
         scales: By the uid of the pods' own controllers; a Deployment's sets share its scale.
 
     Raises:
@@ -131,13 +131,13 @@ def _unscaled(owner: OwnerReference, pod: Pod) -> str:
 def reconcile(
     budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, Scale], now: float
 ) -> Result:
-    """Compute the budget's status.
+    """Return the status patch and Events for one PodDisruptionBudget.
 
     Args:
         budget: The budget.
-        pods: What it selects.
-        scales: See `expected`.
-        now: The date.
+        pods: The pods that the budget selects.
+        scales: The workloads' desired replicas, by the uid of the pods' controller.
+        now: The current time, in epoch seconds.
     """
     try:
         wanted = expected(budget, pods, scales)
@@ -184,7 +184,7 @@ def _fail_safe(budget: DisruptionBudget, why: str, now: float) -> Result:
 def _disrupted(
     budget: DisruptionBudget, pods: Iterable[Pod], now: float
 ) -> tuple[dict[str, str], float | None]:
-    """Return the pods that are about to be deleted, and when the first of them should be."""
+    """Return the `disruptedPods` entries still awaiting deletion, and the earliest expiry time."""
     still: dict[str, str] = {}
     due: float | None = None
     for pod in pods:
@@ -239,7 +239,10 @@ def _differs(budget: DisruptionBudget, status: Json, condition: Condition) -> bo
 
 
 def _patch(budget: DisruptionBudget, status: Json, condition: Condition) -> Patch:
-    """Write the status, only at the revision that was counted at: an eviction must not be lost."""
+    """Return the patch of a PodDisruptionBudget's status, guarded by its resourceVersion.
+
+    The guard keeps a concurrent eviction's update of the status from being overwritten.
+    """
     meta = budget.metadata
     told = {
         "type": condition.type,
@@ -264,7 +267,7 @@ def _patch(budget: DisruptionBudget, status: Json, condition: Condition) -> Patc
 
 
 def _pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> set[str]:
-    """Wake the budgets that covered the pod before, or cover it now."""
+    """Return the keys of the PodDisruptionBudgets that select the old or the new pod."""
     found: set[str] = set()
     for pod in (old, new):
         if pod is not None:
@@ -276,7 +279,7 @@ def _pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> set[str]:
 
 
 def _workload_keys(caches: Caches, old: _Sized | None, new: _Sized | None) -> set[str]:
-    """Wake the namespace's budgets when a workload's size changes."""
+    """Return the keys of the namespace's PodDisruptionBudgets if a workload's replicas changed."""
     sizes = [obj.spec.replicas if obj is not None else None for obj in (old, new)]
     some = new if new is not None else old
     if sizes[0] == sizes[1] or some is None:
@@ -285,7 +288,7 @@ def _workload_keys(caches: Caches, old: _Sized | None, new: _Sized | None) -> se
 
 
 def _custom_keys(caches: Caches, old: CustomObject | None, new: CustomObject | None) -> set[str]:
-    """Wake the namespace's budgets when a custom resource may have been scaled."""
+    """Return the namespace's PodDisruptionBudget keys if a custom object's generation changed."""
     if new is None or (old is not None and old.metadata.generation == new.metadata.generation):
         return set()
     return _budgets_in(caches, new.metadata.namespace)
@@ -308,7 +311,10 @@ def _scales(caches: Caches, pods: Iterable[Pod]) -> dict[str, Scale]:
 
 
 def _scale_of(caches: Caches, owner: OwnerReference, namespace: str) -> Scale | None:
-    """Return the scale of a pod's controller; of a Deployment's ReplicaSet, the Deployment's."""
+    """Return the cached scale of the pod controller `owner`, or None if it is unknown.
+
+    For a ReplicaSet that belongs to a Deployment, the Deployment's scale is returned.
+    """
     address = owner.api_version, owner.kind
     for kind in _SCALED:
         if address != (kind.api_version, kind.kind):
@@ -337,7 +343,7 @@ async def _custom_scales(env: Environment, pods: Iterable[Pod], namespace: str) 
 
 
 class DisruptionController:
-    """Runs `reconcile` for each budget."""
+    """Keeps the status of each PodDisruptionBudget, including `disruptionsAllowed`, up to date."""
 
     name = "disruption-controller"
 

@@ -46,12 +46,12 @@ _DELAY_S: Final = 0.2
 def reconcile(
     quota: ResourceQuota, content: Mapping[Kind, Sequence[Json]], *, now: float
 ) -> Result:
-    """Decide about a quota.
+    """Recount a ResourceQuota's `status.used`, and return the patch if the status changed.
 
     Args:
-        quota: It.
+        quota: The ResourceQuota.
         content: All objects of its namespace, of the kinds that it counts.
-        now: The date.
+        now: The current time, in epoch seconds.
     """
     hard = quota.spec.get("hard", {})
     used: dict[str, str] = {}
@@ -83,19 +83,22 @@ def reconcile(
 
 
 def _uncounted(_caches: Caches, old: Any, new: ResourceQuota | None) -> Iterable[str]:
-    """Wake a new quota, or one whose status does not match its spec; a charge wakes none."""
+    """Return a ResourceQuota's key if it is new, or if `status.hard` differs from `spec.hard`.
+
+    A mere change of `status.used` by admission queues nothing.
+    """
     if new is None or (old is not None and new.status.get("hard") == new.spec.get("hard", {})):
         return ()
     return (new.metadata.key,)
 
 
 def _freed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the quotas of a namespace in which something is gone."""
+    """Return the keys of the ResourceQuotas in a deleted object's namespace."""
     return _quotas(caches, old) if new is None else ()
 
 
 def _pod_changed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the quotas of a pod that ended, is gone, or has another spec, as after a resize."""
+    """Return the namespace's ResourceQuota keys if a pod finished, was deleted or was resized."""
     if old is None or (new is not None and _stage(new) == _stage(old)):
         return ()
     if new is not None and new.metadata.deleting and not new.finished:
@@ -108,12 +111,15 @@ def _stage(pod: Pod) -> tuple[bool, int]:
 
 
 def _changed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the quotas of a namespace for every change of a kind that may shrink."""
+    """Return the namespace's ResourceQuota keys when an object is updated or deleted.
+
+    This is for kinds whose usage an update can lower, such as Services and claims.
+    """
     return () if old is None else _quotas(caches, new or old)
 
 
 def _defined(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the quotas that count a custom kind whose definition has changed."""
+    """Return the keys of the ResourceQuotas that count the kind of a changed CRD."""
     name = f"count/{(new or old).metadata.name}"
     return [
         q.metadata.key for q in caches[RESOURCE_QUOTA].values() if name in q.spec.get("hard", ())
@@ -129,7 +135,7 @@ _WAKES: Final = {POD: _pod_changed, SERVICE: _changed, PERSISTENT_VOLUME_CLAIM: 
 
 
 class ResourceQuotaController:
-    """Counts for every quota."""
+    """Recounts the usage of each ResourceQuota, and writes it into the quota's status."""
 
     name = "resourcequota-controller"
     indices = (Index(RESOURCE_QUOTA, NAMESPACE_INDEX, namespace_index),)

@@ -77,7 +77,7 @@ _COALESCE_S: Final = 0.01
 
 @dataclass(slots=True)
 class _Pass:
-    """One pass: the StatefulSet's actual state, and the actions in their order."""
+    """The working state of one StatefulSet reconcile: pods by ordinal, claims, planned actions."""
 
     sts: StatefulSet
     pods: Mapping[int, Pod]
@@ -102,14 +102,14 @@ class _Pass:
 
     @property
     def rolling(self) -> SetRollingUpdate | None:
-        """Return the bounds of a rolling update, None where pods are replaced by hand."""
+        """Return the StatefulSet's `rollingUpdate` settings, or None for the OnDelete strategy."""
         strategy = self.sts.spec.update_strategy
         if strategy.type != ROLLING_UPDATE:
             return None
         return strategy.rolling_update or SetRollingUpdate()
 
     def serves(self, ordinal: int) -> bool:
-        """Tell whether the pod is available and will stay."""
+        """Tell whether the pod `ordinal` is available, and neither terminating nor finished."""
         return ordinal in self.available and self.pods[ordinal].active
 
     def delete(self, ordinal: int) -> None:
@@ -149,7 +149,7 @@ def reconcile(
         pods: The pods that it controls.
         claims: The PersistentVolumeClaims of its namespace that have names of its pods' claims.
         revisions: The ControllerRevisions that it controls.
-        now: The date.
+        now: The current time, in epoch seconds.
         current: False while the cache lacks writes of an earlier pass; then only the
             status is decided.
         name_taken: An object that is not its own has the name that the template's revision
@@ -197,7 +197,7 @@ def _look(
     update: ControllerRevision,
     now: float,
 ) -> tuple[_Pass, float | None]:
-    """Return the StatefulSet's actual state, and when the next pod becomes available."""
+    """Return the pass's initial state, and the seconds until another pod is available, or None."""
     by_ordinal = {n: pod for pod in pods if (n := ordinal_of(sts, pod)) is not None}
     running = {n: pod for n, pod in by_ordinal.items() if pod.status.phase == "Running"}
     counted = {
@@ -216,7 +216,10 @@ def _look(
 
 
 def _keep_claims(this: _Pass) -> None:
-    """Give claims the owners that the retention policy asks for, before a pod can go."""
+    """Plan patches that give the pods' PVCs the owners that the retention policy asks for.
+
+    They are applied before any pod is deleted.
+    """
     for ordinal, pod in sorted(this.pods.items()):
         for _, name in claim_names(this.sts, ordinal):
             claim = this.claims.get(name)
@@ -226,7 +229,7 @@ def _keep_claims(this: _Pass) -> None:
 
 
 def _fill(this: _Pass) -> bool:
-    """Create or repair the pod of each wanted ordinal; tell whether the pass may go on."""
+    """Plan the creation or repair of each wanted pod; return False if OrderedReady must wait."""
     for ordinal in this.wanted:
         pod = this.pods.get(ordinal)
         if pod is None:
@@ -284,7 +287,7 @@ def _create_claims(this: _Pass, ordinal: int) -> None:
 
 
 def _repair(this: _Pass, ordinal: int, pod: Pod) -> None:
-    """Give a waiting pod its claims, and an adopted one the labels of its name."""
+    """Plan to create a Pending pod's missing PVCs, and to fix an adopted pod's identity labels."""
     if pod.metadata.deleting:
         return
     if pod.status.phase == "Pending":
@@ -299,9 +302,10 @@ def _repair(this: _Pass, ordinal: int, pod: Pod) -> None:
 
 
 def _shrink(this: _Pass) -> bool:
-    """Delete the pods beyond `replicas`; tell whether the pass may go on.
+    """Plan to delete the pods beyond `replicas`; return False if OrderedReady must wait.
 
-    In order, a pod that does not serve holds the others up, and only the lowest such may go.
+    With OrderedReady, an unavailable pod blocks the scale-down, unless it is the lowest unavailable
+    one among the surplus pods.
     """
     condemned = sorted((n for n in this.pods if n not in this.wanted), reverse=True)
     broken = [ordinal for ordinal in condemned if not this.serves(ordinal)]
@@ -342,13 +346,16 @@ def _roll(this: _Pass) -> None:
 
 
 def _clean_up(this: _Pass, history: History, status: StatefulSetStatus) -> list[Action]:
-    """Delete old revisions; those of pods, and the one that a partition holds on to, stay."""
+    """Return deletions of old ControllerRevisions, except `currentRevision` and those in use."""
     used = {pod.metadata.labels.get(POD_REVISION, "") for pod in this.pods.values()}
     return surplus(history, {*used, status.current_revision}, this.sts.spec.revision_history_limit)
 
 
 def _status(this: _Pass, *, current: bool) -> StatefulSetStatus:
-    """Count the pods. A count from a stale cache does not set `observedGeneration`."""
+    """Compute the StatefulSet's status; `observedGeneration` advances only if `current`.
+
+    `current` is false while the cache lacks the controller's earlier writes.
+    """
     sts, pods = this.sts, this.pods.values()
     of = [pod.metadata.labels.get(POD_REVISION) for pod in pods if not pod.metadata.deleting]
     old, new = this.current.metadata.name, this.update.metadata.name
@@ -370,7 +377,7 @@ def _status(this: _Pass, *, current: bool) -> StatefulSetStatus:
 
 
 def _set_status(sts: StatefulSet, status: StatefulSetStatus) -> Patch:
-    """Write the status; counters that upstream leaves out of the object at zero are left out."""
+    """Return the StatefulSet's status patch, omitting the zero counters that upstream omits."""
     body: Json = {
         "observedGeneration": status.observed_generation or None,
         "replicas": status.replicas,
@@ -394,7 +401,7 @@ def _set_status(sts: StatefulSet, status: StatefulSetStatus) -> Patch:
 
 
 class StatefulSetController:
-    """Runs `reconcile` for StatefulSets."""
+    """The StatefulSet control loop: gathers pods, claims and revisions, and calls `reconcile`."""
 
     name = "statefulset-controller"
 
@@ -438,7 +445,7 @@ class StatefulSetController:
 
 
 def _claims(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, ObjectMeta]:
-    """Return the metadata of the existing claims of all actual and desired pods."""
+    """Return the metadata of the existing PVCs of actual and desired pods, by PVC name."""
     if not sts.spec.volume_claim_templates:
         return {}
     start = sts.spec.ordinals.start
@@ -454,7 +461,7 @@ def _claims(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, 
 
 
 def _claim_keys(caches: Caches, old: Meta | None, new: Meta | None) -> Iterable[str]:
-    """Wake the set whose pod may wait for a claim to be gone, or to lose its owner."""
+    """Return the keys of the StatefulSets whose PVC was deleted or changed its owners."""
     if old is None:
         return ()
     gone = old.metadata

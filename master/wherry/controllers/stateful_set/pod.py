@@ -30,7 +30,7 @@ DELETE: Final = "Delete"
 
 
 def pod_name(sts: StatefulSet, ordinal: int) -> str:
-    """Return the name of the pod with that ordinal."""
+    """Return the name of the StatefulSet's pod `ordinal`, such as `web-2`."""
     return f"{sts.metadata.name}-{ordinal}"
 
 
@@ -73,14 +73,14 @@ def stateful_pod(sts: StatefulSet, ordinal: int, revision: ControllerRevision) -
 
 
 def claim_names(sts: StatefulSet, ordinal: int) -> Iterator[tuple[str, str]]:
-    """Yield the name of each claim template, and that of its claim for one pod."""
+    """Yield (volumeClaimTemplate name, PVC name) for each claim of the pod `ordinal`."""
     for template in sts.spec.volume_claim_templates:
         name = (template.get("metadata") or {}).get("name", "")
         yield name, f"{name}-{pod_name(sts, ordinal)}"
 
 
 def new_claims(sts: StatefulSet, ordinal: int) -> Iterator[Json]:
-    """Build the claims of one pod."""
+    """Yield the PersistentVolumeClaims of the pod `ordinal`, built from `volumeClaimTemplates`."""
     names = claim_names(sts, ordinal)
     retention = sts.spec.persistent_volume_claim_retention_policy
     owned = retention.when_deleted == DELETE
@@ -103,12 +103,15 @@ def new_claims(sts: StatefulSet, ordinal: int) -> Iterator[Json]:
 
 
 def goes_with_pod(claim: ObjectMeta, name: str) -> bool:
-    """Tell whether a claim is about to go with the last pod of that name."""
+    """Tell whether a PVC is owned by a pod called `name`, and so is deleted with that pod."""
     return any((ref.kind, ref.name) == (POD.kind, name) for ref in claim.owner_references)
 
 
 def goes_with_former_set(claim: ObjectMeta, sts: StatefulSet) -> bool:
-    """Tell whether all owners of a claim are deleted sets of this name: it is about to go."""
+    """Tell whether a PVC's only owners are deleted StatefulSets with the same name as `sts`.
+
+    The garbage collector is about to delete such a claim.
+    """
     owners, own = claim.owner_references, sts.metadata
     return bool(owners) and all(
         (ref.kind, ref.name) == (STATEFUL_SET.kind, own.name) and ref.uid != own.uid
@@ -117,7 +120,7 @@ def goes_with_former_set(claim: ObjectMeta, sts: StatefulSet) -> bool:
 
 
 def with_owner(sts: StatefulSet, pod: Pod, claim: ObjectMeta, *, wanted: bool) -> Action | None:
-    """Return the patch that gives a pod's claim the owner that the retention policy asks for.
+    """Return the patch that sets a PVC's owner by the retention policy; None if none is due.
 
     A claim that has another controller, or an owner of the same name that is gone, is left
     as it is: the garbage collector or somebody else decides about it.

@@ -78,7 +78,7 @@ def _of_node(_caches: Caches, old: Node | None, _new: Node | None) -> Iterable[s
 
 
 def _users(caches: Caches, volume: PersistentVolume) -> list[Pod]:
-    """Return the pods on nodes that need the volume."""
+    """Return the scheduled, unfinished pods that use the volume through its claim."""
     claim = caches[CLAIM].get(volume.claim_key)
     if claim is not None and claim.spec.volume_name != volume.metadata.name:
         return []
@@ -111,7 +111,7 @@ class AttachDetachController:
         """Since when no pod needs a disk on a node. A new leader counts from its start."""
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Attach and detach the disk `key`."""
+        """Create and delete the VolumeAttachments of the CSI volume with the unique name `key`."""
         if not env.current:
             return NOTHING
         caches, before = env.caches, self._unwanted.pop(key, {})
@@ -146,9 +146,10 @@ class AttachDetachController:
 
 
 def _may_be_mounting(attachment: VolumeAttachment, waited_s: float) -> bool:
-    """Give a pod a minute to mount a disk whose CSIDriver no longer asks for attachments.
+    """Tell whether to keep a used attachment whose CSIDriver has dropped `attachRequired`.
 
-    The driver itself may have been left as it was, and still need the disk attached.
+    It is kept for a minute, so that a pod can mount the volume: the driver itself may be unchanged,
+    and still need the volume attached.
     """
     return attachment.status.attach_error is None and waited_s < _RECHECK_S
 
@@ -193,7 +194,10 @@ def _age(pod: Pod) -> tuple[str, str]:
 
 
 def _held(pod: Pod, holders: Sequence[Pod]) -> str:
-    """Name the pods that hold the volume; pods of other namespaces are only counted."""
+    """Return the part of a Multi-Attach error that says which pods use the volume.
+
+    Pods in other namespaces than that of `pod` are counted, not named.
+    """
     if not holders:
         return "already exclusively attached to one node and can't be attached to another"
     near = [p.metadata.name for p in holders if p.metadata.namespace == pod.metadata.namespace]
@@ -210,7 +214,7 @@ def _changed_list(_caches: Caches, old: Node | None, new: Node | None) -> Iterab
 
 
 class AttachedVolumes:
-    """Lists the attached volumes in each Node's status, and tells the pods that wait for them."""
+    """Maintains each Node's `status.volumesAttached`, and emits SuccessfulAttachVolume on pods."""
 
     name = "persistentvolume-attachment-status"
     indices = (_BY_NODE, PODS_BY_CLAIM)

@@ -86,7 +86,7 @@ class ClaimBinder:
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Take the next step for the claim `key`."""
+        """Take the next binding step for the PersistentVolumeClaim `key`."""
         claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(key)
         if claim is None or not env.current:
             return NOTHING
@@ -119,7 +119,10 @@ def _bind(claim: PersistentVolumeClaim, volume: PersistentVolume) -> list[Action
 
 
 def _bound_status(claim: PersistentVolumeClaim, volume: PersistentVolume) -> Json:
-    """Return the missing fields of a claim's status; once Bound, the resizer sets the capacity."""
+    """Return the status fields that a bound claim still lacks, taken from its volume.
+
+    The capacity is set only on becoming Bound; after that the resizer owns it.
+    """
     status: Json = {}
     if claim.status.access_modes != volume.spec.access_modes:
         status["accessModes"] = volume.spec.access_modes
@@ -150,7 +153,7 @@ def _keep_bound(claim: PersistentVolumeClaim, volume: PersistentVolume | None) -
 
 
 def _take(claim: PersistentVolumeClaim, volume: PersistentVolume | None) -> list[Action]:
-    """Bind a claim to the volume that its user has named."""
+    """Bind a claim to the volume in its `spec.volumeName`, or emit an Event that says why not."""
     meta, name = claim.metadata, claim.spec.volume_name
     if volume is None:
         return [normal(CLAIM, meta, "FailedBinding", f'persistentvolume "{name}" not found')]
@@ -166,7 +169,10 @@ def _take(claim: PersistentVolumeClaim, volume: PersistentVolume | None) -> list
 
 
 def _choose(claim: PersistentVolumeClaim, caches: Caches) -> list[Action]:
-    """Find a volume for a claim; with WaitForFirstConsumer the scheduler picks among free ones."""
+    """Bind an unbound claim to a matching volume, or else request provisioning.
+
+    With WaitForFirstConsumer, the choice among free volumes is left to the scheduler.
+    """
     meta = claim.metadata
     storage_class: StorageClass | None = caches[STORAGE_CLASS].get(claim.class_name)
     waits = storage_class is not None and storage_class.waits_for_consumer

@@ -23,7 +23,7 @@ class ExpansionController:
     sources = (Source(CLAIM, _grown),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Record an event if the claim `key` asks for more than it has."""
+        """Emit ExternalExpanding if the claim `key` requests more storage than its capacity."""
         claim: Claim | None = env.caches[CLAIM].get(key)
         if claim is None or not 0 < storage_bytes(claim.status.capacity) < claim.requested_bytes:
             return NOTHING

@@ -1,4 +1,7 @@
-"""Cleans up after a holder of a claim that has died; `wherry.api.volumes.claim_hold` has the protocol. Pure."""
+"""Cleans up after a process that died while it held a claim to keep pods off it. Pure.
+
+`wherry.api.volumes.claim_hold` has the protocol.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Any, Final
@@ -37,7 +40,10 @@ def _volume_of_held(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class HoldExpiry:
-    """Removes a hold that has not changed for `EXPIRES_S`; a new leader begins to count anew."""
+    """Removes a claim's hold annotation, which keeps pods off it, when it is no longer renewed.
+
+    A hold expires after `EXPIRES_S` without a change; a new leader starts counting anew.
+    """
 
     name = NAME
     indices = ()
@@ -67,14 +73,21 @@ class HoldExpiry:
 
 
 class SwitchCompletion:
-    """Completes or drops a volume's announced move to another place after its hold is gone."""
+    """Finishes or cancels a volume's interrupted switch to a new directory.
+
+    It acts on a PersistentVolume whose annotation announces the switch, once the hold on its claim
+    is gone.
+    """
 
     name = f"{NAME}-switch"
     indices = ()
     sources = (Source(VOLUME, _announced), Source(CLAIM, _volume_of_held))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Complete or drop the announced move of the volume `key`."""
+        """Finish or cancel the announced directory switch of the volume `key`.
+
+        Nothing is done while the process that announced the switch still holds the claim.
+        """
         volume = env.caches[VOLUME].get(key)
         if volume is None or (place := next_of(volume.metadata)) is None:
             return NOTHING

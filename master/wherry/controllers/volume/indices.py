@@ -13,17 +13,17 @@ VOLUMES_BY_CLAIM: Final = Index(PERSISTENT_VOLUME, "claim", lambda volume: (volu
 
 
 def pods_of(caches: Caches, claim_key: str) -> Sequence[Pod]:
-    """Return the pods that name a claim."""
+    """Return the cached pods that use the claim `claim_key` (`namespace/name`)."""
     return caches[POD].by_index(PODS_BY_CLAIM.name, claim_key)
 
 
 def volumes_of(caches: Caches, claim_key: str) -> Sequence[PersistentVolume]:
-    """Return the volumes that name a claim; for "" those that name none."""
+    """Return the PersistentVolumes whose `claimRef` is `claim_key`; for "" those without one."""
     return caches[PERSISTENT_VOLUME].by_index(VOLUMES_BY_CLAIM.name, claim_key)
 
 
 def claims_of_pod(_caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """Wake a pod's claims when it comes, gets a node, ends or goes."""
+    """Return the keys of a pod's claims when its existence, node, phase or deletion changes."""
     if old is not None and new is not None and _stage(old) == _stage(new):
         return ()
     return [key for pod in (old, new) if pod is not None for key in pod.claim_keys]

@@ -44,7 +44,7 @@ class _Protection(ABC):
     async def _in_use(self, obj: Any, env: Environment, /) -> bool: ...
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Add or remove the finalizer of the object `key`."""
+        """Add the protection finalizer to the object `key`; remove it once deleted and unused."""
         obj = env.caches[self.kind].get(key)
         if obj is None or not env.current:
             return NOTHING
@@ -61,7 +61,7 @@ class _Protection(ABC):
 
 
 class ClaimProtection(_Protection):
-    """A claim stays while a pod that has a node names it."""
+    """Keeps a PersistentVolumeClaim from being deleted while a scheduled pod uses it."""
 
     name = "persistentvolumeclaim-protection-controller"
     kind = PERSISTENT_VOLUME_CLAIM
@@ -88,7 +88,7 @@ def _holds(pod: Pod, claim: ObjectMeta) -> bool:
 
 
 class VolumeProtection(_Protection):
-    """A volume stays while it is bound."""
+    """Keeps a PersistentVolume from being deleted while it is Bound."""
 
     name = "persistentvolume-protection-controller"
     kind = PERSISTENT_VOLUME
@@ -113,7 +113,7 @@ def _former_attributes(_caches: Caches, old: Any, _new: Any) -> Iterable[str]:
 
 
 class AttributesClassProtection(_Protection):
-    """A VolumeAttributesClass stays while a volume or claim names it."""
+    """Keeps a VolumeAttributesClass from being deleted while a volume or claim refers to it."""
 
     name = "volumeattributesclass-protection-controller"
     kind = VOLUME_ATTRIBUTES_CLASS

@@ -62,7 +62,7 @@ class VolumeReclaimer:
     sources = (Source(VOLUME, own_key), Source(CLAIM, _volumes_of_claim))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Take the next step for the volume `key`."""
+        """Update the phase of the PersistentVolume `key`; reclaim it if its claim is gone."""
         volume: PersistentVolume | None = env.caches[VOLUME].get(key)
         if volume is None or not env.current:
             return NOTHING
@@ -121,7 +121,11 @@ def _with_claim(volume: PersistentVolume, claim: PersistentVolumeClaim, caches: 
 
 
 def _unbind(volume: PersistentVolume) -> Action:
-    """Free a volume; one that a user has reserved stays so for the next claim of that name."""
+    """Return the patch that unbinds a volume by clearing its `claimRef`.
+
+    If a user set the `claimRef`, only the uid is cleared, which keeps the volume reserved for the
+    next claim of that name.
+    """
     body: Json = {"spec": {"claimRef": {"uid": None}}}
     if BOUND_BY_CONTROLLER in volume.metadata.annotations:
         body = {
@@ -171,13 +175,16 @@ def _recycle(volume: PersistentVolume, caches: Caches) -> list[Action]:
 
 
 def _recycler_name(volume: PersistentVolume) -> str:
-    """Name the recycler pod with the claim's uid, so that one from an earlier claim is not reused."""
+    """Return the recycler pod's name; the claim's uid in it prevents reuse of an older pod."""
     ref = volume.spec.claim_ref
     return f"recycler-for-{volume.metadata.name[:200].rstrip('.')}-{ref.uid if ref else ''}"
 
 
 def _withdrawn_recyclers(volume: PersistentVolume, caches: Caches) -> list[Action]:
-    """Delete a recycler whose volume a user has taken back: it could start over the new data."""
+    """Return deletions of the volume's recycler pods whose policy or claim no longer applies.
+
+    Such a pod could otherwise start late and wipe the volume's new data.
+    """
     recycles = volume.spec.persistent_volume_reclaim_policy == "Recycle"
     wanted = _recycler_name(volume) if recycles else ""
     return [

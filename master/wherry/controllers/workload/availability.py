@@ -12,7 +12,10 @@ ROLLING_UPDATE: Final = "RollingUpdate"
 
 
 def count_available(pods: Iterable[Pod], min_ready_s: int, now: float) -> tuple[int, float | None]:
-    """Count pods that have been ready for `min_ready_s`; also say when the next one will be."""
+    """Count the pods that have been ready for `min_ready_s` seconds.
+
+    Also return the seconds until the next pod reaches that, or None if no pod is waiting.
+    """
     available = 0
     next_s: float | None = None
     for pod in pods:
@@ -36,14 +39,14 @@ def ready_since(pod: Pod) -> float | None:
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """`max_surge` and `max_unavailable`, in pods."""
+    """A rolling update's `maxSurge` and `maxUnavailable`, resolved to pod counts."""
 
     max_surge: int
     max_unavailable: int
 
 
 def resolve(value: int | str, total: int, *, up: bool) -> int:
-    """Return a number of pods from an int or a percentage of `total`."""
+    """Return `value` as a pod count; a percentage is of `total`, rounded up if `up`, else down."""
     if isinstance(value, int):
         return value
     share = int(value.removesuffix("%")) * total

@@ -39,7 +39,7 @@ async def dependents_of(
     Args:
         kind: Kind of the owner.
         owner: The owner.
-        env: The pass.
+        env: The caches and API access of this reconcile.
         adoptable: Whether a pod that matches the selector can be one of the owner's.
     """
     selector = owner.spec.selector.compiled()

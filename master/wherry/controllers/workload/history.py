@@ -30,7 +30,7 @@ _NOT_COPIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """The revisions of one owner.
+    """The ControllerRevisions of one DaemonSet or StatefulSet, split by template.
 
     Attributes:
         current: The newest revision of the owner's template; None if none was made yet.
@@ -44,12 +44,12 @@ class History:
 
     @property
     def next_number(self) -> int:
-        """Return the number that the current revision must at least have."""
+        """Return the highest number among the old revisions, plus one."""
         return max((r.revision for r in self.old), default=0) + 1
 
 
 def read(template: Mapping[str, Any], revisions: Sequence[ControllerRevision]) -> History:
-    """Sort the revisions that an owner controls by whether they are of its template."""
+    """Split `revisions` into those that hold the pod `template` and the older ones."""
     ordered = sorted(revisions, key=_by_number)
     same, _ = of_template(template, ordered, template_of)
     return History(same[-1] if same else None, same, [r for r in ordered if r not in same])
@@ -67,7 +67,7 @@ def template_of(revision: ControllerRevision) -> Json:
 
 
 def revision_name(owner: ObjectMeta, template: Mapping[str, Any], collision_count: int) -> str:
-    """Return the name that a new revision of the template gets."""
+    """Return the name for a new ControllerRevision: the owner's name and the template's hash."""
     return f"{owner.name[:_LONGEST_PREFIX]}-{template_hash(template, collision_count)}"
 
 
@@ -80,7 +80,7 @@ def record(
     hash_label: str,
     collision_count: int,
 ) -> Action | None:
-    """Return the write that makes the template's revision the newest, None if it is.
+    """Return the write that gives `template` the newest ControllerRevision; None if it has it.
 
     Args:
         kind: Kind of the owner.
@@ -123,12 +123,12 @@ def record(
 
 
 def surplus(history: History, in_use: Collection[str], limit: int) -> list[Action]:
-    """Delete the oldest revisions beyond `revisionHistoryLimit`, a negative one keeps all.
+    """Return deletions of the oldest unused ControllerRevisions beyond `revisionHistoryLimit`.
 
     Args:
-        history: The owner's.
+        history: The owner's revisions.
         in_use: Names of revisions that pods were made from, which stay and do not count.
-        limit: How many others may stay.
+        limit: How many others may stay; a negative limit keeps all.
     """
     if limit < 0:
         return []

@@ -30,9 +30,10 @@ def tolerated_until(
     *,
     since: float = 0.0,
 ) -> float | None:
-    """Return the date at which the first of the taints is no longer tolerated, None for never.
+    """Return the epoch time at which `tolerations` stop covering some taint; None for never.
 
-    No `tolerationSeconds` begin to run before `since`.
+    `tolerationSeconds` count from the taint's `timeAdded` (or its `first_seen` time), but not from
+    before `since`.
     """
     dates: list[float] = []
     for taint in taints:
@@ -47,5 +48,5 @@ def tolerated_until(
 
 
 def taint_id(taint: Taint) -> TaintId:
-    """Identify a taint on its node."""
+    """Return the (key, value) pair that identifies a NoExecute taint."""
     return taint.key, taint.value

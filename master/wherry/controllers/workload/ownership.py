@@ -32,7 +32,7 @@ def claim(
     kind: Kind,
     candidates: Iterable[Any],
 ) -> tuple[list[Any], list[Action]]:
-    """Sort out which candidates belong to `owner`.
+    """Return the `candidates` that `owner` controls, and patches that adopt or release others.
 
     Args:
         owner_kind: Kind of the controller.
@@ -65,7 +65,10 @@ def claim(
 
 
 def claimant_keys(kind: Kind) -> Keys:
-    """Wake the owner of `kind`; an object without any owner wakes those that may adopt it."""
+    """Return a key function that queues an object's controller of `kind`.
+
+    For an object without a controller, it queues every `kind` whose selector could adopt it.
+    """
     owners = controller_keys(kind)
 
     def keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
@@ -93,7 +96,7 @@ def _release(kind: Kind, meta: ObjectMeta, owner: ObjectMeta) -> Patch:
 
 
 def set_owners(kind: Kind, meta: ObjectMeta, owners: list[dict[str, Any]]) -> Patch:
-    """Replace an object's ownerReferences, only at the revision that was read."""
+    """Return the patch that replaces an object's ownerReferences, at its resourceVersion."""
     return Patch(
         kind,
         meta.namespace,
@@ -105,7 +108,7 @@ def set_owners(kind: Kind, meta: ObjectMeta, owners: list[dict[str, Any]]) -> Pa
 
 
 def without_owners(kind: Kind, meta: ObjectMeta, uids: frozenset[str]) -> Patch:
-    """Drop the ownerReferences to `uids`."""
+    """Return the patch that removes an object's ownerReferences to `uids`."""
     kept = [to_dict(ref) for ref in meta.owner_references if ref.uid not in uids]
     return set_owners(kind, meta, kept)
 

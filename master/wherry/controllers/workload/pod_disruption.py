@@ -1,8 +1,8 @@
 """The condition `DisruptionTarget`: why the cluster itself ends a pod. Pure.
 
-A Job's failure policy can tell by it a pod that failed from one that was in the way.
-If no deletion follows the condition, it is set to False, so that it excuses no later failure.
-Source: kubernetes `pkg/controller/podgc`, `pkg/controller/tainteviction`, `pkg/controller/disruption`.
+A Job's `podFailurePolicy` uses it to tell a disrupted pod from one that failed by itself. If no
+deletion follows the condition, it is set to False, so that it excuses no later failure. Source:
+kubernetes `pkg/controller/podgc`, `pkg/controller/tainteviction`, `pkg/controller/disruption`.
 """
 
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ def mark(pod: Pod, why: tuple[str, str] | None, now: float, *, failed: bool = Fa
     Args:
         pod: A pod that is about to be deleted.
         why: Reason and message; None where its own user deletes it.
-        now: The date.
+        now: The current time, in epoch seconds.
         failed: Whether no agent is left that could say how the pod ended; then it has failed.
     """
     conditions = list(pod.status.conditions)
@@ -55,7 +55,7 @@ def _patch(pod: Pod, conditions: Sequence[Condition], *, failed: bool = False) -
 
 
 def reconcile(pod: Pod, now: float) -> Result:
-    """Set the condition to False where no deletion has followed it in time."""
+    """Reset a pod's DisruptionTarget condition if no deletion has followed within 2 minutes."""
     due = _stale_at(pod)
     if due is None:
         return Result()
@@ -66,7 +66,10 @@ def reconcile(pod: Pod, now: float) -> Result:
 
 
 def _stale_at(pod: Pod) -> float | None:
-    """Return the date by which the pod should be deleted; an agent ends pods without deleting."""
+    """Return the epoch time at which the pod's DisruptionTarget condition is stale, or None.
+
+    A condition set by the node's agent never is, because the agent ends pods without deleting them.
+    """
     for c in pod.status.conditions:
         if c.type == TARGET and c.status == "True" and c.reason != "TerminationByKubelet":
             since = parse_time(c.last_transition_time) if c.last_transition_time else 0.0
@@ -79,7 +82,7 @@ def _marked_keys(_caches: Caches, _old: Pod | None, new: Pod | None) -> Sequence
 
 
 class StaleDisruptionController:
-    """Runs `reconcile` for pods that have the condition."""
+    """Resets the DisruptionTarget condition of pods that were not deleted after all."""
 
     name = "stale-pod-disruption-controller"
     sources = (Source(POD, _marked_keys),)

@@ -15,12 +15,12 @@ DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"
 
 
 def cost_of_deletion(pod: Pod, now: float, related: Mapping[str, int]) -> tuple[Any, ...]:
-    """Rank pods, cheapest to lose first.
+    """Return a sort key that puts the pod to delete first in a scale-down at the front.
 
-    Not scheduled; pending, unknown, running; not ready; a lower `pod-deletion-cost`; on a
-    node with more pods of the same application; ready for a shorter time (by powers of
-    two, so that the age does not decide between pods of one roll-out); restarted more often, or
-    their sidecars; younger (likewise).
+    The criteria, in order: not scheduled; pending, unknown, running; not ready; a lower
+    `pod-deletion-cost`; on a node with more pods of the same application; ready for a shorter time
+    (by powers of two, so that the age does not decide between pods of one roll-out); restarted more
+    often, or their sidecars; younger (likewise).
     """
     phase = {"Pending": 0, "Unknown": 1, "Running": 2}.get(pod.status.phase, 0)
     status = pod.status

@@ -57,7 +57,7 @@ def new_pod(
 
 
 def generate_name(name: str) -> str:
-    """Return the prefix for names of dependents; the API server cuts what is too long."""
+    """Return the `generateName` for the pods of the owner `name`; the API server shortens it."""
     return f"{name}-"
 
 
@@ -81,10 +81,11 @@ def normalized(template: Mapping[str, Any]) -> Json:
 def of_template(
     template: Mapping[str, Any], among: Iterable[T], template_of: Callable[[T], Mapping[str, Any]]
 ) -> tuple[list[T], bool]:
-    """Return the ReplicaSets or revisions that hold a template, and whether the match is exact.
+    """Return the items of `among` that hold the pod `template`, and whether they match exactly.
 
-    Earlier releases stored zero values such as `value: ""`, and made a revision for each form. One of the
-    very form wins, so the current revision stays current. Without one, any form counts.
+    The items are ReplicaSets or ControllerRevisions. Earlier releases stored zero values such as
+    `value: ""`, and made a revision for each spelling. Exact matches win, so the current revision
+    stays current; without one, templates that differ only in zero values match.
     """
     wanted = normalized(template)
     forms = [(each, normalized(template_of(each))) for each in among]

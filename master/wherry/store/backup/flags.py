@@ -30,7 +30,7 @@ class SnapshotFlags:
 
     @property
     def schedule(self) -> Schedule:
-        """Return how often snapshots are saved, and how many are kept."""
+        """Return the snapshot interval and retention as a `Schedule`."""
         return Schedule(self.snapshot_interval, self.snapshot_retention)
 
     def arguments(self) -> tuple[str, ...]:

@@ -1,7 +1,7 @@
-"""Saves snapshots of a running member into a directory, and deletes old ones.
+"""Saves scheduled snapshots of a running store member into a directory, and deletes old ones.
 
-One that fails is reported in the log and tried again; until one has succeeded, nothing is deleted.
-When they are due stands in `schedule.py`.
+A failed snapshot is logged and tried again; nothing is deleted until one has succeeded.
+`schedule.py` decides when a snapshot is due.
 """
 
 import asyncio
@@ -41,13 +41,13 @@ class ScheduledSnapshots:
     """Saves a snapshot of this member at each interval, and deletes the oldest ones.
 
     Args:
-        replica: What is saved.
+        replica: The member whose state is saved.
         store: A client of the same member.
         data_dir: The member's own directory, whose disk must not be filled.
         directory: Where snapshots are saved; it is made.
         schedule: How often, and how many are kept.
-        clock: Whose date the files bear.
-        rng: When it looks for the first time.
+        clock: Gives the time in the files' names.
+        rng: Jitter of the first check and of retries.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class ScheduledSnapshots:
         self._failing = False
 
     def problem(self) -> str | None:
-        """Return a sentence for `/problems` while snapshots fail."""
+        """Return a message for `/problems` while scheduled snapshots fail, otherwise None."""
         if not self._failing:
             return None
         return (
@@ -109,7 +109,7 @@ class ScheduledSnapshots:
         return is_due(self._saved(), interval_s, offset, self._clock.now())
 
     def _saved(self) -> list[Saved]:
-        """Return this member's snapshots."""
+        """Return this member's snapshot files in the directory, parsed from their names."""
         if not self._directory.is_dir():
             return []
         found = (parse_name(path.name) for path in self._directory.iterdir())

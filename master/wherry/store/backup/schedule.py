@@ -26,9 +26,9 @@ class Saved:
     """A snapshot file, as far as its name describes it.
 
     Attributes:
-        member: Who saved it.
+        member: The name of the member that saved the snapshot.
         at_s: When, in seconds since 1970.
-        revision: The newest that it holds.
+        revision: The store's revision in the snapshot.
     """
 
     member: str
@@ -68,7 +68,7 @@ def parse_name(name: str) -> Saved | None:
 
 
 def offset_s(member: str, members: Collection[str], interval_s: int) -> int:
-    """Return how long after the first member `member` saves its snapshots."""
+    """Return the seconds by which `member`'s snapshots lag the first member's, to stagger them."""
     order = sorted({member, *members})
     return order.index(member) * min(APART_S, interval_s // len(order))
 
@@ -76,7 +76,7 @@ def offset_s(member: str, members: Collection[str], interval_s: int) -> int:
 def is_due(saved: Sequence[Saved], interval_s: int, offset: int, now_s: float) -> bool:
     """Tell whether no snapshot was saved since the last scheduled time.
 
-    One from the future does not count: a clock was wrong.
+    A snapshot dated in the future does not count: a clock was wrong.
     """
     last_s = (now_s - offset) // interval_s * interval_s + offset
     return not any(last_s <= one.at_s <= now_s for one in saved)

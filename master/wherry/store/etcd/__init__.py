@@ -1,1 +1,1 @@
-"""etcd's v3 gRPC API: served for etcdctl, and spoken to a real etcd."""
+"""etcd's v3 gRPC API: a server for clients such as etcdctl, and a client for a real etcd."""

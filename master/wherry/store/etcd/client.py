@@ -113,14 +113,14 @@ class EtcdStore:
         patience_s: float = _ATTEMPT_S,
         agreed: bool = False,
     ) -> Reply:
-        """Try the members in turn until one answers; only for calls that are safe to repeat.
+        """Run `call` on etcd members in turn until one answers; it must be safe to repeat.
 
         Args:
-            call: What to ask.
-            deadline: Then `UnavailableError`; None: after `timeout_s`.
+            call: Sends the request on a member's channel.
+            deadline: The loop time at which `UnavailableError` is raised; None: after `timeout_s`.
             patience_s: How long the first one is waited for; every other one twice as long as
                 the one before, for it may be the whole cluster that is slow.
-            agreed: Whether the answer takes a majority of the members.
+            agreed: Whether an answer proves that the member has a quorum.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._timeout_s if deadline is None else deadline
@@ -303,7 +303,7 @@ class EtcdStore:
         await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Compact(message))
 
     async def close(self) -> None:
-        """Close the connections."""
+        """Close the gRPC channels to all etcd members."""
         await self._endpoints.close()
 
 

@@ -34,7 +34,7 @@ _MAX_MESSAGE: Final = 1024
 
 
 def csi_controllers(name: str, endpoint: str) -> tuple[Controller, ...]:
-    """Return all controllers of a driver."""
+    """Return the provision, delete, resize and attach controllers of the CSI driver `name`."""
     driver = CSIBackend(name, endpoint)
     return *lifecycle(NAME, driver), Attacher(driver), VolumeReleaser(name)
 
@@ -55,7 +55,7 @@ class Attacher:
         self._finalizer = _finalizer(driver.name)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Take the next step for the attachment `key`."""
+        """Attach the volume of the VolumeAttachment `key`, or detach it if that is terminating."""
         attachment: VolumeAttachment | None = env.caches[ATTACHMENT].get(key)
         if attachment is None or attachment.spec.attacher != self._driver.name or not env.current:
             return NOTHING
@@ -129,7 +129,7 @@ class VolumeReleaser:
         self._finalizer = _finalizer(driver)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Release the volume `key`."""
+        """Remove the attacher's finalizer from the terminating volume `key` once it is detached."""
         volume: PersistentVolume | None = env.caches[VOLUME].get(key)
         if volume is None or env.caches[ATTACHMENT].by_index(BY_VOLUME.name, key):
             return NOTHING

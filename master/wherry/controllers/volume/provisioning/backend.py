@@ -1,4 +1,4 @@
-"""The interface of a system that stores volumes. Pure."""
+"""The interface between the provisioning controllers and a storage backend. Pure."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ class BackendError(WherryError):
 
 
 class WrongNodeError(BackendError):
-    """The selected node cannot have the volume; the scheduler shall choose again."""
+    """The selected node cannot host the volume, so the scheduler must choose another node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +30,7 @@ class Order:
 
 @dataclass(frozen=True, slots=True)
 class Created:
-    """A new volume: its source in `.spec`, and the label sets of the nodes that can reach it."""
+    """A newly created volume: its PersistentVolume source, size, topologies and annotations."""
 
     source: Json
     capacity_bytes: int
@@ -48,12 +48,12 @@ class Backend(Protocol):
 
     @property
     def sources(self) -> Sequence[Source]:
-        """The kinds that the backend reads, each waking the volumes whose deletion may continue."""
+        """The watches that the backend needs; their keys are volumes whose deletion may go on."""
         ...
 
     @property
     def indices(self) -> Sequence[Index]:
-        """The indices that the backend reads."""
+        """The cache indexes that the backend needs."""
         ...
 
     def serves(self, provisioner: str, caches: Caches) -> bool:
@@ -61,15 +61,15 @@ class Backend(Protocol):
         ...
 
     async def create(self, order: Order, env: Environment) -> Created:
-        """Create the volume."""
+        """Create the storage for `order`, and return the data for its PersistentVolume."""
         ...
 
     async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:
-        """Delete the data; return None once it is gone, and until then the next step."""
+        """Delete the volume's data; return None once it is gone, else the actions to take next."""
         ...
 
     async def expand(
         self, volume: PersistentVolume, size_bytes: int, env: Environment
     ) -> tuple[int, bool]:
-        """Grow the volume; return its size, and whether a node must grow the file system."""
+        """Grow the volume; return its new size in bytes, and whether node expansion is needed."""
         ...

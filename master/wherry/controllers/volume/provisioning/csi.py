@@ -39,7 +39,7 @@ BY_VOLUME: Final = Index(
 
 
 def attached_volume(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the volume of a VolumeAttachment."""
+    """Return the name of the PersistentVolume that a changed VolumeAttachment refers to."""
     return BY_VOLUME.keys_of(new or old)
 
 
@@ -60,7 +60,7 @@ class _Connection:
 
 
 class CSIBackend:
-    """The driver `name`, which listens at `endpoint`."""
+    """A storage backend that calls the Controller service of CSI driver `name` at `endpoint`."""
 
     indices = (BY_VOLUME,)
     sources = (
@@ -74,7 +74,7 @@ class CSIBackend:
         self._endpoint = endpoint
 
     def serves(self, provisioner: str, caches: Caches) -> bool:  # noqa: ARG002
-        """Serve the classes that name the driver."""
+        """Tell whether a StorageClass's `provisioner` is this CSI driver's name."""
         return provisioner == self.name
 
     @asynccontextmanager
@@ -96,7 +96,7 @@ class CSIBackend:
             raise kind(str(error)) from error
 
     async def create(self, order: Order, env: Environment) -> Created:
-        """Call CreateVolume."""
+        """Call the driver's CreateVolume, and return the data for the PersistentVolume."""
         claim, chosen = order.claim, order.storage_class
         source: Json = {
             field: {"name": ref.name, "namespace": ref.namespace}
@@ -141,7 +141,7 @@ class CSIBackend:
         )
 
     async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:
-        """Call DeleteVolume, once the volume is attached nowhere."""
+        """Call DeleteVolume and return None; wait instead while a VolumeAttachment exists."""
         if env.caches[VOLUME_ATTACHMENT].by_index(BY_VOLUME.name, volume.metadata.name):
             return NOTHING
         noted = volume.metadata.annotations
@@ -158,7 +158,10 @@ class CSIBackend:
     async def expand(
         self, volume: PersistentVolume, size_bytes: int, env: Environment
     ) -> tuple[int, bool]:
-        """Call ControllerExpandVolume; a driver without it expands on the node alone."""
+        """Call ControllerExpandVolume; return the size, and whether node expansion is needed.
+
+        A driver without that capability expands on the node alone.
+        """
         async with self._connect() as driver:
             if _Can.EXPAND_VOLUME not in driver.can:
                 return size_bytes, True
@@ -213,7 +216,10 @@ def _at_least(size_bytes: int) -> pb.CapacityRange:
 
 
 def _granted(size_bytes: int, wanted_bytes: int) -> int:
-    """Return the size that a driver has answered; 0 means that it does not know."""
+    """Return the size that a CSI driver reported, or `wanted_bytes` if it reported 0 (unknown).
+
+    Raises BackendError if the reported size is less than wanted.
+    """
     if size_bytes and size_bytes < wanted_bytes:
         raise BackendError(
             f"volume capacity {size_bytes} less than requested capacity {wanted_bytes}"

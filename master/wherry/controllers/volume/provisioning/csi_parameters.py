@@ -30,7 +30,7 @@ _RESERVED: Final = {_FS_TYPE} | {
 
 
 def driver_parameters(order: Order) -> dict[str, str]:
-    """Return the parameters of the class that are meant for the driver."""
+    """Return the StorageClass's parameters without the reserved `csi.storage.k8s.io/` keys."""
     given = {k: v for k, v in order.storage_class.parameters.items() if k not in _RESERVED}
     for key in given:
         if key.startswith(_PREFIX):
@@ -48,7 +48,11 @@ def fs_type(storage_class: StorageClass) -> str:
 
 
 def secret(order: Order, use: str) -> SecretReference | None:
-    """Return the Secret that the class names for a use; a claim's author cannot choose its namespace."""
+    """Return the Secret that the StorageClass names for `use` (such as `node-stage`), or None.
+
+    The namespace template cannot use the claim's name or annotations, so a claim's author cannot
+    choose the namespace.
+    """
     given, claim = order.storage_class.parameters, order.claim.metadata
     name, namespace = (given.get(f"{_PREFIX}{use}-secret-{part}") for part in ("name", "namespace"))
     if not name and not namespace:  # the class may have one Secret for all uses
@@ -73,7 +77,10 @@ def _filled(template: str, values: Mapping[str, str]) -> str:
 
 
 def topologies(order: Order, caches: Caches) -> list[dict[str, str]]:
-    """Return where the volume may be: at the selected node, else at any node that the class allows."""
+    """Return the topology segments in which a new CSI volume may be created, preferred first.
+
+    They are the selected node's, or without one those of all nodes that `allowedTopologies` admits.
+    """
     driver = order.storage_class.provisioner
     nodes = [order.node] if order.node else [node.metadata for node in caches[NODE].values()]
     allowed = (node for node in nodes if _allows(order.storage_class, node))

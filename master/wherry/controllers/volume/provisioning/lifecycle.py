@@ -56,7 +56,7 @@ FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
 
 
 def lifecycle(name: str, backend: Backend) -> tuple[Controller, ...]:
-    """Return the three controllers; `name` is that of their row in the catalogue."""
+    """Return the provisioner, deleter and resizer for `backend`, named after `name`."""
     return Provisioner(name, backend), Deleter(name, backend), Resizer(name, backend)
 
 
@@ -91,7 +91,7 @@ class Provisioner:
         self._backend = backend
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Create the volume of the claim `key`."""
+        """Provision a volume for the claim `key` if its class belongs to this backend."""
         claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(key)
         if claim is None or claim.spec.volume_name or claim.metadata.deleting or not env.current:
             return NOTHING
@@ -171,7 +171,7 @@ def _volume(order: Order, created: Created) -> Json:
 
 
 def _capacity(claim: PersistentVolumeClaim, size_bytes: int) -> Json:
-    """Return a volume's capacity: as the claim spells it, or in binary units if it was rounded."""
+    """Return a volume's `capacity`: the claim's own text if the size matches, else binary units."""
     if size_bytes == claim.requested_bytes:
         return {"storage": claim.spec.resources.requests["storage"]}
     return {"storage": format_bytes(size_bytes)}
@@ -187,7 +187,7 @@ class Deleter:
         self._backend = backend
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Take the next step for the volume `key`."""
+        """If the volume `key` is released for deletion, delete its data, then the object."""
         volume: PersistentVolume | None = env.caches[VOLUME].get(key)
         if volume is None or not env.current:
             return NOTHING
@@ -209,7 +209,7 @@ class Deleter:
 
 
 class Resizer:
-    """Grows a volume whose claim asks for more than it has."""
+    """Expands a volume when its claim requests more storage than the volume has."""
 
     indices = ()
     sources = _OF_CLAIMS
@@ -219,7 +219,7 @@ class Resizer:
         self._backend = backend
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Take the next step for the claim `key`."""
+        """Expand the volume of the bound claim `key` if the claim's request has grown."""
         claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(key)
         if claim is None or claim.status.phase != "Bound" or not env.current:
             return NOTHING
@@ -274,6 +274,6 @@ class Resizer:
 
 
 def _keeper(volume: PersistentVolume) -> str:
-    """Return the backend of a volume, also of a CSI volume that an administrator has written."""
+    """Return the name of a volume's backend: its CSI driver, or its `provisioned-by` annotation."""
     source = volume.spec.csi
     return volume.metadata.annotations.get(PROVISIONED_BY, "") if source is None else source.driver

@@ -42,7 +42,7 @@ _HOSTNAME: Final = "kubernetes.io/hostname"
 
 
 def local_path_controllers() -> tuple[Controller, ...]:
-    """Return all parts of the provisioner."""
+    """Return all controllers that make up the local-path provisioner."""
     return *lifecycle(NAME, LocalPath()), RequestCleaner(), ClassPublisher()
 
 
@@ -67,13 +67,13 @@ class LocalPath:
     sources = (Source(NODE, _answered),)
 
     def serves(self, provisioner: str, caches: Caches) -> bool:
-        """Serve the classes of Rancher's provisioner too, unless that is installed."""
+        """Tell whether `provisioner` is ours, or Rancher's local-path while that is absent."""
         if provisioner != local_path.RANCHER_PROVISIONER:
             return provisioner == self.name
         return not any(LOCAL_PATH.runs_in(d.spec.template) for d in caches[DEPLOYMENT].values())
 
     async def create(self, order: Order, env: Environment) -> Created:
-        """Name the directory; the agent makes it at the first mount."""
+        """Choose the volume's directory on the selected node; the agent creates it on mount."""
         spec, node = order.claim.spec, order.node
         if spec.volume_mode == "Block":
             raise BackendError("a directory cannot be a block volume")
@@ -96,7 +96,7 @@ class LocalPath:
         )
 
     async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:
-        """Ask the node's agent to delete the directory, and wait as long as the Node exists."""
+        """Ask the node's agent to delete the directory; None once it or the Node is gone."""
         meta, owner = volume.metadata, local_path.owner(volume.metadata.annotations)
         node = env.caches[NODE].get(owner)
         if node is None:
@@ -129,14 +129,14 @@ def _owner(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class RequestCleaner:
-    """Removes the annotations of volumes that are gone, or are to be kept after all."""
+    """Removes a Node's directory deletion requests for volumes that are gone or to be kept."""
 
     name = f"{NAME}-cleaner"
     indices = ()
     sources = (Source(NODE, _node_with_requests), Source(VOLUME, _owner))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Clean the Node `key`."""
+        """Remove the stale local-path reclaim annotations from the Node `key`."""
         found = {
             name: env.caches[VOLUME].get(name) for name in _reclaims(env.caches[NODE].get(key))
         }
@@ -145,19 +145,22 @@ class RequestCleaner:
 
 
 def _the_class(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake when the StorageClass changes, and at each start, which kube-system's appearance signals."""
+    """Return the key `local-path` when that StorageClass or the namespace kube-system changes.
+
+    kube-system appears in the cache at every start, so the class is checked then too.
+    """
     return (CLASS_NAME,) if (new or old).metadata.name in ("kube-system", CLASS_NAME) else ()
 
 
 class ClassPublisher:
-    """Creates the StorageClass if it is missing, as the default class unless there is one."""
+    """Creates the StorageClass `local-path` if missing; as the default unless one exists."""
 
     name = f"{NAME}-class"
     indices = ()
     sources = (Source(NAMESPACE, _the_class), Source(STORAGE_CLASS, _the_class))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Create the class `key`; one that exists stays as its administrator has left it."""
+        """Create the StorageClass `key` if it is missing; an existing one is never changed."""
         classes = env.caches[STORAGE_CLASS]
         if classes.get(key) is not None:
             return NOTHING
