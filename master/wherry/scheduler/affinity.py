@@ -1,4 +1,4 @@
-"""Terms of pod affinity and anti-affinity, compiled once a pod. Pure.
+"""Inter-pod affinity and anti-affinity terms, compiled once for each pod. Pure.
 
 Pods made from one template have equal terms, so a term is a value that can be counted: a
 thousand replicas that keep apart are one entry of the cache (`Cache.keeping_apart`).
@@ -15,7 +15,7 @@ from wherry.scheduler.views import Affinity, PodAffinityTerm
 
 @dataclass(frozen=True, slots=True)
 class AffinityTerm:
-    """Pods by labels and namespace; "together" means equal values of the node label `topology_key`.
+    """A compiled PodAffinityTerm: a pod selector, its namespaces and its `topologyKey`.
 
     Attributes:
         topology_key: Such as `kubernetes.io/hostname`.
@@ -30,20 +30,20 @@ class AffinityTerm:
     namespace_selector: LabelSelector | None = None
 
     def covers(self, namespace: str, labels: Mapping[str, str]) -> bool:
-        """Tell whether the term is about pods in the namespace, which has these labels."""
+        """Tell whether the term applies to `namespace`, given the namespace's `labels`."""
         if namespace in self.namespaces:
             return True
         return self.namespace_selector is not None and self.namespace_selector.matches(labels)
 
     def selects(self, labels: Mapping[str, str]) -> bool:
-        """Tell whether the term is about pods with these labels."""
+        """Tell whether the term's `labelSelector` matches a pod's `labels`."""
         return self.selector is not None and self.selector.matches(labels)
 
 
 class Wish(NamedTuple):
-    """A term with a weight: below 0 is preferred anti-affinity.
+    """A pod affinity term with its scoring weight, which is negative for anti-affinity.
 
-    What a pod requires has no weight of its own (`InterPodAffinity.hard_weight`).
+    A `required` term is scored with `InterPodAffinity.hard_weight` instead of `weight`.
     """
 
     term: AffinityTerm
@@ -59,7 +59,7 @@ class PodTerms:
         near: Required affinity: all must hold.
         apart: Required anti-affinity: none may hold.
         wishes: Preferred affinity and anti-affinity.
-        draws: What a placed pod wishes of later ones: `wishes` and `near`.
+        draws: The terms that score nodes for later pods once this pod is placed: `wishes`, `near`.
     """
 
     near: tuple[AffinityTerm, ...] = ()
@@ -72,7 +72,7 @@ NO_TERMS = PodTerms()
 
 
 def terms_of(affinity: Affinity | None, namespace: str) -> PodTerms:
-    """Compile the terms of a pod in `namespace`."""
+    """Compile the inter-pod affinity and anti-affinity terms of a pod in `namespace`."""
     if affinity is None or (affinity.pod_affinity is None and affinity.pod_anti_affinity is None):
         return NO_TERMS
     near, apart, wishes = [], [], []

@@ -35,7 +35,7 @@ class Flags:
 
 
 def read_config(command: click.Command, path: Path) -> dict[str, Any]:
-    """Read flags from a file, which may be a KubeSchedulerConfiguration.
+    """Return flag values from a flags file or a KubeSchedulerConfiguration at `path`.
 
     Raises:
         click.BadParameter: the file is wrong.

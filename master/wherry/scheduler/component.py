@@ -45,13 +45,13 @@ class SchedulerConfig:
 
     Attributes:
         identity: Unique for this incarnation of the process.
-        profiles: Which pods are ours, by `spec.schedulerName`, and how they are scheduled.
-        document: The same as a KubeSchedulerConfiguration, which the leader tells in its Lease.
-        first_backoff_s: How long a pod waits that was tried once in vain; doubles each time.
+        profiles: The scheduling profiles; a pod picks one by `spec.schedulerName`.
+        document: The KubeSchedulerConfiguration as JSON, which the leader publishes in its Lease.
+        first_backoff_s: A pod's backoff after its first failed attempt; doubles each time.
         most_backoff_s: The longest wait.
         leader_elect: Compete for the Lease; without, lead from the start.
         lease_name: The Lease's name in kube-system: another one for a scheduler of other pods.
-        lease_s: Silence after which others take over.
+        lease_s: How long after the last renewal another candidate may take the Lease.
         renew_s: How long a leader tries to renew before it stops.
         retry_s: Pause between attempts.
         masters: File with the names of all masters; a lone one renews its Lease less often.
@@ -74,11 +74,11 @@ class Scheduler:
     """Watches the cluster, stands for election, and runs the scheduling loop while it leads.
 
     Args:
-        config: What the flags say.
-        api: Where everything is.
-        clock: Dates and back-off.
-        rng: Ties, jitter, event names.
-        binder: How decisions are made known; the default asks the API server to bind.
+        config: The settings from flags and the configuration file.
+        api: The API server client.
+        clock: For timestamps and backoff.
+        rng: For tie-breaking, jitter and Event names.
+        binder: Writes the bindings; the default asks the API server to bind.
     """
 
     def __init__(
@@ -123,12 +123,12 @@ class Scheduler:
         return informer
 
     def not_ready(self) -> str | None:
-        """Return why this process is not ready, None if it is ready."""
+        """Return a message for the readiness check until all informers have synced, then None."""
         synced = all(informer.synced.is_set() for informer, _ in self._informers)
         return None if synced else "caches are not synced"
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run the informers and leader election, and schedule as the leader, until cancelled."""
         config = self._config
         events = {
             profile.name: EventRecorder(
@@ -165,9 +165,10 @@ class Scheduler:
             await elector.run(lead)
 
     async def _catch_up(self) -> None:
-        """Wait until the watch shows the former leader's allocations.
+        """Wait until the ResourceClaim informer shows all allocations of the former leader.
 
-        A volume is protected by its resourceVersion, but a device has no object that would conflict.
+        A resourceVersion conflict prevents binding a volume twice, but no such conflict prevents
+        allocating a device twice.
         """
         watch = next(each for each, _ in self._informers if each.kind == RESOURCE_CLAIM)
         newest = None
@@ -181,7 +182,10 @@ class Scheduler:
             await asyncio.sleep(_CATCH_UP_S)
 
     async def _lead(self, events: Mapping[str, EventRecorder]) -> None:
-        """Run a new loop from the informers' state: earlier assumed bindings may not have happened."""
+        """Run a new scheduling loop, filled from the informers, while this process leads.
+
+        An earlier term's loop is not reused, since its assumed bindings may not have happened.
+        """
         config = self._config
         await self._catch_up()
         self._loop = loop = SchedulingLoop(

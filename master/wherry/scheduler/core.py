@@ -1,7 +1,7 @@
-"""`schedule`, one scheduling decision. Pure.
+"""Chooses a node for one pod by running the filter and score plugins. Pure.
 
-The loop in `wherry.scheduler.component` owns the queue, the watch and the binding. It
-calls `schedule`, performs the answer, and turns every outcome into the next input.
+The loop in `wherry.scheduler.loop` owns the queue, the cache and the binding. The loop calls
+`schedule`, carries out the decision, and feeds the outcome back into the next call.
 """
 
 from collections import Counter
@@ -40,7 +40,7 @@ _FEWEST: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class Bind:
-    """Bind the pod to this node; `examined` nodes were filtered to find it."""
+    """The decision to bind a pod to `node`; `examined` nodes were filtered to find it."""
 
     node: str
     examined: int
@@ -48,11 +48,11 @@ class Bind:
 
 @dataclass(frozen=True, slots=True)
 class Unschedulable:
-    """No node fits.
+    """The decision that no node fits a pod.
 
     Attributes:
         rejections: The first plugin's reasons of each node, by node name.
-        everywhere: The one reason that holds for all nodes: the pod itself cannot run yet.
+        everywhere: Whether PreFilter rejected the pod, so that all nodes have the same reason.
     """
 
     rejections: Mapping[str, Rejection]
@@ -80,9 +80,9 @@ Decision = Bind | Unschedulable
 
 
 def feasible_enough(nodes: int, percentage: int = 0) -> int:
-    """Return after how many fitting nodes the search ends.
+    """Return how many feasible nodes end the search in a cluster of `nodes` nodes.
 
-    Without a `percentage`, the larger the cluster, the smaller is the share.
+    `percentage` is `percentageOfNodesToScore`. If it is 0, the share shrinks as the cluster grows.
     """
     if nodes <= FEW_NODES:
         return nodes
@@ -111,9 +111,9 @@ def schedule(
             goes on where the last search ended.
         pick: Any number; chooses among the best where there are several. The caller draws
             it from its own seeded generator, so that a decision can be replayed.
-        nominated: The node that is kept for the pod: it is taken if it fits.
-        also: More filters, which other circumstances were prepared for.
-        alike: Results of pods that ask for the same: they change the speed, not the decision.
+        nominated: The pod's nominated node, which is chosen if it fits.
+        also: Further filters that a node must pass, prepared without the nominated pods.
+        alike: Cached results of equivalent pods; they change the speed, not the decision.
     """
     filters = prepare(pod, cluster, profile.relative)
     if isinstance(filters, Rejection):
@@ -141,7 +141,7 @@ def _search(
     start: int,
     alike: EquivalenceClass,
 ) -> tuple[NodeSet, int]:
-    """Look for enough nodes that fit; return them, and how many were examined."""
+    """Filter nodes from `start` until enough are feasible; return (feasible, examined count)."""
     nodes = cluster.nodes
     missing, left = feasible_enough(len(nodes), profile.percentage), len(nodes)
     feasible = fewest = 0
@@ -164,7 +164,7 @@ def _search(
 
 
 def _judge(pod: PodInfo, nodes: NodeSet, cluster: Cluster, local: Profile) -> Partition[int]:
-    """Return the nodes that pass the local filters, by the weighted sum of their local scores."""
+    """Run the node-local plugins; group the feasible `nodes` by weighted score sum."""
     filters = prepare(pod, cluster, local)
     if isinstance(filters, Rejection):
         return {}
@@ -175,7 +175,7 @@ def _judge(pod: PodInfo, nodes: NodeSet, cluster: Cluster, local: Profile) -> Pa
 
 
 def _compare(pod: PodInfo, nodes: NodeSet, cluster: Cluster, relative: Profile) -> Partition[int]:
-    """Return the nodes by the weighted sum of the scores that depend on other nodes."""
+    """Group `nodes` by the weighted sum of the plugins' scores that depend on other nodes."""
     sums = _sums(pod, Selection(cluster.nodes, nodes), cluster, relative.plain_scores)
     totals = partition(zip(positions(nodes), sums, strict=True)) if sums else {0: nodes}
     for plugin, weight in relative.set_scores:
@@ -190,7 +190,7 @@ def _sums(
     cluster: Cluster,
     plugins: Sequence[tuple[ScorePlugin, int]],
 ) -> list[int]:
-    """Return the weighted sum of the scores for each node; nothing if all plugins skip the pod."""
+    """Return each node's weighted score sum; an empty list if all `plugins` skip the pod."""
     sums: list[int] = []
     for plugin, weight in plugins:
         if scores := plugin.score(pod, nodes, cluster):
@@ -203,7 +203,7 @@ def _sums(
 def _unschedulable(
     pod: PodInfo, cluster: Cluster, profile: Profile, also: Sequence[NodeFilter]
 ) -> Unschedulable:
-    """Collect the reasons of all nodes."""
+    """Filter every node, and return the decision with each node's first rejection."""
     filters = prepare(pod, cluster, profile)
     if isinstance(filters, Rejection):
         every = dict.fromkeys((info.name for info in cluster.nodes), filters)
@@ -214,7 +214,7 @@ def _unschedulable(
 
 
 def prepare(pod: PodInfo, cluster: Cluster, profile: Profile) -> list[NodeFilter] | Rejection:
-    """Return the filters of the plugins that apply to this pod."""
+    """Run PreFilter: return the node filters for `pod`, or a Rejection for all nodes."""
     filters = []
     for plugin in profile.filters:
         prepared = plugin.pre_filter(pod, cluster)
@@ -234,10 +234,10 @@ def rejection_on(
 
 
 def filter_without(pod: PodInfo, cluster: Cluster, profile: Profile) -> NodeFilter:
-    """Return a filter that stays right while pods are taken off the nodes and put back.
+    """Return a node filter for `pod` that stays correct while preemption moves other pods.
 
-    Filters read a node's sums when they are called. Only plugins that look at pods on other
-    nodes must prepare anew, and one that has nothing to say with all pods has nothing without.
+    Filters read a node's totals when they are called. Only plugins that look at pods on other nodes
+    must rerun PreFilter, and if they skip `pod` with all pods present, they also do with fewer.
     """
     relations = [p for p in profile.filters if p.wakes & ClusterEvent.POD_GONE]
     filters = prepare(pod, cluster, profile)

@@ -1,4 +1,4 @@
-"""Results that equal pods share: an equivalence cache. Pure.
+"""An equivalence cache: filter and score results shared by pods with equal demands. Pure.
 
 Most plugins judge a node by itself (`local`): whether it has room, and how much would be left.
 Pods that ask for the same get the same answers from them, until the node changes. So a class
@@ -40,7 +40,7 @@ class EquivalenceClass:
         self._order = 0
 
     def follow(self, cluster: Cluster) -> None:
-        """Mark the nodes that have changed since the last call."""
+        """Invalidate the cached results of the nodes that have changed since the last call."""
         if self._order != cluster.order:  # positions have changed
             self.judged, self._order = 0, cluster.order
         if self.judged:
@@ -59,13 +59,13 @@ class EquivalenceClass:
 
 
 class EquivalenceCache:
-    """The classes of the pods that were scheduled lately, for one profile."""
+    """An LRU cache of the equivalence classes of recently scheduled pods, for one profile."""
 
     def __init__(self) -> None:
         self._classes: dict[bytes, EquivalenceClass] = {}
 
     def of(self, pod: PodInfo) -> EquivalenceClass:
-        """Return the class of a pod."""
+        """Return the equivalence class of `pod`; a new class may evict the least recently used."""
         key = _demands(pod)
         found = self._classes.pop(key, None) or EquivalenceClass()
         self._classes[key] = found  # the latest is last
@@ -75,7 +75,7 @@ class EquivalenceCache:
 
 
 def _demands(pod: PodInfo) -> bytes:
-    """Return the fields of a pod that the local plugins read."""
+    """Return a pod's equivalence key: JSON of the fields that node-local plugins read."""
     spec = pod.pod.spec
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     return msgspec.json.encode(

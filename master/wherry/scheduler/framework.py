@@ -66,31 +66,34 @@ class Cluster(Protocol):
 
     @property
     def nodes(self) -> Sequence[NodeInfo]:
-        """Every node."""
+        """The NodeInfo of every node; an index in this list is a bit in a `NodeSet`."""
         ...
 
     @property
     def names(self) -> Sequence[str]:
-        """The names of `nodes`."""
+        """The names of all nodes, in the order of `nodes`."""
         ...
 
     @property
     def positions(self) -> Mapping[str, int]:
-        """The position in `nodes` by name."""
+        """Each node's index in `nodes`, by node name."""
         ...
 
     @property
     def order(self) -> int:
-        """Changes when nodes in `nodes` change their positions; new ones come last."""
+        """A counter that changes when existing nodes get other indexes in `nodes`.
+
+        Adding a node does not change the counter, since new nodes are appended.
+        """
         ...
 
     @property
     def revision(self) -> int:
-        """Grows with each change of a node or its pods."""
+        """A counter that grows with each change of a node or its pods."""
         ...
 
     def node(self, name: str) -> NodeInfo | None:
-        """Return a node that exists."""
+        """Return the NodeInfo of the node `name`; None if there is no such Node object."""
         ...
 
     def changed_since(self, revision: int) -> NodeSet:
@@ -117,23 +120,23 @@ class Cluster(Protocol):
         ...
 
     def labelled(self, key: str) -> NodeSet:
-        """Return the nodes that have a label."""
+        """Return the set of nodes that have the label `key`."""
         ...
 
     def by_label(self, key: str) -> Partition[str]:
-        """Return the nodes that have each value of a label."""
+        """Map each value of the node label `key` to the set of nodes with that value."""
         ...
 
     def by_count(self, group: Group) -> Partition[int]:
-        """Return all nodes by how many pods of a group they have."""
+        """Group all nodes by how many pods of `group` they run."""
         ...
 
     def by_image_size(self, image: str) -> Partition[int]:
-        """Return all nodes by the size that an image has there, 0 where it is missing."""
+        """Group all nodes by the size of `image` on them in bytes, 0 where it is missing."""
         ...
 
     def groups(self, namespace: str, controller_uid: str = "") -> Mapping[Group, Mapping[str, int]]:
-        """Return how many pods of each group of a namespace, or of a controller, are on each node."""
+        """Return pod counts by group and node name, for a namespace or `controller_uid`."""
         ...
 
     def counts(self, group: Group, key: str) -> Mapping[str, int]:
@@ -142,7 +145,7 @@ class Cluster(Protocol):
 
     @property
     def namespaces(self) -> Collection[str]:
-        """Namespaces with a pod on a node."""
+        """The namespaces that have at least one bound or assumed pod."""
         ...
 
     def namespace_labels(self, namespace: str) -> Mapping[str, str]:
@@ -151,12 +154,12 @@ class Cluster(Protocol):
 
     @property
     def keeping_apart(self) -> Mapping[AffinityTerm, Mapping[str, int]]:
-        """Required anti-affinity of the pods on each node."""
+        """The required anti-affinity terms of placed pods, with pod counts by node name."""
         ...
 
     @property
     def drawing(self) -> Mapping[Wish, Mapping[str, int]]:
-        """Preferences of the pods on each node about later pods."""
+        """The scored (anti-)affinity terms of placed pods, with pod counts by node name."""
         ...
 
     def services(self, namespace: str, labels: Mapping[str, str]) -> Sequence[Service]:
@@ -169,7 +172,7 @@ class Cluster(Protocol):
 
     @property
     def claimable(self) -> Claimable:
-        """Volumes and devices, with their claims and classes."""
+        """The caches of PersistentVolumes and DRA devices, with their claims and classes."""
         ...
 
 
@@ -185,32 +188,33 @@ NodeFilter = Callable[[NodeInfo], Rejection | None]
 
 
 class FilterPlugin(Protocol):
-    """Rules nodes out."""
+    """A scheduler plugin that rejects the nodes on which a pod cannot run."""
 
     @property
     def name(self) -> str:
-        """Name used in events and configuration."""
+        """The plugin's name, as in Events and in a KubeSchedulerConfiguration."""
         ...
 
     @property
     def wakes(self) -> ClusterEvent:
-        """Events that may help a pod that this plugin rejected, on other nodes than the event's.
+        """The cluster events after which a pod that this plugin rejected is tried again.
 
-        That a node fits after it has changed, or lost a pod, needs no word here.
+        Only events that can help on other nodes than the changed one are listed: a node that has
+        changed or lost a pod is always offered to the unschedulable pods.
         """
         ...
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | Rejection | None:
-        """Prepare the filter for one pod; None skips the plugin, a rejection is for every node."""
+        """Return the node filter for `pod`; None to skip, a Rejection to reject all nodes."""
         ...
 
 
 class ScorePlugin(Protocol):
-    """Ranks the nodes that remain."""
+    """A scheduler plugin that ranks the nodes which have passed the filters."""
 
     @property
     def name(self) -> str:
-        """Name used in configuration."""
+        """The plugin's name, as in a KubeSchedulerConfiguration."""
         ...
 
     @property
@@ -227,10 +231,13 @@ class ScorePlugin(Protocol):
 
 @runtime_checkable
 class SetScorePlugin(ScorePlugin, Protocol):
-    """A plugin that scores most pods, and so has a second form that visits no single node."""
+    """A score plugin that can also score whole node bitmaps, without a loop over nodes.
+
+    Plugins that apply to most pods implement this faster form.
+    """
 
     def score_sets(self, pod: PodInfo, nodes: NodeSet, cluster: Cluster) -> Partition[int] | None:
-        """Return the nodes by the scores that `score` gives them."""
+        """Group `nodes` by the scores that `score` would give them; None skips the plugin."""
         ...
 
 
@@ -247,7 +254,7 @@ class ReservePlugin(Protocol):
 
 
 class BindPlugin(Protocol):
-    """Writes the decision to the API server."""
+    """A scheduler plugin that writes a pod's binding to the API server."""
 
     async def bind(self, pod: PodInfo, node: str) -> None:
         """Bind the pod to the node.
@@ -260,7 +267,7 @@ class BindPlugin(Protocol):
 
 
 class DefaultPreemption(NamedTuple):
-    """How many nodes with victims are compared: this share of all, and at least `absolute`."""
+    """Preemption compares `percentage` percent of the nodes, but at least `absolute` nodes."""
 
     percentage: int = 10
     absolute: int = 100
@@ -291,7 +298,7 @@ class Profile:
 
     @cached_property
     def local(self) -> "Profile":
-        """The plugins that judge each node by itself."""
+        """A profile of only those plugins whose result for a node depends on that node alone."""
         return Profile(
             [plugin for plugin in self.filters if plugin.wakes == NOWHERE_ELSE],
             [(plugin, weight) for plugin, weight in self.scores if plugin.local],
@@ -299,7 +306,7 @@ class Profile:
 
     @cached_property
     def relative(self) -> "Profile":
-        """The plugins that compare nodes, or look at more than nodes."""
+        """A profile of only those plugins whose result depends on other nodes or objects."""
         return Profile(
             [plugin for plugin in self.filters if plugin.wakes != NOWHERE_ELSE],
             [(plugin, weight) for plugin, weight in self.scores if not plugin.local],
@@ -307,16 +314,16 @@ class Profile:
 
     @cached_property
     def set_scores(self) -> Sequence[tuple[SetScorePlugin, int]]:
-        """The score plugins that take sets of nodes."""
+        """The score plugins that implement `score_sets`, with their weights."""
         return [(p, weight) for p, weight in self.scores if isinstance(p, SetScorePlugin)]
 
     @cached_property
     def plain_scores(self) -> Sequence[tuple[ScorePlugin, int]]:
-        """The other score plugins."""
+        """The score plugins that do not implement `score_sets`, with their weights."""
         return [(p, weight) for p, weight in self.scores if not isinstance(p, SetScorePlugin)]
 
     def wakes(self, plugins: frozenset[str]) -> ClusterEvent:
-        """Return the events that concern any of the plugins of those names."""
+        """Return the cluster events that may help a pod rejected by the named `plugins`."""
         events = ClusterEvent(0)
         for plugin in self.filters:
             if plugin.name in plugins:

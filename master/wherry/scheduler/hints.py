@@ -25,17 +25,18 @@ def takers(
     profile_of: Callable[[PodInfo], Profile],
     nominated: Collection[str] = (),
 ) -> tuple[list[PodInfo], list[PodInfo], dict[str, ClusterEvent]]:
-    """Return the pods that fit a changed node, those that may preempt there, and others' events.
+    """Offer a changed node to the unschedulable pods, highest priority first.
 
-    The node may now reject a pod for a new reason, such as its affinity where it lacked room.
-    The pod then waits for that plugin's events too; the last result has them by uid.
+    Return the pods that fit, the pods that may preempt on the node, and by pod uid the further
+    events that rejected pods must wait for. The node may reject a pod for a new reason, such as
+    affinity where room was lacking before, so that other events matter now.
 
     Args:
-        waiting: Unschedulable pods; those of one sequence are alike, and fit or fail alike.
-        info: The node.
-        cache: The cluster; it is as before afterwards.
+        waiting: Unschedulable pods, in groups of equivalent pods that fit or fail together.
+        info: The changed node.
+        cache: The cluster; it is unchanged on return.
         profile_of: Returns the plugins for a pod.
-        nominated: Uids of pods that wait for the end of their victims; others may evict.
+        nominated: Uids of pods whose victims are still terminating; these do not preempt again.
     """
     taken: list[PodInfo] = []
     evicting: list[PodInfo] = []
@@ -63,7 +64,7 @@ def takers(
 
 
 def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list[str]:
-    """Return the uids of the pods that a change of an object in `Claimable` may help."""
+    """Return the uids of waiting pods that a change of a storage or DRA object may help."""
     event = ClusterEvent.DEVICE if kind.group == RESOURCE_CLAIM.group else ClusterEvent.STORAGE
     pods = [entry.info for entry in waiting if entry.wakes & event]
     key = (new or old).metadata.key

@@ -55,10 +55,10 @@ class SchedulingLoop:
         api: Where conditions of pending pods are written.
         clock: Dates and back-off.
         rng: Breaks ties.
-        profiles: Which pods are ours, by `spec.schedulerName`, and their plugins.
-        binder: How decisions are made known.
-        events: Where outcomes are told, by `spec.schedulerName`.
-        queue: Empty.
+        profiles: The scheduling profiles by `spec.schedulerName`; other pods are ignored.
+        binder: Writes the bindings.
+        events: The Event recorders by `spec.schedulerName`.
+        queue: An empty scheduling queue.
         find: Returns a pod by `namespace/name` as the watch shows it.
     """
 
@@ -94,7 +94,7 @@ class SchedulingLoop:
     # -- what the watches say -----------------------------------------------------
 
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
-        """Take over a change of a pod."""
+        """Apply a Pod's watch event to the scheduling queue, the cache and the nominations."""
         if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
             self._gone(old)
             old = None
@@ -162,7 +162,7 @@ class SchedulingLoop:
             self._wake.set()
 
     def node_changed(self, old: Node | None, new: Node | None) -> None:
-        """Take over a change of a node."""
+        """Apply a Node's watch event to the cache, and wake the pods that it may help."""
         if new is not None:
             event = self.cache.set_node(new)
             if event:
@@ -176,14 +176,14 @@ class SchedulingLoop:
             self._happened(ClusterEvent.NODE_GONE)
 
     def service_changed(self, old: Service | None, new: Service | None) -> None:
-        """Take over a change of a Service."""
+        """Apply a Service's watch event to the cache."""
         if new is not None:
             self.cache.set_service(new)
         elif old is not None:
             self.cache.remove_service(old)
 
     def namespace_changed(self, old: Object | None, new: Object | None) -> None:
-        """Take over a change of a namespace."""
+        """Cache a Namespace's labels, and wake waiting pods if the labels have changed."""
         if new is not None:
             self.cache.set_namespace(new.metadata.name, new.metadata.labels)
             if old is not None and old.metadata.labels != new.metadata.labels:
@@ -202,14 +202,14 @@ class SchedulingLoop:
     def budget_changed(
         self, old: PodDisruptionBudget | None, new: PodDisruptionBudget | None
     ) -> None:
-        """Take over a change of a PodDisruptionBudget."""
+        """Apply a PodDisruptionBudget's watch event to the budgets that preemption reads."""
         if new is not None:
             self._budgets[new.metadata.key] = new
         elif old is not None:
             self._budgets.pop(old.metadata.key, None)
 
     def _happened(self, event: ClusterEvent, pod: PodInfo | None = None) -> None:
-        """Wake the pods that wait for such an event, or for this pod."""
+        """Wake the pods that wait for `event`; if `pod` is given, only those related to it."""
         self.queue.wake(
             entry.info.uid
             for entry in self.queue.listening
@@ -236,7 +236,7 @@ class SchedulingLoop:
     # -- the loop -----------------------------------------------------------------
 
     async def run(self) -> None:
-        """Schedule until cancelled."""
+        """Pop pods from the queue, choose their nodes and start bindings, until cancelled."""
         turn = 0
         async with asyncio.TaskGroup() as group:
             while True:
@@ -266,7 +266,11 @@ class SchedulingLoop:
                 continue
 
     def _decide(self, entry: Queued) -> "Outcome":
-        """Decide, and change cache and queue accordingly, all in one step; None if it cannot."""
+        """Schedule one pod, and update the cache and the queue without yielding.
+
+        Return Bind or Pending. Return None and requeue the pod if a plugin raised an exception, or
+        if the pod's earlier PreBind writes still run.
+        """
         if entry.info.uid in self._pre_binder.writers:  # it is still giving its devices back
             self.queue.retry(entry)
             return None
@@ -297,7 +301,10 @@ class SchedulingLoop:
                 return Pending(decision.message, room)
 
     def _schedule(self, info: PodInfo) -> Decision:
-        """Decide as if nominated pods already ran on their nodes, without relying on them."""
+        """Choose a node that fits the pod both with and without the nominated pods in place.
+
+        Only nominated pods of equal or higher priority count.
+        """
         profile = self._profile(info)
         ahead = self._nominations.ahead_of(info)
         without = prepare(info, self.cache, profile.relative) if ahead else ()
@@ -338,7 +345,7 @@ class SchedulingLoop:
         return answer
 
     def _reserve(self, info: PodInfo, decision: Decision) -> None:
-        """Reserve volumes and devices on the pod's node; without a node, give them back."""
+        """Run Reserve for the pod's volumes and devices, or Unreserve if it got no node."""
         plugins = self._profile(info).reserves
         chosen = self.cache.node(decision.node) if isinstance(decision, Bind) else None
         if chosen is not None and chosen.node is not None:
@@ -387,7 +394,10 @@ class SchedulingLoop:
         self._reporter.event(info, "Normal", "Scheduled", message)
 
     def _unbind(self, entry: Queued, node: str, error: WherryError) -> None:
-        """Handle a failed binding by what the watch shows: the pod is bound, gone, or tried again."""
+        """After a failed binding, forget the assumed pod and requeue it if it is still pending.
+
+        Do nothing if the informer shows the pod as bound after all.
+        """
         info = entry.info
         log.info("%s: binding to %s failed: %s", info.key, node, error)
         current = self._find(info.key)

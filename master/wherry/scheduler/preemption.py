@@ -1,8 +1,8 @@
 """DefaultPreemption: which pods must go so that one of higher priority can run. Pure.
 
-On each node where room can be made, all pods of lower priority are taken away in thought.
-If the new pod fits then, they come back one by one, the most important first, as long as it
-still fits. Who cannot come back is a victim:
+On each node where preemption could help, the removal of all pods of lower priority is simulated. If
+the new pod then fits, they are put back one by one, the most important first, as long as the new
+pod still fits. The pods that cannot be put back are the victims:
 
     node of 4 cpu    a: priority 5, 2 cpu    b: priority 1, 1 cpu    c: priority 1, 1 cpu
     new pod          priority 9, 2 cpu       a comes back; b and c are victims
@@ -27,7 +27,10 @@ _LOWEST_PRIORITY: Final = -(2**31)
 
 @dataclass(frozen=True, slots=True)
 class Preemption:
-    """Evict these pods, the most important first; `violations` of them break a budget."""
+    """A plan to evict `victims`, the most important first, from `node`.
+
+    `violations` counts the victims whose eviction violates a PodDisruptionBudget.
+    """
 
     node: str
     victims: tuple[PodInfo, ...]
@@ -36,13 +39,13 @@ class Preemption:
 
 @dataclass(frozen=True, slots=True)
 class Hopeless:
-    """No eviction helps; `reasons` holds why, by node name."""
+    """The result that preemption helps on no node; `reasons` says why, by node name."""
 
     reasons: Mapping[str, Sequence[str]]
 
     @property
     def message(self) -> str:
-        """Return the text that follows the reasons for which the pod is pending."""
+        """Return the preemption part of the FailedScheduling message: nodes by reason."""
         counts = Counter(reason for reasons in self.reasons.values() for reason in reasons)
         histogram = ", ".join(sorted(f"{count} {reason}" for reason, count in counts.items()))
         return f"0/{len(self.reasons)} nodes are available: {histogram}."
@@ -88,11 +91,11 @@ def preempt(
 
 
 def victims_still_end(pod: PodInfo, info: NodeInfo | None, victims: Iterable[str]) -> bool:
-    """Tell whether a node's room is being made for the pod already.
+    """Tell whether pods preempted for `pod` are still terminating on its nominated node.
 
     Args:
         pod: The pod.
-        info: The node that is kept for it.
+        info: The pod's nominated node.
         victims: The uids of its victims, as far as this scheduler knows them; another one that
             led before marked them with a condition.
     """
@@ -142,7 +145,10 @@ def _on_node(
 def _by_budget(
     pods: Sequence[PodInfo], budgets: Sequence[PodDisruptionBudget]
 ) -> tuple[list[PodInfo], list[PodInfo]]:
-    """Split into pods whose eviction breaks a budget, after those before them, and the others."""
+    """Split `pods` into those whose eviction violates a PodDisruptionBudget, and the rest.
+
+    Each pod uses up the allowed disruptions in the order given.
+    """
     protected: list[PodInfo] = []
     free: list[PodInfo] = []
     selectors = [
@@ -167,7 +173,7 @@ def _by_budget(
 
 
 def _importance(pod: PodInfo) -> tuple[int, str]:
-    """Sort the most important first: by priority, then by how long it runs."""
+    """Return a sort key that puts higher priority first, then the earlier `startTime`."""
     return -pod.priority, _started(pod)
 
 
@@ -176,13 +182,16 @@ def _started(pod: PodInfo) -> str:
 
 
 def _cost(candidate: Preemption) -> tuple[int, int, int, int]:
-    """Sort the best first: fewest broken budgets, least important victims, fewest victims."""
+    """Return a preemption's sort key; the lowest wins.
+
+    The key is (budget violations, highest victim priority, sum of priorities, victim count).
+    """
     priorities = [victim.priority for victim in candidate.victims]
     total = sum(priority - _LOWEST_PRIORITY for priority in priorities)
     return candidate.violations, max(priorities), total, len(priorities)
 
 
 def _age(candidate: Preemption) -> str:
-    """Return since when the oldest of the most important victims runs."""
+    """Return the earliest `startTime` among the victims of the highest priority."""
     highest = candidate.victims[0].priority
     return min(_started(v) for v in candidate.victims if v.priority == highest)

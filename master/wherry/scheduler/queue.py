@@ -68,7 +68,10 @@ class Queued:
 
 
 def _asked(info: PodInfo) -> tuple[object, ...]:
-    """Return a pod's demands; claims from templates differ between pods of equal specs."""
+    """Return a pod's spec and claims, which decide where the pod fits.
+
+    Claims are included because those made from templates differ between pods of equal specs.
+    """
     return info.pod.spec, info.claims, info.pod.status.resource_claim_statuses
 
 
@@ -124,7 +127,7 @@ class SchedulingQueue:
         return entry
 
     def pop(self, now_s: float) -> Queued | None:
-        """Take the next pod to try, None if there is none now; it counts as an attempt."""
+        """Take the next active pod and count an attempt for it; None if no pod is active."""
         self._move_due(now_s)
         while self._active:
             _, serial, uid = heapq.heappop(self._active)
@@ -137,7 +140,7 @@ class SchedulingQueue:
         return None
 
     def park(self, entry: Queued, wakes: ClusterEvent = NOWHERE_ELSE) -> None:
-        """Put a popped pod aside; `wakes` are events that may help it on any node."""
+        """Mark a popped pod unschedulable; `wakes` are events that may help it on any node."""
         uid = entry.info.uid
         entry.wakes = wakes
         entry.offered = ""
@@ -149,7 +152,7 @@ class SchedulingQueue:
         self._alike.setdefault(entry.likeness, {})[uid] = entry
 
     def listen(self, events: Mapping[str, ClusterEvent]) -> None:
-        """Add to the events that parked pods wait for, by uid."""
+        """Add `events`, by pod uid, to the cluster events that wake unschedulable pods."""
         for uid, more in events.items():
             entry = self._listening[uid] = self._parked[uid]
             entry.wakes |= more
@@ -170,21 +173,21 @@ class SchedulingQueue:
 
     @property
     def parked(self) -> Sequence[Queued]:
-        """Pods that wait for a change of the cluster."""
+        """The unschedulable pods, which wait for a change of the cluster."""
         return list(self._parked.values())
 
     @property
     def listening(self) -> Sequence[Queued]:
-        """The parked pods that an event may help on any node: few, since most wait for room."""
+        """The unschedulable pods that wait for a cluster event; most only wait for room."""
         return list(self._listening.values())
 
     @property
     def parked_alike(self) -> Sequence[Sequence[PodInfo]]:
-        """The parked pods in groups of equivalent pods, in the order of arrival."""
+        """The unschedulable pods in groups of equivalent pods, in the order of arrival."""
         return [[entry.info for entry in alike.values()] for alike in self._alike.values()]
 
     def wake(self, uids: Iterable[str], *, offered: str = "") -> None:
-        """Let parked pods go that may be schedulable now, on the node `offered` or anywhere."""
+        """Move unschedulable pods to backoff; `offered` names the node that may fit them."""
         for uid in uids:
             entry = self._parked.get(uid)
             if entry is not None:
@@ -192,7 +195,10 @@ class SchedulingQueue:
                 self._back_off(entry)
 
     def next_due(self) -> float | None:
-        """Return when `pop` may have something again; a time past means now, None never."""
+        """Return the monotonic time when `pop` may next return a pod; None if none is due.
+
+        A time in the past means now.
+        """
         if self._active:
             return 0.0
         due = [self._backoff[0][0]] if self._backoff else []
@@ -200,7 +206,10 @@ class SchedulingQueue:
         return min(due, default=None)
 
     def _longest_parked(self) -> list[Queued]:
-        """Return the pod that has been parked longest: pods are parked in the order of trying."""
+        """Return a list of the pod that has been unschedulable longest, or an empty list.
+
+        Pods become unschedulable in the order of their attempts, so that pod is the first entry.
+        """
         return [next(iter(self._parked.values()))] if self._parked else []
 
     def _move_due(self, now_s: float) -> None:
@@ -229,7 +238,7 @@ class SchedulingQueue:
         return entry.tried_s + min(wait_s, self._most_backoff_s)
 
     def check_invariants(self) -> None:
-        """Check that every entry is in the part of the queue that it names."""
+        """Raise AssertionError unless each pod is in the sub-queue that its `place` names."""
         active = {(serial, uid) for _, serial, uid in self._active}
         backoff = {(serial, uid) for _, serial, uid in self._backoff}
         for uid, entry in self._entries.items():

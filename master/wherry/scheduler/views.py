@@ -38,7 +38,7 @@ class PodAffinity(View, frozen=True, kw_only=True):
 
 
 class Affinity(objects.Affinity, frozen=True, kw_only=True):
-    """`.spec.affinity`."""
+    """A pod's `.spec.affinity`, with inter-pod affinity and anti-affinity."""
 
     pod_affinity: PodAffinity | None = None
     pod_anti_affinity: PodAffinity | None = None
@@ -63,7 +63,7 @@ class SchedulingGate(View, frozen=True, kw_only=True):
 
 
 class ImageSource(View, frozen=True, kw_only=True):
-    """`.image` of a volume."""
+    """The `.image` source of a pod's volume: an OCI image that is mounted as a volume."""
 
     reference: str = ""
 
@@ -100,7 +100,7 @@ class PodStatus(objects.PodStatus, frozen=True, kw_only=True):
 
 
 class Pod(objects.Pod, frozen=True, kw_only=True):
-    """A Pod."""
+    """A Pod with the fields that the scheduler reads."""
 
     spec: PodSpec = PodSpec()
     status: PodStatus = PodStatus()
@@ -120,13 +120,13 @@ class NodeStatus(objects.NodeStatus, frozen=True, kw_only=True):
 
 
 class Node(objects.Node, frozen=True, kw_only=True):
-    """A Node."""
+    """A Node with the fields that the scheduler reads, including `.status.images`."""
 
     status: NodeStatus = NodeStatus()
 
 
 class Object(View, frozen=True, kw_only=True):
-    """A Namespace, of which the metadata is enough."""
+    """An object of which the scheduler reads only the metadata, such as a Namespace."""
 
     metadata: ObjectMeta = ObjectMeta()
 
@@ -145,7 +145,7 @@ class BudgetStatus(View, frozen=True, kw_only=True):
 
 
 class PodDisruptionBudget(View, frozen=True, kw_only=True):
-    """A PodDisruptionBudget."""
+    """A PodDisruptionBudget with the fields that preemption reads."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: BudgetSpec = BudgetSpec()

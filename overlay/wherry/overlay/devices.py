@@ -1,4 +1,4 @@
-"""The network devices that the overlay uses and makes, as values. Pure."""
+"""Descriptions of the overlay's network devices: underlay, VXLAN, WireGuard, bridge. Pure."""
 
 from dataclasses import dataclass, field
 from ipaddress import IPv4Interface, IPv6Interface
@@ -12,16 +12,16 @@ VTEP_PREFIX = "0a:77:"
 
 
 def vtep_mac(public_ip: IpAddress) -> MacAddress:
-    """Return the hardware address of a host's VXLAN devices.
+    """Derive the MAC address of a host's VXLAN devices from the host's IPv4 address.
 
-    It follows from the host's IPv4 address, so that a device made anew is the same to every peer.
+    A recreated device thus keeps the MAC address that the peers know.
     """
     return MacAddress(VTEP_PREFIX + public_ip.packed.hex(":"))
 
 
 @dataclass(frozen=True, slots=True)
 class Underlay:
-    """The interface that carries one family's traffic between hosts."""
+    """The host interface that carries one IP family's traffic between nodes."""
 
     interface: str
     address: IpInterface
@@ -67,7 +67,7 @@ Tunnel = Vxlan | Wireguard
 
 @dataclass(frozen=True, slots=True)
 class Bridge:
-    """The bridge that pods are attached to, with their gateway of each family."""
+    """The Linux bridge that pods attach to; `addresses` has their gateway per IP family."""
 
     name: str
     mac: MacAddress

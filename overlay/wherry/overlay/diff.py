@@ -52,7 +52,7 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class Tables:
-    """Our entries of one family, each table keyed as the kernel keys it."""
+    """The overlay's FDB entries, neighbours and routes of one IP family, by kernel key."""
 
     fdb: dict[MacAddress, Fdb]
     neigh: dict[IpAddress, Neigh]
@@ -64,14 +64,14 @@ Entry = Fdb | Neigh | Route
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """Create the entry, or replace the one with the same key (NLM_F_REPLACE)."""
+    """An operation that creates or replaces a route, neighbour or FDB entry (NLM_F_REPLACE)."""
 
     entry: Entry
 
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """Remove the entry."""
+    """An operation that removes a route, neighbour or FDB entry from the kernel."""
 
     entry: Entry
 
@@ -83,7 +83,7 @@ E = TypeVar("E", Fdb, Neigh, Route)
 
 
 def desired_tables(peers: Iterable[Peer]) -> Tables:
-    """Return the entries for peers that are reached by VXLAN or directly."""
+    """Return the routes, neighbours and FDB entries that reach `peers` by VXLAN or directly."""
     tables = Tables({}, {}, {})
     for peer in peers:
         subnet = peer.subnet
@@ -98,7 +98,10 @@ def desired_tables(peers: Iterable[Peer]) -> Tables:
 
 
 def wireguard_tables(network: IpNetwork) -> Tables:
-    """Route the whole pod network into the device, which drops what belongs to no peer."""
+    """Return one route that sends the whole pod `network` into the WireGuard device.
+
+    WireGuard itself drops packets whose destination belongs to no peer.
+    """
     return Tables({}, {}, {network: Route(network, None)})
 
 

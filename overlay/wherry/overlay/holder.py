@@ -63,16 +63,16 @@ log = logging.getLogger(__name__)
 
 
 class LeaseHolder:
-    """Makes sure that the API server has our lease.
+    """Acquires and renews this node's SubnetLease on the API server.
 
     Args:
         config: Name and address of this node.
         api: Where leases are taken.
-        kernel: Knows our address on the underlay.
-        key: Has our WireGuard key.
-        views: What the API server says.
-        memory: Where that is kept.
-        clock: When a lease is to be renewed.
+        kernel: Finds this node's underlay address.
+        key: The file with this node's WireGuard key.
+        views: The informers for NetworkConfig, SubnetLeases and the Node.
+        memory: The checkpoint, in which the lease is saved.
+        clock: Decides when the lease is due for renewal.
         rng: Jitter.
     """
 
@@ -100,11 +100,11 @@ class LeaseHolder:
         """Why the last attempt failed, "" if it did not."""
 
     def wake(self) -> None:
-        """Check the lease again soon."""
+        """Make the loop check this node's SubnetLease again without waiting for its timer."""
         self._wake.set()
 
     async def run(self) -> None:
-        """Take the lease, and keep it, until cancelled."""
+        """Acquire this node's SubnetLease and keep renewing it, until cancelled."""
         await self._views.synced()
         backoff = Backoff(self._rng, first_s=0.5, most_s=30.0)
         while True:
@@ -157,7 +157,7 @@ class LeaseHolder:
     async def _acquire(
         self, network: Network, node: Node | None, attributes: dict[str, Any]
     ) -> SubnetLease:
-        """Take a lease, choosing by the API server's current list and not by a cache."""
+        """Choose a subnet and create its SubnetLease, from a live list rather than the cache."""
         page = await self._api.list(kinds.SUBNET_LEASE)
         leases = [msgspec.json.decode(raw, type=SubnetLease) for raw in page.items]
         choice = allocate(
@@ -226,7 +226,7 @@ class LeaseHolder:
         )
 
     async def _publish(self, own: SubnetLease, node: Node | None) -> None:
-        """Write the subnets into the Node, where people and controllers look for them."""
+        """Write the leased subnets into the Node's `spec.podCIDR` and `spec.podCIDRs`."""
         cidrs = [str(subnet) for subnet in parse_name(own.metadata.name)]
         if node is None or node.spec.pod_cidr == cidrs[0]:
             return

@@ -1,4 +1,4 @@
-"""The host's devices by pyroute2, WireGuard's peers by wg(8), and the tables by `rtnetlink.py`.
+"""Configures the host's network: devices by pyroute2, WireGuard by wg(8), routes by rtnetlink.
 
 When the underlay goes down the kernel drops every route through it, and brings none back.
 """
@@ -40,11 +40,11 @@ class Kernel(Protocol):
     """The overlay's interface to the host's kernel. Every method raises `HostError`."""
 
     async def underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
-        """Return facts of the interface of that name or address, or of the default route."""
+        """Find the underlay by `interface` name, by `public_ip`, or else by the default route."""
         ...
 
     async def prepare(self, underlay: Underlay) -> None:
-        """Let the host forward packets of the underlay's family."""
+        """Enable IP forwarding on the host for the underlay's IP family."""
         ...
 
     async def ensure_bridge(self, bridge: Bridge) -> None:
@@ -52,20 +52,23 @@ class Kernel(Protocol):
         ...
 
     async def ensure_tunnels(self, tunnels: Sequence[Tunnel]) -> None:
-        """Have these tunnel devices and no others; a device is replaced only if it must be."""
+        """Create or correct `tunnels`, and remove the overlay's other tunnel devices.
+
+        A device is recreated only if it cannot be changed in place.
+        """
         ...
 
     async def read(self, underlay: Underlay, tunnel: Tunnel | None) -> Tables:
-        """Return the entries that the overlay owns in the underlay's family."""
+        """Read the overlay's routes, neighbours and FDB entries in the underlay's IP family."""
         ...
 
     async def apply(self, ops: Sequence[Op], underlay: Underlay, tunnel: Tunnel | None) -> None:
-        """Perform the operations in their order; deleting what is gone is no error."""
+        """Apply route, neighbour and FDB changes in order; deleting a missing entry is no error."""
         ...
 
 
 class NetlinkKernel:
-    """The kernel of the host that `host` runs on."""
+    """The `Kernel` implementation that uses netlink, on the `HostThread` `host`."""
 
     def __init__(self, host: HostThread) -> None:
         self._host = host
@@ -76,7 +79,7 @@ class NetlinkKernel:
         return await self._call(_underlay, interface, public_ip, version)
 
     async def prepare(self, underlay: Underlay) -> None:
-        """Switch forwarding on."""
+        """Enable IP forwarding by sysctl for the underlay's IP family."""
         if underlay.address.version == 4:
             await self._host.write_sysctl("net/ipv4/ip_forward", "1")
         else:
@@ -88,7 +91,10 @@ class NetlinkKernel:
         await self._call(_ensure_bridge, bridge)
 
     async def ensure_tunnels(self, tunnels: Sequence[Tunnel]) -> None:
-        """Remove other backends' devices first: no unencrypted tunnel stays where WireGuard fails."""
+        """Remove the overlay's other tunnel devices, then create or correct `tunnels`.
+
+        Removal comes first so that no unencrypted tunnel remains if setting up WireGuard fails.
+        """
         await self._call(_remove_tunnels, {tunnel.name for tunnel in tunnels})
         for tunnel in tunnels:
             if isinstance(tunnel, Vxlan):
@@ -104,7 +110,7 @@ class NetlinkKernel:
         return await self._call(_read, underlay, tunnel)
 
     async def apply(self, ops: Sequence[Op], underlay: Underlay, tunnel: Tunnel | None) -> None:
-        """Perform the operations."""
+        """Apply route, neighbour and FDB changes to the kernel, in order."""
         await self._call(_apply, ops, underlay, tunnel)
 
     async def close(self) -> None:
@@ -167,7 +173,10 @@ def _default_interfaces(route: Any, version: int) -> set[int]:
 
 
 def _keep_advertisements(route: Any) -> None:
-    """Set accept_ra=2: with 1, a host loses its advertised default route when it forwards."""
+    """Raise `accept_ra` from 1 to 2 on the interfaces with an IPv6 default route.
+
+    With 1, the host loses its router-advertised default route once forwarding is enabled.
+    """
     settings = Path("/proc/sys/net/ipv6/conf")
     if (settings / "all/forwarding").read_text().strip() == "1":
         return
@@ -201,7 +210,7 @@ def _ensure_vxlan(route: Any, vxlan: Vxlan) -> None:
 
 
 def _vxlan_options(link: Any) -> dict[str, Any]:
-    """Return the options that cannot be changed in place."""
+    """Return a VXLAN link's options that cannot be changed in place; {} for other links."""
     info = link.get_attr("IFLA_LINKINFO")
     data = info.get_attr("IFLA_INFO_DATA") if info.get_attr("IFLA_INFO_KIND") == "vxlan" else None
     if data is None:

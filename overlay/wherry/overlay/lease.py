@@ -25,7 +25,7 @@ RENEW_AFTER_S = 3600.0
 
 
 class BackendData(View, frozen=True):
-    """What the peers of a node need: two fields for VXLAN, two for WireGuard."""
+    """A SubnetLease's tunnel data: VNI and MAC for VXLAN, or key and port for WireGuard."""
 
     vni: int = msgspec.field(name="VNI", default=0)
     vtep_mac: str = msgspec.field(name="VtepMAC", default="")
@@ -53,12 +53,12 @@ class SubnetLease(View, frozen=True):
 
 
 def lease_name(subnets: Iterable[IpNetwork]) -> str:
-    """Return flannel's key of a node's subnets."""
+    """Return the SubnetLease name for `subnets` in flannel's format, as `10.244.1.0-24`."""
     return "&".join(f"{subnet.network_address}-{subnet.prefixlen}" for subnet in subnets)
 
 
 def parse_name(name: str) -> tuple[IpNetwork, ...]:
-    """Undo `lease_name`; any other name has no subnets."""
+    """Parse a SubnetLease name such as `10.244.1.0-24` into subnets; () if it is invalid."""
     try:
         return tuple(map(ip_network, name.replace("-", "/").split("&")))
     except ValueError:
@@ -67,14 +67,14 @@ def parse_name(name: str) -> tuple[IpNetwork, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Keep:
-    """The node holds this lease already."""
+    """The allocation result that the node already holds `lease`, and keeps it."""
 
     lease: SubnetLease
 
 
 @dataclass(frozen=True, slots=True)
 class Take:
-    """Create the lease of `subnet`, after deleting `reclaim` where that stands in the way."""
+    """The allocation result to lease `subnet`, after deleting the old lease `reclaim` if set."""
 
     subnet: IpNetwork
     reclaim: SubnetLease | None = None
@@ -102,10 +102,10 @@ def allocate(
 ) -> Choice:
     """Choose this node's subnet.
 
-    The node's own lease first; then what it had before (`preferred`); then what was leased
-    to this very address under a name that is gone; then the lowest free one; and only when
-    none is free, the longest expired one of a node that is gone: a node that is merely away
-    finds its subnet again.
+    In order of preference: the node's own lease; a subnet that the node had before (`preferred`); a
+    subnet leased to the same `public_ip` under a node name that is gone; the lowest free subnet.
+    Only when none is free, the longest expired lease of a deleted node is taken, so that a node
+    that is merely away finds its subnet again.
 
     Args:
         network: What may be leased.
@@ -146,7 +146,7 @@ def _taken(subnets: Sequence[IpNetwork], held: Collection[IpNetwork]) -> bool:
 
 
 def expires_at(lease: SubnetLease) -> float:
-    """Return the lease's end in epoch seconds; 0 where it states none that can be read."""
+    """Return the lease's `Expiration` in epoch seconds; 0 if it is missing or invalid."""
     try:
         return parse_time(lease.expiration)
     except ValueError:
@@ -154,7 +154,7 @@ def expires_at(lease: SubnetLease) -> float:
 
 
 def renewal_due(lease: SubnetLease, now: float) -> bool:
-    """Tell whether an hour of the lease's day has passed."""
+    """Tell whether the 24-hour lease was last renewed at least an hour before `now`."""
     return expires_at(lease) - now <= LIFETIME_S - RENEW_AFTER_S
 
 
@@ -179,7 +179,7 @@ def lease_attributes(
 def lease_object(
     name: str, attributes: dict[str, Any], *, node: str, owner: Node | None, now: float
 ) -> dict[str, Any]:
-    """Build the lease as it should be stored; it is deleted with the Node that owns it."""
+    """Return a SubnetLease's JSON, valid for 24 hours from `now` and owned by Node `owner`."""
     metadata: dict[str, Any] = {"name": name}
     if owner is not None:
         metadata["ownerReferences"] = [

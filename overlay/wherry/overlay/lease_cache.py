@@ -34,7 +34,7 @@ class OverlayConfig:
         public_ip: Our address on the underlay; "" for the interface's first.
         public_ipv6: The same for IPv6.
         backend: Overrides the network configuration's Backend.Type; must be the same everywhere.
-        options: For the plan.
+        options: The flags that affect the CNI configuration and iptables rules.
         resync_s: How often the host is read back and repaired.
         settle_s: Least time between two passes over the host.
     """
@@ -50,7 +50,10 @@ class OverlayConfig:
 
 
 class Views:
-    """The informers of one node's overlay; `changed` is called after each change of any."""
+    """The overlay's informers for NetworkConfig, SubnetLeases and its own Node.
+
+    `changed` is called after each change of any of these objects.
+    """
 
     def __init__(self, api: Api, node: str, rng: Random, changed: Callable[[], None]) -> None:
         self.configs = Informer(
@@ -67,13 +70,13 @@ class Views:
             informer.add_listener(lambda _old, _new: changed())
 
     async def run(self) -> None:
-        """Follow the API server until cancelled."""
+        """Run the overlay's three informers until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for informer in self._all:
                 tasks.create_task(informer.run(), name=f"overlay-{informer.kind.plural}")
 
     async def synced(self) -> None:
-        """Wait until an API server has answered."""
+        """Wait until all the overlay's informers have completed their first list."""
         for informer in self._all:
             await informer.synced.wait()
 
@@ -88,11 +91,11 @@ class LastKnown(msgspec.Struct, frozen=True):
 
 
 class Memory:
-    """The last known leases and network, in a file from which a host starts without masters.
+    """The overlay's checkpoint of leases and NetworkConfig, for starting without masters.
 
     Args:
-        file: Where.
-        changed: Called when there is something new to know.
+        file: The checkpoint file.
+        changed: Called when `known` has changed.
     """
 
     def __init__(self, file: File, changed: Callable[[], None]) -> None:
@@ -101,7 +104,7 @@ class Memory:
         self._changed = changed
 
     def recall(self) -> None:
-        """Read the file; one that cannot be read counts as missing."""
+        """Load the checkpoint file into `known`; an undecodable file counts as missing."""
         raw = self._file.load()
         if raw is None:
             return
@@ -114,7 +117,7 @@ class Memory:
         self._changed()
 
     def remember(self, views: Views, own: SubnetLease, node: Node | None) -> None:
-        """Save this node's lease and the network that it belongs to."""
+        """Checkpoint the name of this node's lease, the NetworkConfig and the Node's uid."""
         self._keep(
             msgspec.structs.replace(
                 self.known,
@@ -125,7 +128,7 @@ class Memory:
         )
 
     def leases(self, views: Views) -> Sequence[SubnetLease]:
-        """Return the leases of the API server; before it has answered, those of the file.
+        """Return all SubnetLeases: the informer's once it has synced, else the checkpoint's.
 
         New leases are saved before they are used.
         """
@@ -147,7 +150,7 @@ class Memory:
 
 
 def network_of(config: NetworkConfig | None, backend: str) -> Network | None:
-    """Return the network, of the configuration's backend unless another is given.
+    """Parse `config`, with `backend` overriding its backend type; None without a config.
 
     Raises:
         ConfigError: the configuration cannot be used.
@@ -170,7 +173,7 @@ async def underlays_of(network: Network, config: OverlayConfig, kernel: Kernel) 
 
 
 async def wait(event: asyncio.Event, timeout_s: float) -> None:
-    """Wait for the event, at most so long."""
+    """Wait until `event` is set or `timeout_s` seconds have passed."""
     try:
         async with asyncio.timeout(timeout_s):
             await event.wait()

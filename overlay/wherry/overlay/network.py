@@ -18,7 +18,10 @@ _VXLAN_PORT = 8472
 
 
 class Backend(View, frozen=True):
-    """How packets travel between hosts. `mtu` is the underlay's; 0 takes the interface's."""
+    """The `Backend` section of flannel's net-conf.json: how packets travel between hosts.
+
+    `mtu` is the underlay's MTU; 0 means that of the interface.
+    """
 
     type: str = msgspec.field(name="Type", default=VXLAN)
     mtu: int = msgspec.field(name="MTU", default=0)
@@ -64,12 +67,12 @@ class Range:
     count: int
 
     def subnet(self, number: int) -> IpNetwork:
-        """Return a subnet by its number; `first` has 0."""
+        """Return the node subnet with index `number`, counting from 0 at `first`."""
         address = int(self.first.network_address) + number * self.first.num_addresses
         return type(self.first)((address, self.first.prefixlen))
 
     def number(self, subnet: IpNetwork) -> int:
-        """Undo `subnet`."""
+        """Return the index of a node subnet in this range, counting from 0 at `first`."""
         distance = int(subnet.network_address) - int(self.first.network_address)
         return distance // self.first.num_addresses
 
@@ -83,7 +86,7 @@ class Network:
 
     @property
     def count(self) -> int:
-        """Return for how many nodes there are subnets."""
+        """Return how many nodes can lease a subnet: the minimum over the IP families."""
         return min(each.count for each in self.ranges)
 
     def subnets(self) -> Iterator[IpNetwork]:
@@ -91,7 +94,7 @@ class Network:
         return map(self.ranges[0].subnet, range(self.count))
 
     def leases(self, subnet: IpNetwork) -> bool:
-        """Tell whether `subnet` is one of `subnets`."""
+        """Tell whether the IPv4 `subnet` is a node subnet that may be leased in this network."""
         ipv4 = self.ranges[0]
         return subnet.prefixlen == ipv4.first.prefixlen and 0 <= ipv4.number(subnet) < self.count
 
@@ -102,7 +105,7 @@ class Network:
 
 
 def parse_network(config: NetworkConfig) -> Network:
-    """Check a network configuration.
+    """Validate a NetworkConfig, and return the pod network with its subnet ranges.
 
     Raises:
         ConfigError: it cannot work; says which field.

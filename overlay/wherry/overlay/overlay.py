@@ -42,12 +42,12 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class OverlayFiles:
-    """The overlay's files.
+    """The files that the overlay reads and writes on a node.
 
     Attributes:
         state: The checkpoint.
-        cni: For containerd.
-        subnet_env: As flannel writes it.
+        cni: The CNI conflist that containerd reads.
+        subnet_env: The subnet.env in flannel's format.
         key: The private key for WireGuard.
         cni_names: Lists the directory of `cni`.
     """
@@ -117,7 +117,7 @@ class Overlay:
         )
 
     def not_ready(self) -> str | None:
-        """Return why pods cannot be given addresses yet, None when they can."""
+        """Return why this node's pod network is not ready; None once the host is programmed."""
         if self._programmed:
             return None
         return self._problem or self._holder.problem or "no subnet lease programmed yet"
@@ -160,7 +160,7 @@ class Overlay:
             await wait(self._program_wake, wait_s)
 
     async def _program_once(self) -> bool:
-        """Program the host by the known leases; return whether any are known yet."""
+        """Configure the host from the known leases; return False while this node has none."""
         network = network_of(self._memory.known.config, self._config.backend)
         own = self._memory.known.own
         if network is None or not own:
@@ -187,7 +187,10 @@ class Overlay:
         self._prober.follow(wanted)
 
     def _complain(self, wanted: Plan) -> None:
-        """Report each problem once. A refused lease is only logged: every node sees it."""
+        """Report refused leases and a foreign CNI configuration, each only once.
+
+        A refused lease is logged without an Event, because every node sees the same lease.
+        """
         for message in sorted(set(wanted.refused) - self._refused):
             log.error("%s", message)
         self._refused = set(wanted.refused)

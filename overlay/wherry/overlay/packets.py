@@ -1,4 +1,4 @@
-"""The probe's test packets on real sockets, and the switch of a device's checksum offload."""
+"""Sends the overlay's connectivity probes on real sockets, and toggles checksum offload."""
 
 import asyncio
 import fcntl
@@ -24,23 +24,27 @@ _ETHTOOL_STXCSUM: Final = 0x17
 
 
 class SocketPackets:
-    """Sends from the host that `host` runs on, and waits `timeout_s` for each answer."""
+    """Sends probe packets on sockets opened by `host`; waits `timeout_s` for each answer."""
 
     def __init__(self, host: HostThread, timeout_s: float = 1.0) -> None:
         self._host = host
         self._timeout_s = timeout_s
 
     async def ping(self, address: IpAddress, size: int) -> bool:
-        """Send an echo request."""
+        """Tell whether `address` answers an unfragmented ICMP echo request of `size` bytes."""
         protocol = socket.IPPROTO_ICMP if address.version == 4 else socket.IPPROTO_ICMPV6
         return await self._ask(address, socket.SOCK_RAW, protocol, partial(_echo, size=size))
 
     async def datagram(self, address: IpAddress, *, offload: bool) -> bool:
-        """Send to a closed port: the peer says "port unreachable" only if the checksum is right."""
+        """Tell whether a UDP datagram reaches a closed port at `address` with a valid checksum.
+
+        Only then does the peer answer "port unreachable". With `offload` the device computes the
+        checksum, otherwise the kernel.
+        """
         return await self._ask(address, socket.SOCK_DGRAM, 0, partial(_knock, offload=offload))
 
     async def set_offload(self, device: str, *, on: bool) -> None:
-        """Switch the offload of transmit checksums."""
+        """Turn transmit checksum offload of `device` on or off, by an ethtool ioctl."""
         value = array("I", (_ETHTOOL_STXCSUM, on))
         request = struct.pack("16sP16x", device.encode(), value.buffer_info()[0])
         with await self._socket(socket.AF_INET, socket.SOCK_DGRAM, 0) as link:

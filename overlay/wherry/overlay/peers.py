@@ -1,4 +1,4 @@
-"""The other nodes as their leases describe them, and why a lease cannot be used. Pure.
+"""Turns other nodes' SubnetLeases into overlay peers, and refuses invalid leases. Pure.
 
 Every node writes its own lease, so one wrong lease must not harm the others. A lease is refused if
 it claims addresses outside of the pod network, or a subnet, hardware address or key of an older one.
@@ -20,7 +20,7 @@ _KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """Another node, in one family.
+    """Another node of the overlay network, as reached in one IP family.
 
     Attributes:
         node: Its name; "" for a host that runs flanneld.
@@ -69,7 +69,7 @@ class _Peers:
         self._hosts: dict[str, IpAddress] = {}
 
     def add(self, lease: SubnetLease) -> str:
-        """Take the lease's node as a peer, or return why not."""
+        """Add the lease's node to `peers`; return why the lease is refused, else ""."""
         version = self._own.version
         subnet = next((s for s in parse_name(lease.metadata.name) if s.version == version), None)
         if subnet is None:

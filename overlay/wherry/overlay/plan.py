@@ -52,7 +52,7 @@ OWNED_CHAINS = ("FLANNEL-", TUNNEL_CHAIN)
 
 @dataclass(frozen=True, slots=True)
 class HostOptions:
-    """Flags that shape the plan.
+    """The flags of `wherry overlay` that affect the CNI configuration and iptables rules.
 
     Attributes:
         cni_data_dir: Where the CNI plugin host-local keeps the addresses that are in use.
@@ -67,7 +67,7 @@ class HostOptions:
 
 @dataclass(frozen=True, slots=True)
 class Family:
-    """What this host should have for one IP family."""
+    """The desired tunnel, peers, routes and iptables rules of this host for one IP family."""
 
     network: IpNetwork
     subnet: IpNetwork
@@ -81,7 +81,7 @@ class Family:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What this host should have; `refused` has a message for each lease that is left out."""
+    """The desired network state of this host; `refused` says why leases were left out."""
 
     families: Sequence[Family]
     bridge: Bridge
@@ -253,10 +253,10 @@ def _collapse(addresses: Iterable[IpAddress]) -> list[IpNetwork]:
 
 
 def cni_config(subnets: Sequence[IpNetwork], mtu: int, data_dir: str) -> bytes:
-    """Write the CNI network list that containerd runs for each pod.
+    """Return the CNI conflist (bridge, host-local, portmap) for the node's pod `subnets`.
 
-    A default route by `routes` and not by `isDefaultGateway`: both together fail with
-    "file exists". No `ipMasq`: masquerading is the overlay's.
+    The default route comes from `routes`, not from `isDefaultGateway`: both together fail with
+    "file exists". `ipMasq` is off because the overlay does the masquerading.
     """
     conflist = {
         "cniVersion": "0.4.0",
@@ -283,7 +283,7 @@ def cni_config(subnets: Sequence[IpNetwork], mtu: int, data_dir: str) -> bytes:
 
 
 def with_chained(ours: bytes, found: bytes | None) -> bytes:
-    """Return what the CNI file should hold: our entries, and those that add-ons put into `found`.
+    """Return the CNI conflist `ours`, plus the plugins that add-ons chained into `found`.
 
     Istio and Linkerd append an entry to the list and watch the file. Such entries keep their
     places, and a file that says the right thing keeps its bytes, so that nobody rewrites it in turn.
@@ -318,7 +318,7 @@ def preferred_cni_file(names: Iterable[str]) -> str:
 
 
 def subnet_env(families: Iterable[Family], mtu: int, *, masquerade: bool) -> bytes:
-    """Write flannel's subnet.env; the gateway's address stands for the subnet, as there."""
+    """Return the content of flannel's subnet.env, with each subnet as gateway/prefix."""
     text = ""
     for family in families:
         name = "FLANNEL" if family.subnet.version == 4 else "FLANNEL_IPV6"

@@ -1,4 +1,4 @@
-"""Tries the path to other nodes, names what is wrong with it, and repairs checksum offload.
+"""Probes the pod network to other nodes, diagnoses faults, and repairs checksum offload.
 
 Routes can be right while packets are lost. Three faults are common, and a comparison finds each:
 
@@ -50,7 +50,11 @@ class Packets(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """The way to a peer's pods: the tunnel `device` ("" for none), the pods' MTU and its headers."""
+    """The pod network path to one peer that is probed.
+
+    `device` is the tunnel ("" for none), `mtu` the pods' MTU, and `overhead` the tunnel's header
+    size in bytes.
+    """
 
     peer: Peer
     device: str
@@ -63,7 +67,7 @@ class Path:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """Something to tell the administrator, as an Event about the Node."""
+    """An overlay problem or recovery, to be reported as an Event about the Node."""
 
     reason: str
     message: str
@@ -71,7 +75,7 @@ class Finding:
 
 
 def paths(plan: Plan) -> list[Path]:
-    """Return the paths that this node probes."""
+    """Return the paths to probe: per IP family, the four peers with the next higher subnets."""
     found = []
     for family in plan.families:
         own = int(family.subnet.network_address)
@@ -84,7 +88,7 @@ def paths(plan: Plan) -> list[Path]:
 
 
 async def probe(path: Path, packets: Packets) -> Finding | None:
-    """Try one path; None if it works."""
+    """Test reachability, MTU and checksums of `path`; return a Finding, or None if all work."""
     gateway = path.peer.subnet[1]
     if not await packets.ping(gateway, _SMALL):
         return Finding("PodNetworkUnreachable", await _unreachable(path, packets))
@@ -121,7 +125,7 @@ async def _unreachable(path: Path, packets: Packets) -> str:
 
 
 async def _repair_offload(gateway: IpAddress, device: str, packets: Packets) -> bool:
-    """Switch offload off if that is what lets datagrams arrive."""
+    """Disable checksum offload on `device` if that fixes UDP; return whether it did."""
     for _ in range(2):  # twice, because a wrong conclusion costs most of the throughput
         if await packets.datagram(gateway, offload=True):
             return False
@@ -135,7 +139,11 @@ async def _repair_offload(gateway: IpAddress, device: str, packets: Packets) -> 
 
 
 class Prober:
-    """Probes when the paths change, soon again while one fails, and otherwise every ten minutes."""
+    """Probes the pod network to a few peers, and reports faults and recoveries.
+
+    A round runs when the paths change, every 30 seconds while one fails, and otherwise every ten
+    minutes.
+    """
 
     def __init__(self, packets: Packets, report: Callable[[Finding], None]) -> None:
         self._packets = packets
@@ -146,7 +154,7 @@ class Prober:
         self._wake = asyncio.Event()
 
     def follow(self, plan: Plan) -> None:
-        """Take the paths of the plan that the host now has."""
+        """Set the paths to probe from `plan`, and wake the prober if they have changed."""
         if (now := paths(plan)) != self._paths:
             self._paths = now
             self._wake.set()
@@ -166,7 +174,10 @@ class Prober:
                 log.warning("paths not probed: %s", error)
 
     def _judge(self, path: Path, found: Finding | None, before: Finding | None) -> None:
-        """Report a fault when it is found twice in a row: a peer that is starting has none."""
+        """Report a fault once it is `found` twice in a row, and report the later recovery.
+
+        A single failure may only mean that the peer is still starting.
+        """
         if found is None:
             if self._reported.pop(path, None):
                 self._report(Finding("PodNetworkReachable", f"{path} is reached again", "Normal"))

@@ -44,11 +44,14 @@ _GONE: Final = (errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL)
 
 
 class RefusedEntryError(HostError):
-    """The kernel has refused an entry, and has taken the others."""
+    """The kernel refused a route, neighbour or FDB entry; the other entries were applied."""
 
 
 def read_tables(version: int, underlay: int, tunnel: int) -> Tables:
-    """Return the overlay's entries of one IP version; devices are given by index, 0 for none."""
+    """Read the overlay's routes, neighbours and FDB entries of one IP `version`.
+
+    `underlay` and `tunnel` are interface indexes; `tunnel` is 0 if there is none.
+    """
     tables = Tables({}, {}, {route.dst: route for route in _routes(version, underlay, tunnel)})
     if tunnel:
         for mac, address in _neighbours(FAMILY[version], tunnel):
@@ -81,7 +84,7 @@ def _neighbours(family: int, tunnel: int) -> Iterator[tuple[MacAddress, bytes]]:
 
 
 def apply_ops(ops: Sequence[Op], underlay: int, tunnel: int) -> None:
-    """Perform the operations in their order; one that fails does not keep the others back.
+    """Send route, neighbour and FDB changes in order, continuing after one that fails.
 
     Raises:
         RefusedEntryError: names the first that failed.
@@ -101,7 +104,10 @@ def apply_ops(ops: Sequence[Op], underlay: int, tunnel: int) -> None:
 
 
 def _errors(link: socket.socket) -> Iterator[tuple[int, int]]:
-    """Yield (sequence number, errno). The kernel works inside `send`, so all of them are there."""
+    """Yield (sequence number, errno) of each netlink error queued on `link`, without waiting.
+
+    The kernel handles requests inside `send`, so all their errors are queued already.
+    """
     with suppress(BlockingIOError):
         while True:
             for _, number, body in _messages(link.recv(65536, socket.MSG_DONTWAIT)):

@@ -10,7 +10,7 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Where a component reads the time."""
+    """The interface through which a component reads wall-clock and monotonic time."""
 
     def now(self) -> float:
         """Return seconds since the Unix epoch, UTC."""

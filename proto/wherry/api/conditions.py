@@ -13,7 +13,7 @@ from wherry.api.times import format_time
 
 
 def find(conditions: Sequence[Condition], type_: str) -> Condition | None:
-    """Return the condition of that type."""
+    """Return the condition of type `type_`, or None if there is none."""
     return next((c for c in conditions if c.type == type_), None)
 
 
@@ -30,7 +30,7 @@ def transition_time(old: Condition | Mapping[str, Any] | None, status: str, now:
 
 
 def condition(type_: str, status: str, reason: str, message: str, now: float) -> Condition:
-    """Build a condition that changed, and was updated, `now`."""
+    """Build a condition whose `lastTransitionTime` and `lastUpdateTime` are both `now`."""
     date = format_time(now)
     return Condition(
         type=type_,
@@ -56,12 +56,12 @@ def with_condition(conditions: Sequence[Condition], new: Condition) -> list[Cond
 
 
 def without(conditions: Sequence[Condition], type_: str) -> list[Condition]:
-    """Drop the condition of that type."""
+    """Return `conditions` without the condition of type `type_`."""
     return [c for c in conditions if c.type != type_]
 
 
 def to_json(item: Condition, *, updated: bool = False) -> dict[str, str]:
-    """Return the wire form; `lastUpdateTime` only for the kinds that have it."""
+    """Return a condition as JSON without empty fields; `lastUpdateTime` only if `updated`."""
     full = {
         "type": item.type,
         "status": item.status,

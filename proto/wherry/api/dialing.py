@@ -11,7 +11,7 @@ NODE_HEADER: Final = "x-node-name"
 
 
 def dial_failure(error: Exception) -> str:
-    """Return what stands after `dial tcp HOST:PORT: `, in the words of Go's `net`."""
+    """Describe a connection error as Go's `net` does after `dial tcp HOST:PORT: `."""
     match error:
         case TimeoutError() if not error.errno:
             return "i/o timeout"

@@ -22,7 +22,7 @@ class Served:
 
 
 def parse_served(document: bytes) -> Iterator[Served]:
-    """Yield the kinds of one of `PATHS`, of each group the preferred version first."""
+    """Yield the kinds in an aggregated discovery document, preferred versions first."""
     for group in msgspec.json.decode(document).get("items", ()):
         name = group["metadata"].get("name") or ""
         for version in group["versions"]:

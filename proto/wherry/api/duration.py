@@ -21,7 +21,7 @@ _MAX_S: Final = 2**63 / 1e9
 
 
 def parse_duration(text: str) -> float:
-    """Return how many seconds `text` says.
+    """Parse a Go duration such as `1m30s` into seconds.
 
     Raises:
         ValueError: it is no duration; the message says why.

@@ -36,7 +36,7 @@ from typing import Any, ClassVar
 
 
 class WherryError(Exception):
-    """Base class of all errors below."""
+    """The base class of Wherry's own exceptions."""
 
 
 class InvalidQuantityError(WherryError):
@@ -68,7 +68,7 @@ class Cause:
     field: str = ""
 
     def to_dict(self) -> dict[str, str]:
-        """Return the wire form, empty fields left out."""
+        """Return the cause as JSON for `status.details.causes`, without empty fields."""
         full = {"reason": self.reason, "message": self.message, "field": self.field}
         return {key: value for key, value in full.items() if value}
 
@@ -120,14 +120,14 @@ class StatusError(WherryError):
 
 
 class BadRequestError(StatusError):
-    """The request cannot be read."""
+    """The API server cannot parse the request (400 BadRequest)."""
 
     code = 400
     reason = "BadRequest"
 
 
 class UnreadableError(BadRequestError):
-    """A body cannot be decoded; the message is the decoder's, and does not name the expected kind."""
+    """A request body cannot be decoded (400); the message is the decoder's, without a kind."""
 
 
 class UnauthorizedError(StatusError):
@@ -166,7 +166,7 @@ class NotAcceptableError(StatusError):
 
 
 class AlreadyExistsError(StatusError):
-    """An object of this name exists."""
+    """A create failed because an object of the same name exists (409 AlreadyExists)."""
 
     code = 409
     reason = "AlreadyExists"
@@ -180,9 +180,9 @@ class ConflictError(StatusError):
 
 
 class ExpiredError(StatusError):
-    """The revision or continue token is older than what is kept.
+    """The resourceVersion or continue token has been compacted away (410 Expired).
 
-    With a `continue_token` a list can go on, at the current revision.
+    If `continue_token` is set, a list can continue with it at the current revision.
     """
 
     code = 410
@@ -198,28 +198,31 @@ class ExpiredError(StatusError):
 
 
 class TooLargeError(StatusError):
-    """The body is larger than the limit."""
+    """The request body exceeds the size limit (413 RequestEntityTooLarge)."""
 
     code = 413
     reason = "RequestEntityTooLarge"
 
 
 class UnsupportedMediaError(StatusError):
-    """The body's media type is not understood here."""
+    """The request body's Content-Type is not supported (415 UnsupportedMediaType)."""
 
     code = 415
     reason = "UnsupportedMediaType"
 
 
 class InvalidError(StatusError):
-    """The object breaks a rule; `causes` name each field."""
+    """The object failed validation (422 Invalid); `causes` names each wrong field."""
 
     code = 422
     reason = "Invalid"
 
 
 class TooManyRequestsError(StatusError):
-    """The server asks to wait (`retry_after_s`), or a disruption budget does."""
+    """The server is throttling, or a PodDisruptionBudget blocks an eviction (429).
+
+    `retry_after_s` says how long to wait.
+    """
 
     code = 429
     reason = "TooManyRequests"
@@ -254,7 +257,7 @@ class BadGatewayError(StatusError):
 
 
 class ServiceUnavailableError(StatusError):
-    """No store, no quorum, or the process is draining."""
+    """The store is unreachable or has no quorum, or the server is draining (503)."""
 
     code = 503
     reason = "ServiceUnavailable"
@@ -275,7 +278,7 @@ class InsufficientStorageError(StatusError):
 
 
 def is_of_another(error: StatusError) -> bool:
-    """Tell whether a patch with a uid failed because the object of that name is another one."""
+    """Tell whether a patch failed because its `metadata.uid` is not the stored object's."""
     return any(cause.field == "metadata.uid" for cause in error.causes)
 
 

@@ -25,7 +25,7 @@ class PatchType(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class WatchEvent:
-    """One change; `revision` is the resourceVersion that the watch has reached with it."""
+    """A watch event with its object as JSON; `revision` is the resourceVersion reached."""
 
     type: EventType
     object: bytes

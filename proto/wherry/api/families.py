@@ -14,12 +14,12 @@ IpNetwork = IPv4Network | IPv6Network
 
 
 def family_of(text: str) -> str:
-    """Return the family of a valid address or range, as the API spells it."""
+    """Return "IPv4" or "IPv6" for a valid IP address or CIDR."""
     return IPV6 if ":" in text else IPV4
 
 
 def parse_ranges(text: str, flag: str) -> tuple[IpNetwork, ...]:
-    """Read an IPv4 range, which an IPv6 range follows in a dual-stack cluster.
+    """Parse an IPv4 CIDR, optionally followed by a comma and an IPv6 CIDR for dual stack.
 
     Raises:
         ConfigError: it is something else; the message names `flag`.

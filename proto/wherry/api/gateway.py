@@ -20,7 +20,7 @@ Json = dict[str, Any]
 
 
 class Object(View, frozen=True, kw_only=True):
-    """Any object. Its status stays JSON, because other controllers own parts of it."""
+    """The base of Gateway API views; `status` stays JSON, as other controllers own parts."""
 
     metadata: ObjectMeta = ObjectMeta()
     status: Json = {}
@@ -42,14 +42,14 @@ class Reference(View, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class RouteNamespaces(View, frozen=True, kw_only=True):
-    """`.allowedRoutes.namespaces`."""
+    """A Gateway listener's `.allowedRoutes.namespaces`: where its routes may come from."""
 
     source: str = msgspec.field(name="from", default="Same")
     selector: LabelSelector | None = None
 
 
 class AllowedRoutes(View, frozen=True, kw_only=True):
-    """`.allowedRoutes`."""
+    """A Gateway listener's `.allowedRoutes`: the namespaces and kinds of routes it accepts."""
 
     namespaces: RouteNamespaces = RouteNamespaces()
     kinds: list[Reference] = []
@@ -63,7 +63,7 @@ class ListenerTls(View, frozen=True, kw_only=True):
 
 
 class Listener(View, frozen=True, kw_only=True):
-    """Entry of `.spec.listeners`."""
+    """Entry of a Gateway's `.spec.listeners`."""
 
     name: str = ""
     hostname: str = ""
@@ -84,7 +84,7 @@ class GatewaySpec(View, frozen=True, kw_only=True):
 
 
 class Gateway(Object, frozen=True, kw_only=True):
-    """A Gateway."""
+    """A Gateway of the Gateway API, with the fields that the ingress reads."""
 
     spec: GatewaySpec = GatewaySpec()
 

@@ -19,7 +19,10 @@ ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """A span in which the master recorded nothing; the cluster can be read at both of its ends."""
+    """A period, in epoch seconds, that is missing from a master's recorded history.
+
+    The cluster's state can be read at both ends of the period.
+    """
 
     since: float
     until: float
@@ -27,7 +30,10 @@ class Gap(msgspec.Struct, frozen=True):
 
 
 class Span(msgspec.Struct, frozen=True):
-    """The times that can be read; `problem` says why the master does not record right now."""
+    """The period of cluster history that can be read, in epoch seconds, with its gaps.
+
+    `problem` says why the master is not recording right now.
+    """
 
     since: float
     until: float
@@ -38,7 +44,7 @@ class Span(msgspec.Struct, frozen=True):
 
 
 class Change(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
-    """One write of one object."""
+    """An entry of the cluster history: one write of one object, with its time and author."""
 
     type: ChangeType
     time: float
@@ -74,7 +80,7 @@ class Changes(msgspec.Struct, frozen=True):
 
 
 class Member(msgspec.Struct, frozen=True):
-    """A member of the store; with a `problem` it did not answer, and its numbers are 0."""
+    """The Raft status of one store member; with a `problem` it gave no answer, and has zeros."""
 
     name: str
     address: str

@@ -1,4 +1,4 @@
-"""The address of each kind: group, version, kind and plural.
+"""Constants for API resource types: group, version, kind and plural of each.
 
 `Kind` is the address of a resource type. Those that components name have a constant here; the
 catalogue (`wherry.kinds`) knows all of them, and everything else about a kind.

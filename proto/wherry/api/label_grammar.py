@@ -37,7 +37,7 @@ _OPERATORS: Final = {
 
 
 class Parsed(NamedTuple):
-    """One requirement: `op` is in, notin, exists, !exists, gt or lt."""
+    """A parsed label selector requirement: `op` is in, notin, exists, !exists, gt or lt."""
 
     key: str
     op: str
@@ -45,7 +45,7 @@ class Parsed(NamedTuple):
 
 
 def parse(text: str) -> list[Parsed]:
-    """Read a selector.
+    """Parse a label selector such as `a=b,c in (d,e)` into its requirements.
 
     Raises:
         InvalidSelectorError: with what was found, and what was expected there.
@@ -72,7 +72,7 @@ def parse(text: str) -> list[Parsed]:
 
 
 class _Words:
-    """Symbols and identifiers, one after the other; the last one is empty."""
+    """The token stream of a label selector; an empty token marks the end."""
 
     def __init__(self, text: str) -> None:
         self._words = _WORD.findall(text)
@@ -117,7 +117,7 @@ def _value(words: _Words) -> str:
 
 
 def _set(words: _Words) -> frozenset[str]:
-    """Read what stands in parentheses; a comma without a value before or behind it means ""."""
+    """Parse the parenthesised values after `in` or `notin`; an omitted value means ""."""
     if (word := words.take()) != "(":
         raise InvalidSelectorError(f"found '{word}' expected: '('")
     if words.next == ")":

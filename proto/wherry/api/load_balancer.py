@@ -1,6 +1,7 @@
 """How Wherry's load balancer marks the addresses that it wrote into a Service's status. Pure.
 
-A condition in the same write repeats them. Addresses that differ from it are another controller's.
+The condition `wherry.io/LoadBalancer`, set in the same write, repeats the addresses in its message.
+Addresses that differ from the message are another controller's.
 """
 
 from collections.abc import Iterable
@@ -23,21 +24,28 @@ def is_metallb_class(name: str) -> bool:
 
 
 def message_for(addresses: Iterable[str]) -> str:
-    """Return the message of the condition."""
+    """Return the message of the condition `wherry.io/LoadBalancer`: the joined addresses."""
     return ", ".join(addresses)
 
 
 def addresses_of(service: Service) -> list[str]:
-    """Return the addresses in the status, whoever wrote them."""
+    """Return the IPs or hostnames in `status.loadBalancer.ingress`, whoever wrote them."""
     return [each.ip or each.hostname for each in service.status.load_balancer.ingress]
 
 
 def condition_of(service: Service) -> Condition | None:
-    """Return the condition; while it is False, its message says why there is no address."""
+    """Return the Service's condition `wherry.io/LoadBalancer`, or None if it has none.
+
+    While the condition is False, its message says why the Service has no address.
+    """
     return next((c for c in service.status.conditions if c.type == CONDITION), None)
 
 
 def origin_of(service: Service) -> str:
-    """Return `POOL_ADDRESS` or `NODE_ADDRESSES`; "" if there are no addresses, or foreign ones."""
+    """Tell where a Service's load balancer addresses come from: a pool, or the nodes.
+
+    Return `POOL_ADDRESS` or `NODE_ADDRESSES`; "" if there are no addresses, or another controller
+    wrote them.
+    """
     found = condition_of(service)
     return found.reason if found and found.message == message_for(addresses_of(service)) else ""

@@ -1,4 +1,4 @@
-"""What the local-path provisioner and the agents agree on. Pure.
+"""Annotations and helpers shared by the local-path provisioner and the node agents. Pure.
 
 The provisioner runs in the controller manager and writes the PersistentVolumes. An agent makes a
 volume's directory at the first mount. It is asked to remove it through its Node, which it watches anyway:
@@ -32,7 +32,7 @@ DONE: Final = "done"
 
 
 def owner(annotations: Mapping[str, str]) -> str:
-    """Return the node of a volume with these annotations, "" if it is not a local-path volume."""
+    """Return the node that holds a local-path volume, from the volume's annotations, or ""."""
     return annotations.get(OWNER, "") if annotations.get(PROVISIONED_BY) == PROVISIONER else ""
 
 
@@ -42,13 +42,16 @@ def path_of(volume: PersistentVolume) -> str:
 
 
 def directory(node_annotations: Mapping[str, str], volume: str, suffix: str) -> str:
-    """Return a further directory for a volume on a node, "" if the node keeps no volumes."""
+    """Return the path `<root>/<volume>.<suffix>` under a node's local-path root directory.
+
+    Return "" if the node's annotations name no such root.
+    """
     root = node_annotations.get(DIRECTORY, "")
     return f"{root.rstrip('/')}/{volume}.{suffix}" if root.startswith("/") else ""
 
 
 def why_foreign(claim: ObjectMeta, volume: PersistentVolume) -> str:
-    """Say why a volume is not this claim's local-path volume; "" if it is."""
+    """Return why `volume` is not a local-path volume bound to `claim`; "" if it is one."""
     name, ref = volume.metadata.name, volume.spec.claim_ref
     if ref is None or ref.uid != claim.uid:
         return f"volume {name} is not bound to claim {claim.name}"
@@ -58,5 +61,5 @@ def why_foreign(claim: ObjectMeta, volume: PersistentVolume) -> str:
 
 
 def reclaims(annotations: Mapping[str, str]) -> dict[str, str]:
-    """Return the requests and answers in a Node's annotations, by volume."""
+    """Return by volume name a Node's reclaim annotations: "requested", "done" or an error."""
     return {k.removeprefix(RECLAIM): v for k, v in annotations.items() if k.startswith(RECLAIM)}

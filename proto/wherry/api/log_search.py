@@ -27,7 +27,7 @@ MOST_PATTERN: Final = MAX_PATTERN  # the name in 0.1.0
 
 @dataclass(frozen=True, slots=True)
 class LogQuery:
-    """Which lines are wanted; an empty field selects all.
+    """The filters of a search in pod logs; an empty field matches every line.
 
     Attributes:
         owner: `Kind/name` of a pod, of its owner, or of the Deployment or CronJob above that.
@@ -50,7 +50,7 @@ class LogQuery:
     deleted: bool = False
 
     def parameters(self) -> dict[str, str]:
-        """Return the parameters of the URL."""
+        """Return the log search as URL query parameters, leaving out the empty ones."""
         given = {
             "owner": self.owner,
             "labelSelector": self.labels,
@@ -65,7 +65,9 @@ class LogQuery:
 
     @classmethod
     def parse(cls, text: Callable[[str], str]) -> Self:
-        """Read the parameters of a URL; the agent checks the pattern's syntax.
+        """Build a LogQuery from URL query parameters, which `text` returns by name.
+
+        The syntax of `pattern` is left for the agent to check.
 
         Raises:
             BadRequestError: a parameter cannot be parsed.
@@ -88,7 +90,7 @@ class LogQuery:
 
 
 class LogLine(msgspec.Struct, frozen=True, gc=False, rename="camel"):
-    """A line without its newline; `restart` counts the container's earlier runs in this pod."""
+    """A container log line, without newline; `restart` counts the container's earlier runs."""
 
     time_ns: int
     node: str
@@ -115,7 +117,7 @@ class Selected(msgspec.Struct, frozen=True):
 
 
 class Batch(msgspec.Struct, frozen=True, rename="camel"):
-    """Lines of one node, ordered by time.
+    """A batch of log search results from one node, ordered by time.
 
     Attributes:
         lines: May be empty: the node is still searching, or nothing new was written.

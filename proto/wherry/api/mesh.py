@@ -1,4 +1,4 @@
-"""What the parts of the service mesh agree on: Pilot, injection, the agent and the ingress. Pure.
+"""Constants and helpers that Pilot, sidecar injection, the agent and the ingress share. Pure.
 
 Ports, the user and the container's name are Istio's, so that its users' tools and habits fit.
 """
@@ -62,7 +62,7 @@ OFF_REMEDY: Final = (
 
 
 def is_own_definition(definition: ObjectMeta) -> bool:
-    """Tell whether a definition is the add-on's, and real Istio's has not been applied over it."""
+    """Tell whether a CRD is the mesh add-on's, and has not been overwritten by real Istio's."""
     labels = definition.labels
     return DEFINITION_LABELS.items() <= labels.items() and "release" not in labels
 
@@ -73,17 +73,20 @@ def is_off(bindings: Collection[str]) -> bool:
 
 
 def spiffe_id(namespace: str, account: str) -> str:
-    """Return the identity of a ServiceAccount."""
+    """Return the SPIFFE ID of a ServiceAccount; an empty `account` means `default`."""
     return f"spiffe://{TRUST_DOMAIN}/ns/{namespace}/sa/{account or 'default'}"
 
 
 def has_sidecar(init_containers: Iterable[str], volumes: Iterable[str]) -> bool:
-    """Tell by the names in its spec whether a pod is in the mesh; unlike labels, they never change."""
+    """Tell by a pod's init container and volume names whether it has the mesh sidecar.
+
+    Unlike labels, these names never change.
+    """
     return SIDECAR in init_containers and IDENTITY_VOLUME in volumes
 
 
 def takes_inbound(annotations: Mapping[str, str]) -> bool:
-    """Tell whether a pod's sidecar gets the connections to the pod; that of an ingress does not."""
+    """Tell whether a pod's sidecar intercepts inbound connections; an ingress's does not."""
     return annotations.get(INBOUND_PORTS) != ""
 
 

@@ -19,6 +19,6 @@ def default_account(namespace: str) -> dict[str, Any]:
 
 
 def root_ca(namespace: str, ca: str) -> dict[str, Any]:
-    """Return the ConfigMap with the authority; `ca` is its certificate, PEM."""
+    """Return the ConfigMap `kube-root-ca.crt` for `namespace`, holding the PEM `ca`."""
     metadata = {"name": ROOT_CA, "namespace": namespace, "annotations": dict(_DESCRIPTION)}
     return {"metadata": metadata, "data": {CA_KEY: ca}}

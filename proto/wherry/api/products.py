@@ -1,4 +1,4 @@
-"""The products that Wherry's own parts stand in for, and how to tell that one is installed. Pure.
+"""Detects installed third-party products, such as MetalLB, that built-in parts replace. Pure.
 
 A built-in part answers to a product's names only while no workload runs the product's image. Its
 CustomResourceDefinitions alone are no sign, because they outlive `helm uninstall`; nor are its pods, because

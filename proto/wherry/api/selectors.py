@@ -19,7 +19,7 @@ _ESCAPED = re.compile(r"\\(.)")
 
 @dataclass(frozen=True, slots=True)
 class Requirement:
-    """One condition: `op` is in, notin, exists, !exists, gt or lt."""
+    """One requirement of a label selector: `op` is in, notin, exists, !exists, gt or lt."""
 
     key: str
     op: str
@@ -50,7 +50,7 @@ class Requirement:
 
 @dataclass(frozen=True, slots=True)
 class LabelSelector:
-    """All requirements must hold."""
+    """A parsed label selector, which matches if all its requirements hold."""
 
     requirements: tuple[Requirement, ...] = ()
 
@@ -155,7 +155,7 @@ def format_selector(selector: Mapping[str, Any], *, by_key: bool = True) -> str:
 
 @dataclass(frozen=True, slots=True)
 class FieldTerm:
-    """`path = value`, or `path != value` where `negate`."""
+    """One term of a field selector: `path = value`, or `path != value` if `negate`."""
 
     path: str
     value: str
@@ -164,7 +164,7 @@ class FieldTerm:
 
 @dataclass(frozen=True, slots=True)
 class FieldSelector:
-    """All terms must hold."""
+    """A parsed field selector, which matches if all its terms hold."""
 
     terms: tuple[FieldTerm, ...] = ()
 

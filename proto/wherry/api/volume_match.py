@@ -28,16 +28,16 @@ def mismatch(volume: PersistentVolume, claim: PersistentVolumeClaim) -> str:
 
 
 def is_free(volume: PersistentVolume) -> bool:
-    """Tell whether any claim may take the volume."""
+    """Tell whether the volume is Available and has no `claimRef`, so any claim may take it."""
     return volume.spec.claim_ref is None and volume.status.phase == "Available"
 
 
 def candidates(
     claim: PersistentVolumeClaim, volumes: Iterable[PersistentVolume]
 ) -> list[PersistentVolume]:
-    """Return the volumes that a claim may get: those that name it, or else the free ones.
+    """Return the matching volumes whose `claimRef` names `claim`, or else the free ones.
 
-    The first wastes least: it has the fewest access modes, and is the smallest of those.
+    The best fit comes first: fewest access modes, then smallest capacity.
     """
     selector = claim.spec.selector.compiled() if claim.spec.selector is not None else None
     reserved: list[PersistentVolume] = []

@@ -110,7 +110,7 @@ class Api(Protocol):
         grace_s: int | None = None,
         propagation: str = "",
     ) -> bytes:
-        """Delete; with `uid` or `revision`, only that incarnation or version (`ConflictError` otherwise).
+        """Delete an object; raise `ConflictError` if a given `uid` or `revision` does not match.
 
         Args:
             kind: The kind.

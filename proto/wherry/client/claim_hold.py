@@ -1,4 +1,8 @@
-"""The holder's side of `wherry.api.volumes.claim_hold`. No method waits, and each may be repeated."""
+"""Holds a PersistentVolumeClaim, keeping its pods stopped, while its local-path volume moves.
+
+`wherry.api.volumes.claim_hold` describes the protocol. No method waits for pods to stop, and each
+may be repeated.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -28,11 +32,11 @@ from wherry.client.api import Api
 
 
 class HoldError(WherryError):
-    """The claim cannot be held or switched; the message says what to do."""
+    """A claim's pods cannot be stopped or its volume moved; the message says what to do."""
 
 
 class HoldBusyError(HoldError):
-    """Another holder has the claim."""
+    """Another operation already holds the claim, or is still moving its volume."""
 
 
 class HoldLostError(HoldError):
@@ -40,13 +44,13 @@ class HoldLostError(HoldError):
 
 
 async def read_claim(api: Api, namespace: str, name: str) -> PersistentVolumeClaim:
-    """Read a claim live."""
+    """Get a PersistentVolumeClaim from the API server, bypassing any cache."""
     raw = await api.get(PERSISTENT_VOLUME_CLAIM, name, namespace)
     return msgspec.json.decode(raw, type=PersistentVolumeClaim)
 
 
 async def read_volume(api: Api, claim: PersistentVolumeClaim) -> PersistentVolume:
-    """Read a claim's local-path volume live; raise `HoldError` if it has none."""
+    """Get a claim's local-path volume from the API server; raise `HoldError` if it has none."""
     if not claim.bound:
         raise HoldError(f"claim {claim.metadata.name} has no volume: no pod has used it yet")
     raw = await api.get(PERSISTENT_VOLUME, claim.spec.volume_name)
@@ -63,7 +67,7 @@ async def pods_of(api: Api, namespace: str, claim: str) -> list[Pod]:
 
 
 async def provision(api: Api, namespace: str, claim: str, node: str | None) -> None:
-    """Ask for a volume on `node` for a claim that no pod has used; None takes the request back."""
+    """Set a claim's selected-node annotation to provision on `node`; None removes it."""
     patch = {"metadata": {"annotations": {SELECTED_NODE: node}}}
     await api.patch(PERSISTENT_VOLUME_CLAIM, claim, orjson.dumps(patch), namespace)
 
@@ -81,7 +85,7 @@ def check_stoppable(pod: Pod) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """One holder's hold on a claim; all state is in the cluster.
+    """A lock on a PersistentVolumeClaim that keeps its pods stopped, stored in an annotation.
 
     `id` is unique for each run, and of a-z and 0-9. `reason` completes "is held for ...".
     """
@@ -93,7 +97,10 @@ class Hold:
     reason: str
 
     async def take(self) -> None:
-        """Keep new pods from starting; raise `HoldBusyError` while another holder does."""
+        """Set the claim's hold annotation, so that no new pod starts with the claim.
+
+        Raise `HoldBusyError` if another holder has the claim.
+        """
 
         def taken(record: Record | None) -> Record:
             if record is not None and record.id != self.id:
@@ -120,7 +127,7 @@ class Hold:
         return await self._change(renewed) or Record()
 
     async def stop_pods(self, *, force: bool = False) -> list[str]:
-        """Renew, and delete the pods that may write; return the names of those that still exist.
+        """Renew the hold, delete the claim's pods, and return the names of those not gone yet.
 
         With `force` they are removed at once, which is safe only if their node is dead.
         """
@@ -134,7 +141,7 @@ class Hold:
         return [pod.metadata.name for pod in left]
 
     async def prepare(self, node: str, path: str, first: str = "") -> PersistentVolume:
-        """Announce the volume's next directory; return the volume.
+        """Annotate the claim's volume with the `node` and `path` it will move to; return it.
 
         Of several volumes that move together, `first` names the one that is switched first.
         """
@@ -151,7 +158,7 @@ class Hold:
                 return volume
 
     async def switch(self) -> None:
-        """Give the volume the directory that `prepare` has announced; the old one stays."""
+        """Point the volume at the node and directory from `prepare`; the old directory stays."""
         while True:
             volume = await read_volume(self.api, await self._claim())
             if local_path.path_of(volume).endswith(f".{self.id}"):
@@ -169,7 +176,7 @@ class Hold:
         await provision(self.api, self.namespace, self.claim, node)
 
     async def release(self) -> None:
-        """Let pods start, unless another holder has the claim by now."""
+        """Remove the claim's hold annotation so that pods can start, unless it is another's."""
         with suppress(NotFoundError):
             await self._change(lambda record: record if record and record.id != self.id else None)
 
@@ -197,7 +204,7 @@ class Hold:
                 return new
 
     async def _patch(self, kind: Kind, meta: ObjectMeta, body: dict[str, Any]) -> bool:
-        """Patch this version of an object; return False if there is a newer one."""
+        """Patch an object at the resourceVersion in `meta`; return False on a conflict."""
         body["metadata"]["resourceVersion"] = meta.resource_version
         try:
             await self.api.patch(kind, meta.name, orjson.dumps(body), meta.namespace)

@@ -28,7 +28,7 @@ Pem = bytes | Path
 
 
 def read_pem(pem: Pem) -> bytes:
-    """Return the PEM text.
+    """Return the PEM bytes: `pem` itself, or the content of the file if it is a path.
 
     Raises:
         ConfigError: the file cannot be read.
@@ -46,7 +46,7 @@ class Credential:
 
 
 class Credentials(Protocol):
-    """A source of credentials."""
+    """The interface from which the REST client gets its credential before each request."""
 
     async def get(self, rejected: Credential | None = None) -> Credential:
         """Return the current credential; `rejected` is one that the API server answered with 401.
@@ -70,7 +70,7 @@ class StaticCredentials:
     key: Pem = b""
 
     async def get(self, rejected: Credential | None = None) -> Credential:
-        """Read the files again, and return the credential."""
+        """Return the credential, rereading the token, certificate and key files each time."""
         del rejected
         return Credential(self._authorization(), read_pem(self.certificate), read_pem(self.key))
 

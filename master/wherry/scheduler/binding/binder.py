@@ -43,7 +43,7 @@ class DefaultBinder:
 async def set_unschedulable(
     api: Api, pod: PodInfo, message: str, now: float, *, nominated: str = ""
 ) -> None:
-    """Set condition PodScheduled=False and the nominated node, unless the pod has both already."""
+    """Set PodScheduled=False and `nominatedNodeName` in a pod's status, unless both are set."""
     meta, status = pod.pod.metadata, pod.pod.status
     new = Condition(type="PodScheduled", status="False", reason="Unschedulable", message=message)
     conditions = _with(new, status.conditions, now)
@@ -60,7 +60,7 @@ async def set_unschedulable(
 
 
 async def still_waits(api: Api, info: PodInfo) -> bool:
-    """Ask the API server whether a pod still needs room; the cache may show one that is gone.
+    """Tell whether a pod is still active and unbound, by a GET: the cache may be stale.
 
     Raises:
         StatusError: the server refused; `NotFoundError` where the pod is gone.
@@ -72,7 +72,7 @@ async def still_waits(api: Api, info: PodInfo) -> bool:
 
 
 async def evict(api: Api, victim: PodInfo, scheduler_name: str, now: float) -> None:
-    """Delete a pod to make room, with condition DisruptionTarget, which tells its controller why.
+    """Preempt a pod: add the condition DisruptionTarget for its controller, then delete it.
 
     Raises:
         StatusError: the server refused; `NotFoundError` where the pod is gone.
@@ -101,7 +101,7 @@ async def evict(api: Api, victim: PodInfo, scheduler_name: str, now: float) -> N
 
 
 def _with(new: Condition, conditions: Sequence[Condition], now: float) -> list[Any] | None:
-    """Return the conditions including `new`, as JSON; None if the pod has `new` already."""
+    """Return `conditions` with `new` set, as JSON; None if status and message are unchanged."""
     old = find(conditions, new.type)
     if old is not None and (old.status, old.message) == (new.status, new.message):
         return None

@@ -1,7 +1,8 @@
-"""Performs the writes that come before a binding, and lets them wait for the watches.
+"""Runs the PreBind phase: the API writes for a pod's volumes and devices before its binding.
 
 A write whose answer is lost is repeated until its outcome is known. Otherwise the scheduler would
-drop its assumption, and give a device to a second pod while the first write may still arrive.
+drop its assumed allocation, and give a device to a second pod while the first write may still
+arrive.
 """
 
 import asyncio
@@ -24,7 +25,7 @@ _RETRY_S: Final = 1.0
 
 
 class PreBinder:
-    """Runs the writes that precede a binding. `writers` holds the running ones by pod uid."""
+    """Runs the PreBind writes of pods; `writers` holds the unfinished ones by pod uid."""
 
     def __init__(self, api: Api, clock: Clock, claimable: Claimable) -> None:
         self.clock = clock
@@ -40,7 +41,9 @@ class PreBinder:
             self.writers[uid] = _Writer(self, work)
 
     async def run(self, uid: str) -> None:
-        """Do a pod's writes, then drop its assumed objects: the watches show them, or they failed.
+        """Run the PreBind writes of the pod `uid`, then drop the objects assumed for the pod.
+
+        By then the watches show the written objects, or the writes have failed.
 
         Raises:
             PreBindError: a plugin gave up, its time is over, or the API server refused.
@@ -54,18 +57,18 @@ class PreBinder:
             self._claimable.forget(uid)
 
     def abandon(self, uid: str, why: str) -> None:
-        """End a pod's work before its next write or wait."""
+        """Make the PreBind of the pod `uid` fail with `why` at its next write or wait."""
         if (writer := self.writers.get(uid)) is not None:
             writer.abandoned = why
             writer.wake.set()
 
     def changed(self, kind: Kind, key: str) -> None:
-        """Wake the writers that wait for a change of this object."""
+        """Wake the PreBind writers that wait for a change of the object `key` of `kind`."""
         for wake in self._waiting.get((kind, key), ()):
             wake.set()
 
     async def wait(self, wake: asyncio.Event, *objects: tuple[Kind, str]) -> None:
-        """Wait for an event, which a change of one of the objects sets."""
+        """Wait until `wake` is set; a change of any of `objects`, as (kind, key), sets it."""
         wake.clear()
         for each in objects:
             self._waiting.setdefault(each, []).append(wake)
@@ -78,7 +81,10 @@ class PreBinder:
                     del self._waiting[each]
 
     async def patch(self, kind: Kind, meta: ObjectMeta, body: bytes, subresource: str) -> bool:
-        """Patch an object at the resourceVersion in the body; return False after a conflict."""
+        """Patch an object at the resourceVersion in `body`, and wait for a newer cached one.
+
+        Return False if the object has changed or is gone. Retry while no API server answers.
+        """
         written = None
         while written is None:
             try:

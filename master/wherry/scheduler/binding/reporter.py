@@ -23,14 +23,14 @@ _VICTIMS: Final = Counter("scheduler_preemption_victims", "Pods evicted for more
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """A pod that fits nowhere, with its preemption or the reason why none helps."""
+    """An unschedulable pod's message; `room` is a Preemption, or the reason why none helps."""
 
     message: str
     room: Preemption | str
 
     @property
     def text(self) -> str:
-        """Return the text of event and condition."""
+        """Return the message of the FailedScheduling Event and the PodScheduled condition."""
         reason = self.room if isinstance(self.room, str) else ""
         return f"{self.message} preemption: {reason}" if reason else self.message
 
@@ -47,12 +47,15 @@ class Reporter:
         self._nominations = nominations
 
     def event(self, about: PodInfo, type_: str, reason: str, message: str, by: str = "") -> None:
-        """Record an event as the pod's scheduler, or as the scheduler `by`."""
+        """Record an Event on the pod `about`, from the scheduler `by` or else the pod's own."""
         events = self._events[by or about.pod.spec.scheduler_name]
         events.event(_reference(about), type_, reason, message)
 
     async def tell(self, info: PodInfo, pending: Pending) -> bool:
-        """Write why a pod has no node, and evict its victims; return False if an eviction failed."""
+        """Report an unschedulable pod in an Event and its status, and evict any victims.
+
+        Return False if a planned preemption was not carried out.
+        """
         message = pending.text
         self.event(info, "Warning", "FailedScheduling", message)
         nominated = self._nominations.node_of(info.uid)
@@ -65,7 +68,11 @@ class Reporter:
         return not isinstance(pending.room, Preemption) or await self._evict(info, pending.room)
 
     async def _evict(self, info: PodInfo, room: Preemption) -> bool:
-        """Evict the victims; if an eviction fails, the pod is scheduled again."""
+        """Evict the preemption victims in `room` for the pod `info`.
+
+        Return False and drop the nomination if an eviction fails, or if the API server does not
+        confirm that the pod is still pending. The caller then schedules the pod again.
+        """
         name = info.pod.spec.scheduler_name
         try:
             waits = await still_waits(self._api, info)

@@ -16,17 +16,17 @@ class PreBindError(WherryError):
 
 
 class Writer(Protocol):
-    """The API server and the watches, for one pod (`wherry.scheduler.binding.pre_binder`)."""
+    """The interface through which a plugin patches and watches objects in a pod's PreBind."""
 
     @property
     def now(self) -> float:
-        """The date, epoch seconds."""
+        """The current time in seconds since the epoch."""
         ...
 
     async def patch(
         self, kind: Kind, meta: ObjectMeta, body: dict[str, Any], subresource: str = ""
     ) -> bool:
-        """Patch this version of an object and wait until the watch shows a newer one.
+        """Patch an object at the resourceVersion in `meta`; wait until the watch is past it.
 
         Returns False if the object had changed before.
         """
@@ -39,7 +39,7 @@ class Writer(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Writes:
-    """The work of one plugin for one pod; `run` raises `PreBindError` to give up."""
+    """One plugin's PreBind step for one pod; `run` raises `PreBindError` to give up."""
 
     plugin: str
     run: Callable[[Writer], Awaitable[None]]

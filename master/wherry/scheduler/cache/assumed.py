@@ -1,4 +1,4 @@
-"""The objects that pods claim, as watched and as the scheduler is about to change them. Pure.
+"""Caches of volumes, devices and their claims, with the scheduler's assumed changes. Pure.
 
 A decision gives a volume or a device to a pod at once, but the watch shows that only some
 milliseconds later. Until the pod's binding ends, later decisions therefore see an *assumed* copy.
@@ -19,7 +19,7 @@ R = TypeVar("R")
 
 
 class AssumeCache(Generic[T]):
-    """The objects of one kind by key; `watched` holds them without assumptions."""
+    """A cache of one kind by key, in which assumed copies hide the objects in `watched`."""
 
     def __init__(self, kind: Kind, view: type[T]) -> None:
         self.kind = kind
@@ -31,26 +31,26 @@ class AssumeCache(Generic[T]):
         self._derived: dict[object, Any] = {}
 
     def get(self, key: str) -> T | None:
-        """Return an object, as it was last assumed."""
+        """Return the latest assumed copy of `key`, else the watched object; None if absent."""
         if key in self._assumed and key in self.watched:
             return next(reversed(self._assumed[key].values()))
         return self.watched.get(key)
 
     def values(self) -> Iterable[T]:
-        """Return all objects, as `get` does."""
+        """Return all objects, with assumed copies in place of the watched ones."""
         if not self._assumed:
             return self.watched.values()
         return (obj for key in self.watched if (obj := self.get(key)) is not None)
 
     def derived(self, compute: Callable[[Iterable[T]], R]) -> R:
-        """Return `compute` of all objects; it runs again only after a change."""
+        """Return `compute(self.values())`, memoized until the cache changes."""
         if compute not in self._derived:
             self._derived[compute] = compute(self.values())
         result: R = self._derived[compute]
         return result
 
     def set(self, key: str, obj: T | None) -> None:
-        """Take over an event of the watch; None is a deletion."""
+        """Store the object of a watch event under `key`; None deletes the key."""
         self._derived.clear()
         if obj is None:
             self.watched.pop(key, None)
@@ -73,7 +73,10 @@ class AssumeCache(Generic[T]):
 
 
 class Claimable:
-    """The caches of volumes, devices and their claims. `claim_users` counts bound pods by claim."""
+    """The scheduler's caches of storage and DRA objects, one for each kind.
+
+    `claim_users` counts the bound and assumed pods that use each PersistentVolumeClaim.
+    """
 
     def __init__(self) -> None:
         self.caches: dict[Kind, AssumeCache[Any]] = {}
@@ -94,7 +97,7 @@ class Claimable:
         return cache
 
     def volume_of(self, claim_key: str) -> storage.PersistentVolume | None:
-        """Return the volume that a claim names."""
+        """Return the PersistentVolume in a claim's `volumeName`; None if either is missing."""
         claim = self.claims.get(claim_key)
         return None if claim is None else self.volumes.get(claim.spec.volume_name)
 
@@ -106,6 +109,6 @@ class Claimable:
                 del self.claim_users[key]
 
     def forget(self, pod_uid: str) -> None:
-        """Drop all that was assumed for a pod."""
+        """Drop the objects that were assumed for a pod, in the caches of all kinds."""
         for cache in self.caches.values():
             cache.forget(pod_uid)

@@ -5,8 +5,8 @@ the next decision does not give the same room away twice. The watch confirms it;
 that fails is forgotten. Decisions run between two changes, never during one, so what they
 see is one consistent snapshot without a copy.
 
-Pods are also counted by what rules select them by: a rule about a thousand replicas looks at
-one group and the nodes that it is on, not at a thousand pods.
+Pods are also counted by `Group` (equal namespace, controller and labels), so an affinity or spread
+rule about a thousand replicas looks at one group and its nodes, not at a thousand pods.
 """
 
 from collections import Counter
@@ -30,7 +30,7 @@ _MAX_LABELS = 1024
 
 
 class Cache:
-    """Implements `framework.Cluster`."""
+    """The scheduler's indexed view of nodes and their pods; implements `framework.Cluster`."""
 
     def __init__(self) -> None:
         self._infos: dict[str, NodeInfo] = {}
@@ -77,7 +77,7 @@ class Cache:
         self._revisions[name] = self.revision  # the latest is last
 
     def node(self, name: str) -> NodeInfo | None:
-        """Return a node that exists."""
+        """Return the NodeInfo of the node `name`; None if there is no such Node object."""
         info = self._infos.get(name)
         return info if info is not None and info.node is not None else None
 
@@ -96,25 +96,25 @@ class Cache:
         return known
 
     def labelled(self, key: str) -> NodeSet:
-        """Return the nodes that have a label."""
+        """Return the set of nodes that have the label `key`."""
         if key not in self._labelled:
             self._labelled[key] = set_of(self.positions[name] for name in self.domains(key))
         return self._labelled[key]
 
     def by_label(self, key: str) -> Partition[str]:
-        """Return the nodes that have each value of a label."""
+        """Map each value of the node label `key` to the set of nodes with that value."""
         if key not in self._by_label:
             self._by_label[key] = self._partition(self.domains(key))
         return self._by_label[key]
 
     def by_count(self, group: Group) -> Partition[int]:
-        """Group all nodes by their number of pods of `group`, which is one of `groups`."""
+        """Group all nodes by how many pods of `group` they run; `group` must have a pod."""
         if group not in self._by_count:
             self._by_count[group] = self._by_number(self._groups[group.namespace][group])
         return self._by_count[group]
 
     def by_image_size(self, image: str) -> Partition[int]:
-        """Return all nodes by the size that an image has there, 0 where it is missing."""
+        """Group all nodes by the size of `image` on them in bytes, 0 where it is missing."""
         if image not in self._images:  # not remembered: pods may name any number of images
             return self._by_number({})
         if image not in self._by_image_size:
@@ -132,7 +132,7 @@ class Cache:
         return parts
 
     def groups(self, namespace: str, controller_uid: str = "") -> Mapping[Group, Mapping[str, int]]:
-        """Return on which nodes the pods of a namespace, or of a controller, are, group by group."""
+        """Return pod counts by group and node name, for a namespace or `controller_uid`."""
         if controller_uid:
             return self._controlled.get(controller_uid, {})
         return self._groups.get(namespace, {})
@@ -155,7 +155,7 @@ class Cache:
 
     @property
     def namespaces(self) -> Collection[str]:
-        """Namespaces with a pod on a node."""
+        """The namespaces that have at least one bound or assumed pod."""
         return self._groups.keys()
 
     def namespace_labels(self, namespace: str) -> Mapping[str, str]:
@@ -164,12 +164,12 @@ class Cache:
 
     @property
     def keeping_apart(self) -> Mapping[AffinityTerm, Mapping[str, int]]:
-        """The required anti-affinity terms of bound pods, with the nodes of those pods."""
+        """The required anti-affinity terms of placed pods, with pod counts by node name."""
         return self._apart
 
     @property
     def drawing(self) -> Mapping[Wish, Mapping[str, int]]:
-        """The affinity terms by which bound pods attract or repel others, with those pods' nodes."""
+        """The scored (anti-)affinity terms of placed pods, with pod counts by node name."""
         return self._draws
 
     def image_sizes(self, image: str) -> Mapping[str, int]:
@@ -177,7 +177,7 @@ class Cache:
         return self._images.get(image, {})
 
     def services(self, namespace: str, labels: Mapping[str, str]) -> Sequence[Service]:
-        """Return the Services that select a pod."""
+        """Return the Services in `namespace` whose selector matches a pod's `labels`."""
         return [
             service
             for service in self._services.get(namespace, {}).values()
@@ -189,7 +189,7 @@ class Cache:
         return self._where.get(uid, "")
 
     def pod(self, uid: str) -> PodInfo | None:
-        """Return a pod that is on a node."""
+        """Return the bound or assumed pod with `uid`; None if no node has it."""
         info = self._infos.get(self.node_of(uid))
         return info.pods.get(uid) if info is not None else None
 
@@ -246,7 +246,10 @@ class Cache:
         self._counts.clear()
 
     def _mark(self, info: NodeInfo) -> None:
-        """Update the sets of cordoned and tainted nodes, which let plugins skip their work if empty."""
+        """Update a node's membership in the sets of cordoned and tainted nodes.
+
+        Plugins skip their work while these sets are empty.
+        """
         cordoned = info.node is not None and info.node.spec.unschedulable
         for names, special in (
             (self.cordoned, cordoned),
@@ -272,7 +275,7 @@ class Cache:
     # -- services, namespaces ---------------------------------------------------------
 
     def set_service(self, service: Service) -> None:
-        """Take over a Service."""
+        """Add or replace a Service in the cache."""
         meta = service.metadata
         self._services.setdefault(meta.namespace, {})[meta.name] = service
 
@@ -318,7 +321,7 @@ class Cache:
 
     @contextmanager
     def supposing(self, pods: Sequence[tuple[PodInfo, str]]) -> Iterator[None]:
-        """Suppose inside the block that these pods, which are on no node, were on the given ones."""
+        """Place unbound `pods`, given as (pod, node name), in the cache during the block."""
         for pod, node in pods:
             self.set_pod(pod, node)
         try:
@@ -361,7 +364,7 @@ class Cache:
             del self._revisions[info.name]
 
     def check_invariants(self) -> None:
-        """Compare every sum with a recount."""
+        """Recount the cache's sums and indexes; raise AssertionError if any differs."""
         fresh = Cache()
         for info in self._infos.values():
             info.check_invariants()
@@ -390,7 +393,7 @@ class Cache:
 
 
 def _tally(counts: Counts[K], key: K, node: str, sign: int) -> None:
-    """Add `sign` to a count, and delete a count that reaches zero."""
+    """Add `sign` to `counts[key][node]`, and delete entries that become zero or empty."""
     nodes = counts.setdefault(key, {})
     if count := nodes.get(node, 0) + sign:
         nodes[node] = count

@@ -25,9 +25,10 @@ _ANY_ADDRESS: Final = frozenset(("", "0.0.0.0", "::"))  # noqa: S104  # compared
 
 
 class Group(NamedTuple):
-    """Pods that are alike to any selector: same namespace, controller and labels.
+    """The key shared by pods with the same namespace, controller and labels.
 
-    Those that are being deleted are apart: spreading ignores them, anti-affinity does not.
+    Terminating pods form separate groups, because topology spreading ignores them and anti-affinity
+    does not.
     """
 
     namespace: str
@@ -37,7 +38,7 @@ class Group(NamedTuple):
 
 
 class HostPort(NamedTuple):
-    """A port taken on the node itself; address "" is every address."""
+    """A `hostPort` in use on a node; the address "" stands for every address."""
 
     address: str
     protocol: str
@@ -63,7 +64,7 @@ class PodInfo:
 
     @staticmethod
     def of(pod: Pod) -> "PodInfo":
-        """Compute the derived values of a pod."""
+        """Build the PodInfo of a pod: its requests, host ports, affinity terms and claims."""
         resized = while_resizing(pod) if pod.status.container_statuses else None
         meta, spec = pod.metadata, resized or pod.spec
         millicores, memory = scored_requests(spec)
@@ -90,7 +91,10 @@ class PodInfo:
 
 
 def counts_else(old: Pod, new: Pod) -> bool:
-    """Tell whether a change of a bound or assumed pod affects its node's totals."""
+    """Tell whether an update of a bound or assumed pod affects the scheduler's cache.
+
+    It does if labels, owners, the terminating state, or the spec apart from `nodeName` differ.
+    """
     return (
         old.metadata.deleting != new.metadata.deleting
         or old.metadata.labels != new.metadata.labels
@@ -114,9 +118,10 @@ def _host_ports(pod: Pod) -> tuple[HostPort, ...]:
 
 
 class NodeInfo:
-    """A node and its pods; `node` is None while only pods bound to that name are known.
+    """A node with its pods and the sums of their requests.
 
-    Only the cache changes it; to plugins it is a value.
+    `node` is None while pods are bound to a name that has no Node object. Only the cache changes a
+    NodeInfo; plugins read it.
     """
 
     __slots__ = (
@@ -151,7 +156,7 @@ class NodeInfo:
         self.scored_bytes = 0
 
     def set_node(self, node: Node | None) -> None:
-        """Update the derived values from the Node object."""
+        """Store the Node object, and derive its taints and allocatable resources."""
         self.node = node
         taints = node.spec.taints if node is not None else []
         self.hard_taints = tuple(t for t in taints if t.effect in ("NoSchedule", "NoExecute"))
@@ -171,12 +176,12 @@ class NodeInfo:
                 return self.extended[name]
 
     def add(self, pod: PodInfo) -> None:
-        """Count a pod in."""
+        """Add a pod, and add its requests and host ports to the node's totals."""
         self.pods[pod.uid] = pod
         self._count(pod, 1)
 
     def remove(self, uid: str) -> None:
-        """Count a pod out."""
+        """Remove the pod `uid`, and subtract its requests and host ports from the totals."""
         self._count(self.pods.pop(uid), -1)
 
     def _count(self, pod: PodInfo, sign: int) -> None:
@@ -194,7 +199,7 @@ class NodeInfo:
                 del self.ports[port]
 
     def check_invariants(self) -> None:
-        """Compare the sums with a recount."""
+        """Recount requests and host ports; raise AssertionError if a total differs."""
         fresh = NodeInfo(self.name)
         for pod in self.pods.values():
             fresh.add(pod)

@@ -24,24 +24,24 @@ _DIGITS_TO_FLAGS: Final = bytes.maketrans(b"01", b"\0\1")
 
 
 def span(begin: int, end: int) -> NodeSet:
-    """Return the nodes from position `begin` up to, and without, `end`."""
+    """Return the node bitmap of the positions from `begin` up to, but excluding, `end`."""
     return (1 << end) - (1 << begin)
 
 
 def set_of(members: Iterable[int]) -> NodeSet:
-    """Return the set of the nodes at these distinct positions."""
+    """Return the node bitmap in which the distinct positions `members` are set."""
     return sum(1 << position for position in members)
 
 
 def select(column: Sequence[T], nodes: NodeSet) -> Iterator[T]:
-    """Return the entries of some nodes from a sequence that has one for each node."""
+    """Return the entries of `column`, one per node, whose bits are set in `nodes`."""
     digits = f"{nodes:b}".encode()
     flags = digits[digits.rfind(b"1") :: -1].translate(_DIGITS_TO_FLAGS)
     return compress(column[len(digits) - len(flags) : len(digits)], flags)
 
 
 def positions(nodes: NodeSet) -> Iterable[int]:
-    """Return the positions of the nodes, the lowest first."""
+    """Return the positions of the bits that are set in `nodes`, in ascending order."""
     if nodes.bit_count() == 1:  # the node that took the last pod
         return (nodes.bit_length() - 1,)
     return select(range(nodes.bit_length()), nodes)
@@ -56,7 +56,7 @@ def partition(values: Iterable[tuple[int, T]]) -> dict[T, NodeSet]:
 
 
 def merged(parts: Iterable[tuple[T, NodeSet]]) -> dict[T, NodeSet]:
-    """Unite the sets that have the same value."""
+    """Map each value in `parts` to the union of its node bitmaps, omitting empty ones."""
     found: dict[T, NodeSet] = {}
     for value, nodes in parts:
         if nodes:
@@ -65,7 +65,7 @@ def merged(parts: Iterable[tuple[T, NodeSet]]) -> dict[T, NodeSet]:
 
 
 def move(parts: dict[T, NodeSet], position: int, old: T, new: T) -> None:
-    """Change the value of one node."""
+    """Move the node at `position` from the bitmap `parts[old]` to `parts[new]`, in place."""
     node = 1 << position
     if others := parts.pop(old) ^ node:
         parts[old] = others
@@ -75,7 +75,10 @@ def move(parts: dict[T, NodeSet], position: int, old: T, new: T) -> None:
 def added(
     left: Partition[Number], right: Partition[Number], weight: int = 1
 ) -> dict[Number, NodeSet]:
-    """Return `left + weight * right` for the nodes that are in both."""
+    """Group nodes by their value in `left` plus `weight` times their value in `right`.
+
+    Nodes that are missing from either partition are left out.
+    """
     sums: dict[Number, NodeSet] = {}
     for first, these in left.items():
         for second, those in right.items():
@@ -86,7 +89,7 @@ def added(
 
 
 def highest(left: Partition[int], right: Partition[int]) -> NodeSet:
-    """Return the nodes with the highest sum of two scores, without computing every sum."""
+    """Return the nodes with the highest `left` + `right` score, without computing all sums."""
     best = winners = 0
     falling = sorted(right, reverse=True)
     for first in sorted(left, reverse=True):
@@ -100,7 +103,7 @@ def highest(left: Partition[int], right: Partition[int]) -> NodeSet:
 
 
 class Selection:
-    """Some of the nodes, looked up only if a plugin reads them: most plugins skip most pods."""
+    """A lazy iterable over the NodeInfos in a node bitmap, as most plugins never read them."""
 
     def __init__(self, infos: Sequence[NodeInfo], nodes: NodeSet) -> None:
         self._infos = infos

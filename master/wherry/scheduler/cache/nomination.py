@@ -1,6 +1,6 @@
-"""Pods that wait for the end of their victims, and the node that is kept for them. Pure.
+"""Tracks preempting pods and their `nominatedNodeName` while their victims terminate. Pure.
 
-A nominated pod counts as if it ran on its node for all pods that are no more important.
+When a pod of equal or lower priority is scheduled, a nominated pod counts as running on its node.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -16,7 +16,7 @@ class Nominations:
         self._victims: dict[str, frozenset[str]] = {}
 
     def add(self, pod: PodInfo, node: str, victims: Iterable[str] = ()) -> None:
-        """Keep a node for the pod; `victims` are the uids of the pods that it preempts."""
+        """Nominate `pod` to `node`; `victims` are the uids of the pods that it preempts."""
         self._nodes[pod.uid] = (pod, node)
         known = frozenset(victims)
         if known:
@@ -33,7 +33,7 @@ class Nominations:
         return self._nodes.keys()
 
     def node_of(self, uid: str) -> str:
-        """Return the node that is kept for a pod, "" for none."""
+        """Return the name of the node that the pod `uid` is nominated to, "" for none."""
         return self._nodes[uid][1] if uid in self._nodes else ""
 
     def on(self, node: str) -> Sequence[PodInfo]:
@@ -45,7 +45,7 @@ class Nominations:
         return self._victims.get(uid, frozenset())
 
     def ahead_of(self, pod: PodInfo) -> Sequence[tuple[PodInfo, str]]:
-        """Return the nominated pods whose room `pod` must leave alone, with their nodes."""
+        """Return (pod, node) of the other nominated pods with at least `pod`'s priority."""
         return [
             (other, node)
             for other, node in self._nodes.values()
@@ -53,7 +53,7 @@ class Nominations:
         ]
 
     def behind(self, pod: PodInfo, node: str) -> Sequence[PodInfo]:
-        """Return the less important pods that are nominated to a node that `pod` takes."""
+        """Return the pods nominated to `node` that have a lower priority than `pod`."""
         return [
             other
             for other, kept in self._nodes.values()

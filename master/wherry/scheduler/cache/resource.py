@@ -40,7 +40,7 @@ class Resources:
     extended: Mapping[str, int] = field(default_factory=dict)
 
     def of(self, name: str) -> int:
-        """Return the amount of one resource."""
+        """Return the amount of the resource `name`: millicores, bytes or a count."""
         match name:
             case "cpu":
                 return self.cpu_millicores
@@ -53,7 +53,7 @@ class Resources:
 
     @property
     def empty(self) -> bool:
-        """Tell whether nothing is asked for."""
+        """Tell whether CPU, memory, ephemeral storage and extended resources are all zero."""
         asked = self.cpu_millicores or self.memory_bytes or self.ephemeral_bytes
         return not asked and not self.extended
 
@@ -65,7 +65,7 @@ def amount(name: str, text: str) -> int:
 
 
 def resources_of(quantities: Quantities) -> Resources:
-    """Read a list of quantities, such as a node's `.status.allocatable`."""
+    """Parse a ResourceList, such as a node's `.status.allocatable`, into Resources."""
     return _resources({name: amount(name, str(value)) for name, value in quantities.items()})
 
 
@@ -80,10 +80,11 @@ def _resources(amounts: Mapping[str, int]) -> Resources:
 
 
 def while_resizing(pod: Pod) -> PodSpec | None:
-    """Return the spec with the requests that count during a resize, None without a resize.
+    """Return the pod's spec with the requests that count during an in-place resize, or None.
 
-    A container takes the most of what it asks for, has and is allocated. What it asks for does
-    not count if the node has refused that for good.
+    None means that no container is being resized. A container counts with the maximum of its
+    desired, actual and allocated requests. The desired ones are ignored if the node has reported
+    the resize as Infeasible.
     """
     spec, status = pod.spec, pod.status
     statuses = {s.name: s for s in (*status.container_statuses, *status.init_container_statuses)}
@@ -150,7 +151,7 @@ def _total(spec: PodSpec, defaults: Mapping[str, int]) -> dict[str, int]:
 
 
 def _requested(resources: ResourceRequirements) -> dict[str, int]:
-    """Return requests; a limit without a request is the request."""
+    """Return the parsed requests by resource name; a missing request defaults to the limit."""
     merged = {**resources.limits, **resources.requests} if resources.limits else resources.requests
     return {name: amount(name, str(v)) for name, v in merged.items()}
 

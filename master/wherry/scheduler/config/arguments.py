@@ -34,27 +34,27 @@ class NoArgs(Section, frozen=True, kw_only=True):
 
 
 class Resource(Section, frozen=True, kw_only=True):
-    """A resource that is scored; a weight of 0 is 1."""
+    """An entry of a score plugin's `resources` argument; a `weight` of 0 means 1."""
 
     name: str
     weight: int = 0
 
 
 class Point(Section, frozen=True, kw_only=True):
-    """A utilization of 0 to 100, and its score of 0 to 10."""
+    """A point of `requestedToCapacityRatio.shape`: utilization 0 to 100, score 0 to 10."""
 
     utilization: int
     score: int
 
 
 class Ratio(Section, frozen=True, kw_only=True):
-    """`requestedToCapacityRatio`."""
+    """The `requestedToCapacityRatio` argument: a curve from utilization to score."""
 
     shape: tuple[Point, ...] = ()
 
 
 class ScoringStrategy(Section, frozen=True, kw_only=True):
-    """How free or used resources become a score."""
+    """The `scoringStrategy` argument of NodeResourcesFit: how usage becomes a score."""
 
     type: Literal["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"] = "LeastAllocated"
     resources: tuple[Resource, ...] = ()
@@ -109,7 +109,7 @@ class VolumeBindingArgs(NoArgs, frozen=True, kw_only=True):
 
 
 def make_volume_binding(args: VolumeBindingArgs) -> VolumeBinding:
-    """Make VolumeBinding."""
+    """Validate `args` and return the VolumeBinding plugin."""
     if args.bind_timeout_seconds <= 0:
         why = "must be greater than zero"
         raise ValueError(invalid("bindTimeoutSeconds", args.bind_timeout_seconds, why))
@@ -117,7 +117,7 @@ def make_volume_binding(args: VolumeBindingArgs) -> VolumeBinding:
 
 
 def make_fit(args: FitArgs) -> NodeResourcesFit:
-    """Make NodeResourcesFit."""
+    """Validate `args` and return the NodeResourcesFit plugin."""
     strategy = args.scoring_strategy
     weights = {resource.name: resource.weight or 1 for resource in strategy.resources}
     path = "scoringStrategy"
@@ -161,7 +161,7 @@ def _shape(points: Sequence[Point], path: str) -> list[tuple[int, int]]:
 
 
 def make_balanced(args: BalancedArgs) -> NodeResourcesBalancedAllocation:
-    """Make NodeResourcesBalancedAllocation."""
+    """Validate `args` and return the NodeResourcesBalancedAllocation plugin."""
     names = [resource.name for resource in args.resources]
     for index, resource in enumerate(args.resources):
         if resource.weight not in (0, 1):
@@ -173,7 +173,7 @@ def make_balanced(args: BalancedArgs) -> NodeResourcesBalancedAllocation:
 
 
 def make_spread(args: SpreadArgs) -> PodTopologySpread:
-    """Make PodTopologySpread."""
+    """Validate `args` and return the PodTopologySpread plugin."""
     constraints = args.default_constraints
     if args.defaulting_type == "System":
         if constraints:
@@ -199,7 +199,7 @@ def make_spread(args: SpreadArgs) -> PodTopologySpread:
 
 
 def make_inter_pod(args: InterPodArgs) -> InterPodAffinity:
-    """Make InterPodAffinity."""
+    """Validate `args` and return the InterPodAffinity plugin."""
     weight = args.hard_pod_affinity_weight
     if not 0 <= weight <= 100:
         raise ValueError(invalid("hardPodAffinityWeight", weight, "not in valid range [0, 100]"))
@@ -208,7 +208,7 @@ def make_inter_pod(args: InterPodArgs) -> InterPodAffinity:
 
 
 def make_preemption(args: PreemptionArgs) -> DefaultPreemption:
-    """Check the arguments of DefaultPreemption."""
+    """Validate `args` and return the settings of DefaultPreemption."""
     share, least = args.min_candidate_nodes_percentage, args.min_candidate_nodes_absolute
     if not 0 <= share <= 100:
         why = "not in valid range [0, 100]"

@@ -42,11 +42,11 @@ _UNKNOWN: Final = re.compile(r"Object contains unknown field `(.*?)`(?: - at `\$
 class Section(
     msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True
 ):
-    """A mapping of the file."""
+    """Base of a KubeSchedulerConfiguration's parts: camelCase keys, unknown ones refused."""
 
 
 class Plugin(Section, frozen=True, kw_only=True):
-    """A plugin that is enabled or disabled; a weight of 0 is 1."""
+    """An entry of a profile's `enabled` or `disabled` plugins; a `weight` of 0 means 1."""
 
     name: str
     weight: int = 0
@@ -60,7 +60,10 @@ class PluginSet(Section, frozen=True, kw_only=True):
 
 
 class Plugins(Section, frozen=True, kw_only=True):
-    """Changes by extension point; `multi_point` is for all points that a plugin has."""
+    """A profile's `plugins`: the plugins enabled and disabled at each extension point.
+
+    `multi_point` applies to every extension point that a plugin implements.
+    """
 
     multi_point: PluginSet = PluginSet()
     pre_enqueue: PluginSet = PluginSet()
@@ -78,14 +81,14 @@ class Plugins(Section, frozen=True, kw_only=True):
 
 
 class PluginConfig(Section, frozen=True, kw_only=True):
-    """Arguments of a plugin."""
+    """An entry of a profile's `pluginConfig`: a plugin's name and its undecoded arguments."""
 
     name: str
     args: dict[str, Any] = {}
 
 
 class ProfileSection(Section, frozen=True, kw_only=True):
-    """Entry of `profiles`."""
+    """An entry of `profiles` in a KubeSchedulerConfiguration."""
 
     scheduler_name: str | None = None
     percentage_of_nodes_to_score: int | None = None
@@ -106,7 +109,10 @@ class LeaderElection(Section, frozen=True, kw_only=True):
 
 
 class ClientConnection(Section, frozen=True, kw_only=True):
-    """`clientConnection`: flags say how to reach the API servers, which need no limits."""
+    """The `clientConnection` section, which is parsed but has no effect.
+
+    Flags say how to reach the API servers, and the scheduler needs no client-side rate limit.
+    """
 
     kubeconfig: str = ""
     accept_content_types: str = ""
@@ -176,7 +182,7 @@ def decode(found: Any) -> Document:
 
 
 def convert(found: Any, section: type[T]) -> T:
-    """Decode a mapping.
+    """Decode the parsed YAML mapping `found` into the struct type `section`.
 
     Raises:
         ValueError: a field is unknown or has another type.
@@ -192,7 +198,7 @@ def convert(found: Any, section: type[T]) -> T:
 
 
 def flags_of(document: Document) -> dict[str, Any]:
-    """Return the flags that the document sets."""
+    """Return the leader election flags that the configuration sets, by parameter name."""
     election = document.leader_election
     durations = {
         "lease_s": election.lease_duration,
@@ -215,7 +221,7 @@ def _seconds(text: str) -> float:
 
 
 def invalid(path: str, value: Any, why: str) -> str:
-    """Return upstream's message about a value."""
+    """Format a validation error as `<path>: Invalid value: <value as JSON>: <why>`."""
     shown = msgspec.json.encode(value).decode()
     return f"{path}: Invalid value: {shown}: {why}"
 

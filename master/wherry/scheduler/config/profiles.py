@@ -130,7 +130,7 @@ def _profile(name: str, percentage: int, plugins: Plugins, made: Mapping[str, An
 
 
 def _made(section: ProfileSection, path: str) -> dict[str, Any]:
-    """Make every plugin, with its arguments."""
+    """Build all known plugins by name, with the profile's `pluginConfig` or default args."""
     given: dict[str, Any] = {}
     for index, config in enumerate(section.plugin_config):
         where = f"{path}.pluginConfig[{index}]"

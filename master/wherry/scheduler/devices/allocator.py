@@ -42,7 +42,7 @@ InUse = Mapping[DeviceId, Sequence[DeviceResult]]
 
 
 class Pick(NamedTuple):
-    """A device for a request; `name` is `request` or `request/subrequest`."""
+    """A device chosen for a claim's request; `name` is `request` or `request/subrequest`."""
 
     claim: ResourceClaim
     name: str
@@ -57,11 +57,11 @@ _Option = tuple[list[Pick], int]
 
 
 class _GiveUpError(WherryError):
-    """Ends the search on a node, with the reason."""
+    """Aborts the device search on a node; the message becomes the node's rejection reason."""
 
 
 def in_use(claims: Iterable[ResourceClaim]) -> InUse:
-    """Return the allocations of each device; those with `adminAccess` take nothing."""
+    """Return the claims' allocation results by device, except those with `adminAccess`."""
     found: dict[DeviceId, list[DeviceResult]] = {}
     for claim in claims:
         for result in claim.results:
@@ -71,7 +71,7 @@ def in_use(claims: Iterable[ResourceClaim]) -> InUse:
 
 
 class Allocator:
-    """The search for one pod; `classes` has every DeviceClass that its `claims` name."""
+    """Searches devices for one pod's `claims`; `classes` has every DeviceClass they name."""
 
     def __init__(
         self,
@@ -103,7 +103,10 @@ class Allocator:
     def _options(
         self, claim: ResourceClaim, request: DeviceRequest, offers: Sequence[Offer]
     ) -> Iterator[_Option]:
-        """Yield the alternatives that could be satisfied if the pod had no other request."""
+        """Yield (free devices, count needed) for each satisfiable alternative of `request`.
+
+        The pod's other requests are not considered.
+        """
         for name, each in request.alternatives.items():
             every = each.allocation_mode == "All"
             if every and (fault := _fault(offers)):
@@ -160,7 +163,7 @@ class Allocator:
             yield from self._combinations(candidates, count, picks)
 
     def _combinations(self, candidates: list[Pick], count: int, picks: Picks) -> Iterator[Picks]:
-        """Yield `picks` with `count` more; each set of devices comes once, in one order."""
+        """Yield `picks` extended by each set of `count` `candidates` that fits, once per set."""
         if not count:
             yield picks
             return

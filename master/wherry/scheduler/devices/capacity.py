@@ -20,7 +20,7 @@ Share = dict[str, Fraction]
 
 
 def exact(quantity: Quantity) -> Fraction:
-    """Return the value of a quantity."""
+    """Parse a Kubernetes quantity into an exact fraction."""
     return parse_quantity(str(quantity))
 
 
@@ -51,7 +51,7 @@ def _rounded(asked: Fraction | None, capacity: Amount) -> Fraction | None:
 
 
 def has_room(device: Device, shares: Iterable[Share]) -> bool:
-    """Tell whether the shares fit into the device together."""
+    """Tell whether the sum of `shares` stays within each capacity of `device`."""
     listed = list(shares)
     return all(
         sum(share.get(name, 0) for share in listed) <= exact(capacity.value)

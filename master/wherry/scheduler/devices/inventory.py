@@ -23,7 +23,7 @@ Counters = dict[tuple[str, str], Fraction]
 
 @dataclass(eq=False)
 class Offer:
-    """A device in its pool; `selected` remembers the results of selectors by their text."""
+    """A ResourceSlice's device with its pool; `selected` caches CEL results by expression."""
 
     id: DeviceId
     device: Device
@@ -43,17 +43,20 @@ class Offer:
 
     @cached_property
     def attributes(self) -> dict[str, dict[str, Any]]:
-        """The device's attributes by their full names."""
+        """The device's attributes by qualified name (`domain/name`)."""
         return {qualified(k, self.id.driver): v for k, v in self.device.attributes.items()}
 
     @cached_property
     def reached_by(self) -> NodeTest:
-        """The device's node selector, compiled."""
+        """A predicate that tells whether a Node matches the device's node selector."""
         return selected_by(self.node_selector)
 
 
 class Pool:
-    """The slices of one pool. Its devices are not given out while there is a `fault`."""
+    """The devices and shared counters of one DRA resource pool, from its ResourceSlices.
+
+    `fault` says why the pool is incomplete or invalid; its devices are then not allocated.
+    """
 
     def __init__(self, slices: list[ResourceSlice]) -> None:
         specs = current_slices(slices)
@@ -97,7 +100,7 @@ class Inventory:
                 self._by_node.setdefault(offer.node_name, []).append(offer)
 
     def offers(self, node: Node) -> list[Offer]:
-        """Return the devices that a node can use: local devices first, devices to attach last."""
+        """Return the devices that `node` can use: local first, with `bindingConditions` last."""
         own = self._by_node.get(node.metadata.name, ())
         shared = (offer for offer in self._by_node.get("", ()) if offer.reached_by(node))
         return sorted((*own, *shared), key=lambda offer: bool(offer.device.binding_conditions))

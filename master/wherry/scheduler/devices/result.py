@@ -20,7 +20,7 @@ from wherry.scheduler.devices.allocator import Pick
 def allocation_of(
     claim: ResourceClaim, picks: Sequence[Pick], classes: Mapping[str, DeviceClass], node: str
 ) -> Allocation:
-    """Return the allocation of one of the claims that `picks` are for."""
+    """Return the `status.allocation` of `claim`, from those `picks` that belong to it."""
     own = [pick for pick in picks if pick.claim is claim]
     devices = AllocatedDevices(results=list(map(_result, own)), config=_config(claim, own, classes))
     return Allocation(devices=devices, node_selector=_nodes(own, node))
@@ -47,7 +47,10 @@ def _result(pick: Pick) -> DeviceResult:
 def _config(
     claim: ResourceClaim, picks: Sequence[Pick], classes: Mapping[str, DeviceClass]
 ) -> list[dict[str, Any]]:
-    """Copy the configurations, the claim's last: a class may change before the driver reads it."""
+    """Return an allocation's `config`: the DeviceClasses' entries, then the claim's.
+
+    The entries are copied because a class may change before the driver reads them.
+    """
     chosen = {pick.name: pick.request.device_class_name for pick in picks}
     of_classes = [
         {**each, "source": "FromClass", "requests": [r for r in chosen if chosen[r] == name]}
@@ -62,7 +65,10 @@ def _config(
 
 
 def _nodes(picks: Sequence[Pick], node: str) -> NodeSelector | None:
-    """Select the nodes that reach all devices; the selector of a device has one term."""
+    """Return a selector for the nodes that reach all picked devices; None for every node.
+
+    Terms can be merged because the node selector of a device has only one.
+    """
     offers = [pick.offer for pick in picks]
     if any(offer.node_name or offer.device.binds_to_node for offer in offers):
         here = LabelSelectorRequirement(key="metadata.name", operator="In", values=[node])

@@ -19,7 +19,7 @@ from wherry.scheduler.cache.assumed import AssumeCache
 
 @dataclass(frozen=True, slots=True)
 class ClaimWrites:
-    """The writes for one pod; `claims` are as they were assumed."""
+    """The PreBind writes to one pod's ResourceClaims; `claims` are the assumed copies."""
 
     pod: ObjectMeta
     claims: Sequence[ResourceClaim]
@@ -37,7 +37,7 @@ class ClaimWrites:
             raise
 
     async def release(self, writer: Writer) -> None:
-        """Remove the pod from the consumers of its claims."""
+        """Remove the pod from `status.reservedFor` of its ResourceClaims."""
         for key in (claim.metadata.key for claim in self.claims):
             while (claim := self.cache.watched.get(key)) and claim.is_reserved_for(self.pod.uid):
                 body = {"status": claim.releasing(self.pod.uid)}
@@ -67,7 +67,10 @@ class ClaimWrites:
 
 
 def _is_ready(claim: ResourceClaim, now: float) -> bool:
-    """Tell whether the driver has reported all binding conditions; raise if it will not."""
+    """Tell whether all `bindingConditions` of the claim's devices are True.
+
+    Raise PreBindError if a failure condition is True, or the binding has timed out.
+    """
     ready, about = True, f"claim {claim.metadata.key}"
     for result in claim.results:
         true = {

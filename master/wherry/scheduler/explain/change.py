@@ -1,4 +1,4 @@
-"""Changes of a pod or a node that could let the pod run: what they cost, and how to make them. Pure.
+"""Changes to a pod or a node that `wherry why` may propose for an unschedulable pod. Pure.
 
 A change is made on a copy of the object, so that the plugins can be asked whether it is enough
 (`wherry.scheduler.explain.proposal`).
@@ -55,14 +55,14 @@ def _same_node(node: Node) -> Node:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A change of a pod or a node, with its cost.
+    """A proposed change to a pod or a node that could make the pod schedulable.
 
     Attributes:
         text: Such as `0.5 CPU less`.
         cost: See the constants of this module.
         pod: Returns the pod with the change.
         node: Returns the node with the change.
-        command: What makes it, where one command can.
+        command: The kubectl command that makes the change, "" if there is none.
     """
 
     text: str
@@ -85,7 +85,7 @@ def _with_spec(pod: Pod, **fields: object) -> Pod:
 
 
 def tolerate(taint: Taint) -> Change:
-    """Tolerate a taint."""
+    """Propose to add a toleration for `taint` to the pod."""
 
     def change(pod: Pod) -> Pod:
         new = Toleration(key=taint.key, operator="Exists", effect=taint.effect)
@@ -101,7 +101,7 @@ def taint_text(taint: Taint) -> str:
 
 
 def request_less(name: str, asked: int, lacking: int) -> Change:
-    """Request less of a resource, by a round number that is enough."""
+    """Propose to lower the pod's request `asked` of resource `name` by `lacking`, rounded up."""
     step = max(1, _unit(name, lacking)[0] // 100)
     less = min(asked, -(-lacking // step) * step)
 
@@ -120,7 +120,7 @@ _UNITS: Final = ((1 << 40, "Ti"), (1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "K
 
 
 def _unit(name: str, value: int) -> tuple[int, str]:
-    """Return size and suffix of the unit in which an amount is told."""
+    """Return (size, suffix) of the unit for showing `value` of the resource `name`."""
     if name == CPU:
         return 1000, ""
     if name in (MEMORY, EPHEMERAL) or name.startswith("hugepages-"):
@@ -137,14 +137,14 @@ def amount_text(name: str, value: int) -> str:
 
 
 def other_port(number: int) -> Change:
-    """Do without a host port."""
+    """Propose that the pod stops using the host port `number`."""
     return Change(
         f"another host port than {number}", OTHER_PORT, pod=partial(without_port, number=number)
     )
 
 
 def without_port(pod: Pod, number: int) -> Pod:
-    """Return the pod without the ports of its containers that take this port of the node."""
+    """Return a copy of `pod` without the container ports that use the host port `number`."""
     containers = [
         replace(c, ports=[p for p in c.ports if (p.host_port or p.container_port) != number])
         for c in pod.spec.containers
@@ -153,7 +153,7 @@ def without_port(pod: Pod, number: int) -> Pod:
 
 
 def correct(requirement: LabelSelectorRequirement, value: str) -> Change:
-    """Correct a value of nodeSelector that is misspelt."""
+    """Propose to replace a misspelt value in the pod's `nodeSelector` with `value`."""
 
     def change(pod: Pod) -> Pod:
         return _with_spec(pod, node_selector={**pod.spec.node_selector, requirement.key: value})
@@ -163,7 +163,7 @@ def correct(requirement: LabelSelectorRequirement, value: str) -> Change:
 
 
 def unrequire(requirement: LabelSelectorRequirement) -> Change:
-    """Go without a required node label."""
+    """Propose to drop `requirement` from the pod's `nodeSelector` or node affinity."""
 
     def change(pod: Pod) -> Pod:
         spec = pod.spec
@@ -177,7 +177,7 @@ def unrequire(requirement: LabelSelectorRequirement) -> Change:
 
 
 def requirement_text(requirement: LabelSelectorRequirement) -> str:
-    """Return a requirement in the words of `kubectl get -l`."""
+    """Format a label requirement in the selector syntax of `kubectl get -l`."""
     single = requirement.operator == "In" and len(requirement.values) == 1
     operator = "Equals" if single else requirement.operator
     return format_requirement(requirement.key, operator, requirement.values, ", ")
@@ -210,7 +210,7 @@ def prefer(field: str) -> Change:
 
 
 def uncordon(name: str) -> Change:
-    """Open a node to new pods."""
+    """Propose to uncordon the node `name`."""
 
     def change(node: Node) -> Node:
         taints = [taint for taint in node.spec.taints if taint.key != CORDONED]
@@ -221,7 +221,7 @@ def uncordon(name: str) -> Change:
 
 
 def recover(name: str, taint: Taint) -> Change:
-    """Wait until the node has recovered from the state that `taint` reports."""
+    """Propose to wait until the node `name` recovers from the condition that `taint` reports."""
 
     def change(node: Node) -> Node:
         taints = [other for other in node.spec.taints if other != taint]
@@ -231,7 +231,7 @@ def recover(name: str, taint: Taint) -> Change:
 
 
 def one_pod_fewer(name: str, pods: int) -> Change:
-    """Take a pod off a node that has reached its limit of pods."""
+    """Propose to take one pod off the node `name`, which has reached its pod limit."""
 
     def change(node: Node) -> Node:
         allocatable = {**node.status.allocatable, "pods": str(pods + 1)}
@@ -241,7 +241,11 @@ def one_pod_fewer(name: str, pods: int) -> Change:
 
 
 def label(name: str, requirement: LabelSelectorRequirement) -> Change:
-    """Give a node the required label; for a label that states a fact, drop the requirement."""
+    """Propose to label the node `name` so that it meets `requirement`.
+
+    Propose to drop the requirement instead if its operator is neither In nor Exists, or if the
+    label is under `kubernetes.io` or `k8s.io` and so states a fact about the node.
+    """
     domain, _, _ = requirement.key.rpartition("/")
     if requirement.operator not in ("In", "Exists") or domain.endswith(_OWNED_LABELS):
         return unrequire(requirement)

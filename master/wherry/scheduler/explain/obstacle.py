@@ -1,7 +1,7 @@
-"""Why a plugin rejects a node, in numbers, and the change that would end it. Pure.
+"""Details of why a plugin rejects a node, each with a change that would help. Pure.
 
-The plugins decide. `obstacles` looks up what is behind their answer, and asks them again about
-parts of the pod where several could be the reason.
+Only the plugins decide. `obstacles` looks up the facts behind a rejection. Where several parts of
+the pod could be the cause, it runs the plugin again on each part.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -36,8 +36,8 @@ class Obstacle:
     Attributes:
         plugin: Which plugin says so.
         what: The reason, in equal words for all nodes that have it.
-        number: What is behind it on this node, "" for nothing.
-        change: What would end it, None where no change of the pod or the node does.
+        number: Details for this node, such as requested and free amounts; may be "".
+        change: The change of the pod or node that removes the obstacle; None if there is none.
     """
 
     plugin: str
@@ -113,7 +113,10 @@ def _port_taken(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -
 
 
 def _unlike(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -> list[Obstacle]:
-    """Name the labels that are missing for nodeSelector, and for the nearest term of nodeAffinity."""
+    """Return an Obstacle for each label that the node lacks for the pod's node affinity.
+
+    `nodeSelector` counts, and the required `nodeAffinity` term with the fewest unmet requirements.
+    """
     spec = pod.pod.spec
     labels = info.node.metadata.labels if info.node is not None else {}
     pairs = spec.node_selector.items()
@@ -141,7 +144,7 @@ def _unlike(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -> li
 
 
 def _relabel(wanted: LabelSelectorRequirement, node: str, cluster: Cluster) -> Change:
-    """Correct the selector if nodes have nearly the same label, or else give the node the label."""
+    """Propose a similar existing label value for `nodeSelector`, or else to label `node`."""
     (value,) = wanted.values
     close = get_close_matches(value, set(cluster.domains(wanted.key).values()) - {value}, 1)
     return change.correct(wanted, close[0]) if close else change.label(node, wanted)
@@ -158,7 +161,7 @@ def _unmet(
 
 
 def _values(key: str, cluster: Cluster) -> str:
-    """List the values that a label has on the cluster's nodes."""
+    """Return a sentence that lists the first few values of the label `key` on the nodes."""
     values = sorted(set(cluster.domains(key).values()))
     if not values:
         return f"no node has the label {key}"
@@ -211,7 +214,7 @@ def _related(pod: PodInfo, info: NodeInfo, cluster: Cluster, no: Rejection) -> l
 
 
 def _beside(key: str, info: NodeInfo, cluster: Cluster) -> Iterator[PodInfo]:
-    """Yield the pods in the node's domain."""
+    """Yield the pods on all nodes that share the node `info`'s value of the label `key`."""
     domains = cluster.domains(key)
     mine = domains.get(info.name)
     for node in cluster.nodes if mine is not None else ():
@@ -227,7 +230,7 @@ _WORDS: Final = {"in": "In", "notin": "NotIn", "exists": "Exists", "!exists": "D
 
 
 def selector_text(selector: LabelSelector | None) -> str:
-    """Return a selector in the words of `kubectl get -l`."""
+    """Format a label selector in the syntax of `kubectl get -l`; "none" for None."""
     if selector is None:
         return "none"
     parts = [

@@ -1,8 +1,8 @@
-"""The smallest change that would let a pod run. Pure.
+"""Finds the smallest changes that would make a pending pod schedulable. Pure.
 
-For each node, the changes that would end all its obstacles are made together in thought, and the
-plugins are asked again: a proposal is never a guess. Few changes come before many, cheap ones
-before dear ones. An example:
+For each node, the changes that remove all its obstacles are simulated together, and the filter
+plugins run again, so a proposal is never a guess. Few changes come before many, cheap ones before
+costly ones. An example:
 
     node-1  4 CPU, 1 free                the pod requests 1.5: `0.5 CPU less`
     node-2  8 CPU, taint gpu:NoSchedule  `one toleration for taint gpu:NoSchedule`
@@ -32,7 +32,7 @@ _ANOTHER: Final = "another-node"
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """Changes that are enough together, and the node that the pod then fits on ("" for a new one)."""
+    """Changes that together let a pod fit on `node`; "" stands for a node to be added."""
 
     changes: tuple[Change, ...]
     node: str = ""
@@ -51,13 +51,13 @@ class Proposal:
 def propose(
     pod: PodInfo, cache: Cache, profile: Profile, found: Mapping[str, Sequence[Obstacle]]
 ) -> list[Proposal]:
-    """Return proposals that differ in kind, the smallest first.
+    """Return proposals that make `pod` schedulable, one per set of obstacles, cheapest first.
 
     Args:
         pod: A pod that fits nowhere, and is on no node.
         cache: The cluster; it is as before afterwards.
         profile: The plugins.
-        found: What is in the way, by node.
+        found: The obstacles by node name.
     """
     plans: list[tuple[Proposal, frozenset[str]]] = []
     for node, obstacles in found.items():
@@ -92,7 +92,7 @@ def _is_enough(plan: Proposal, pod: PodInfo, cache: Cache, profile: Profile) -> 
 
 
 def _another_node(pod: PodInfo, cache: Cache, profile: Profile) -> list[Proposal]:
-    """Propose one more node like one that exists, where the pod would fit on an empty one."""
+    """Propose to add a node like an existing one, if the pod would fit on an empty copy."""
     shapes: dict[str, Node] = {}
     for info in cache.nodes:
         if info.node is not None and len(shapes) < _MAX_SHAPES:

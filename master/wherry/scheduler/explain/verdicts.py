@@ -32,7 +32,7 @@ class Verdict:
 
     @property
     def total(self) -> int:
-        """Return the sum of the scores."""
+        """Return the sum of the node's weighted scores from all plugins."""
         return sum(self.scores.values())
 
 

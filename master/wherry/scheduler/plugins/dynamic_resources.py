@@ -75,7 +75,11 @@ class DynamicResources:
         return scaled([rank - worst for rank in ranks])
 
     def reserve(self, pod: PodInfo, node: Node, cluster: Cluster) -> Writes | None:
-        """Assume the allocations, also existing ones: their last pod may be ending right now."""
+        """Assume the allocations of the pod's ResourceClaims, and return their PreBind writes.
+
+        Existing allocations are assumed too, since their last consumer may be terminating. Return
+        None if the pod has no claims.
+        """
         known = cluster.claimable
         if not (claims := _claims(pod.pod, known)):
             return None

@@ -27,7 +27,10 @@ class ImageLocality:
     def score(
         self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
     ) -> Sequence[int] | None:
-        """Return 0 for less than 23 MiB a pod, 100 for 1000 MiB a container."""
+        """Score each node by the bytes of the pod's images that it has; None if no node has any.
+
+        Up to 23 MiB in total scores 0, and 1000 MiB per container scores 100.
+        """
         found = [(cluster.image_sizes(image), share) for image, share in _pulled(pod, cluster)]
         if not found:
             return None

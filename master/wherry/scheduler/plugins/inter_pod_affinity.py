@@ -31,13 +31,15 @@ Domains = Mapping[str, set[str]]
 
 @dataclass(frozen=True, slots=True)
 class InterPodAffinity:
-    """Filter on required terms of the pod, and of the pods that are there; score preferred ones.
+    """The plugin that filters and scores nodes by pod affinity and anti-affinity.
+
+    The terms of the incoming pod count, and those of the pods that are placed already.
 
     Attributes:
         name: See `FilterPlugin`.
         local: See `ScorePlugin`.
-        hard_weight: Weight of the required affinity of pods that are there, in scores.
-        ignore_preferred: Ignore what pods that are there prefer, unless the pod prefers something.
+        hard_weight: Weight of the required affinity of placed pods, in scores.
+        ignore_preferred: Skip scoring if the incoming pod has no preferred terms of its own.
         wakes: See `FilterPlugin`.
     """
 
@@ -53,7 +55,7 @@ class InterPodAffinity:
     )
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
-        """Reject nodes in domains where a term forbids the pod."""
+        """Reject nodes in topology domains that required pod (anti-)affinity rules out."""
         if not (pod.terms.near or pod.terms.apart or cluster.keeping_apart):
             return None
         near = None if not pod.terms.near else _near(pod, cluster)
@@ -109,10 +111,10 @@ class InterPodAffinity:
 
 
 def _near(pod: PodInfo, cluster: Cluster) -> list[tuple[str, set[str]]]:
-    """Return the domains that each required term allows; [] allows every node with the keys' labels.
+    """Return (topology key, allowed values) for each required pod affinity term of `pod`.
 
-    A pod counts only if all terms select it. If none does anywhere, and the terms select the
-    pod itself, it is the first one of its group, and may choose.
+    A placed pod counts only if all terms select it. If there is no such pod and the terms select
+    `pod` itself, then `pod` is the first of its group, and every existing value is allowed.
     """
     terms = pod.terms.near
     selected = list(_selected(terms, cluster))
@@ -123,7 +125,7 @@ def _near(pod: PodInfo, cluster: Cluster) -> list[tuple[str, set[str]]]:
 
 
 def _selected(terms: Sequence[AffinityTerm], cluster: Cluster) -> Iterator[Mapping[str, int]]:
-    """Yield where the pods are that all terms select, group by group."""
+    """Yield the pod counts by node name of each pod group that all `terms` select."""
     for namespace in cluster.namespaces:
         labels = cluster.namespace_labels(namespace)
         if all(term.covers(namespace, labels) for term in terms):
@@ -140,7 +142,7 @@ def _values(key: str, where: Iterable[Mapping[str, int]], cluster: Cluster) -> s
 def _domains(
     found: Iterable[tuple[AffinityTerm, Iterable[Mapping[str, int]]]], cluster: Cluster
 ) -> Domains:
-    """Return the domains in which one of the terms finds a pod."""
+    """Return by topology key the label values of the nodes where the terms found pods."""
     result: dict[str, set[str]] = {}
     for term, where in found:
         values = _values(term.topology_key, where, cluster)

@@ -16,7 +16,10 @@ ENFORCED = "node(s) didn't match scheduler-enforced node affinity"
 
 @dataclass(frozen=True, slots=True)
 class NodeAffinity:
-    """Filter on what is required, score on what is preferred; `added` counts for every pod."""
+    """The plugin that filters and scores nodes by `nodeSelector` and node affinity.
+
+    `added` is the profile's `addedAffinity`, which applies to every pod.
+    """
 
     name: str = "NodeAffinity"
     local: bool = False
@@ -63,7 +66,10 @@ class NodeAffinity:
 
 
 def required_by(pod: PodInfo) -> NodeTest | None:
-    """Return a test of whether a node meets the pod's requirements; None if every node does."""
+    """Return a predicate for the pod's `nodeSelector` and required node affinity, or None.
+
+    None means that the pod has neither, so every node is allowed.
+    """
     spec = pod.pod.spec
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     required = affinity.required if affinity is not None else None
@@ -81,7 +87,7 @@ def required_by(pod: PodInfo) -> NodeTest | None:
 
 
 def selected_by(required: NodeSelector | None) -> NodeTest:
-    """Compile alternatives, of which a node must meet one; None allows every node."""
+    """Compile a NodeSelector, whose terms are ORed, into a predicate; None allows all nodes."""
     if required is None:
         return lambda _: True
     terms = [term.compiled() for term in required.node_selector_terms]

@@ -1,4 +1,4 @@
-"""NodeName and NodeUnschedulable."""
+"""The filter plugins NodeName (`spec.nodeName`) and NodeUnschedulable (cordoned nodes)."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -12,13 +12,13 @@ _CORDONED: Final = Taint(key="node.kubernetes.io/unschedulable", effect="NoSched
 
 @dataclass(frozen=True, slots=True)
 class NodeName:
-    """Filter on `spec.nodeName`, for pods that ask for one node and still are scheduled."""
+    """The filter plugin that restricts a pod with `spec.nodeName` to that node."""
 
     name: str = "NodeName"
     wakes: ClusterEvent = NOWHERE_ELSE
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:  # noqa: ARG002
-        """Reject every node but the one that is named."""
+        """Reject every node except the pod's `spec.nodeName`; None if that is empty."""
         wanted = pod.pod.spec.node_name
         if not wanted:
             return None
@@ -29,7 +29,7 @@ class NodeName:
 
 @dataclass(frozen=True, slots=True)
 class NodeUnschedulable:
-    """Filter on `kubectl cordon`; a pod that tolerates the node's taint still fits."""
+    """The filter plugin that rejects cordoned nodes, unless the pod tolerates their taint."""
 
     name: str = "NodeUnschedulable"
     wakes: ClusterEvent = NOWHERE_ELSE

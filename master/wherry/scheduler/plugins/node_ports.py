@@ -14,7 +14,7 @@ class NodePorts:
     wakes: ClusterEvent = NOWHERE_ELSE
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:  # noqa: ARG002
-        """Reject nodes on which one of the ports is taken."""
+        """Reject nodes on which one of the pod's host ports is in use."""
         wanted = pod.ports
         if not wanted:
             return None

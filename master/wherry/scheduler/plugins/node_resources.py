@@ -80,7 +80,10 @@ class NodeResourcesFit:
         nodes: Iterable[NodeInfo],
         cluster: Cluster,  # noqa: ARG002
     ) -> Sequence[int] | None:
-        """Average the resources' scores with the pod; a shape's mean skips zeros and is rounded."""
+        """Score each node by the weighted mean of its resources' scores, with the pod added.
+
+        With RequestedToCapacityRatio, the mean leaves out scores of 0 and is rounded to nearest.
+        """
         if self.strategy is least_allocated and self.weights == _EVEN:
             return _least_allocated(pod, nodes)
         return [self._score(pod, info) for info in nodes]
@@ -106,7 +109,7 @@ def _used(name: str, pod: PodInfo, info: NodeInfo) -> int:
 
 
 def _least_allocated(pod: PodInfo, nodes: Iterable[NodeInfo]) -> list[int]:
-    """Score by the default strategy in one go: this runs for every pod and hundreds of nodes."""
+    """Score by LeastAllocated on CPU and memory; a fast path for the default settings."""
     cpu, memory = pod.scored_millicores, pod.scored_bytes
     return [
         (
@@ -136,7 +139,7 @@ def most_allocated(used: int, capacity: int) -> int:
 
 
 def requested_to_capacity_ratio(shape: Sequence[tuple[int, int]]) -> Strategy:
-    """Return a strategy that reads the score off a line through points.
+    """Return a scoring function that interpolates linearly between the points of `shape`.
 
     Args:
         shape: (utilization 0..100, score 0..10), by rising utilization.
@@ -172,7 +175,11 @@ class NodeResourcesBalancedAllocation:
         nodes: Iterable[NodeInfo],
         cluster: Cluster,  # noqa: ARG002
     ) -> Sequence[int] | None:
-        """Return 75 where the pod changes nothing, up to 100 where it evens out the shares."""
+        """Score each node by how the pod changes the balance of its resources' utilization.
+
+        No change scores 75, a better balance up to 100. Return None if the pod requests none of the
+        resources.
+        """
         asked = tuple(map(pod.requests.of, names := self.resources))
         if not any(asked):
             return None

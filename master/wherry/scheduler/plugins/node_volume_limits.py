@@ -12,7 +12,7 @@ TOO_MANY: Final = "node(s) exceed max volume count"
 
 
 class _Disk(NamedTuple):
-    """A volume; one that is still to be provisioned has the uid of its claim as its handle."""
+    """A CSI volume's identity; before provisioning, `handle` is the uid of its claim."""
 
     driver: str
     handle: str
@@ -26,7 +26,10 @@ class NodeVolumeLimits:
     wakes: ClusterEvent = ClusterEvent.STORAGE
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
-        """Count the volumes of a node's pods, and those that are still attached to it."""
+        """Reject nodes where the pod's volumes would exceed a CSI driver's attach limit.
+
+        The volumes of the node's pods count, and those that still have a VolumeAttachment there.
+        """
         if not pod.claims:
             return None
         known = cluster.claimable

@@ -6,9 +6,9 @@ from wherry.scheduler.framework import MAX_NODE_SCORE
 
 
 def scaled(raw: Sequence[int], *, reverse: bool = False) -> list[int]:
-    """Scale so that the largest becomes the best score, or with `reverse` the worst.
+    """Scale `raw` scores so that the largest becomes MAX_NODE_SCORE, or 0 with `reverse`.
 
-    Where all are 0 nothing distinguishes the nodes: all are worst, or with `reverse` best.
+    If all raw scores are 0, every result is 0, or MAX_NODE_SCORE with `reverse`.
     """
     most = max(raw, default=0)
     if most == 0:

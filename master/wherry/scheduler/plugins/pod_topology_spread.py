@@ -52,7 +52,7 @@ class Constraint(msgspec.Struct):
 
     Attributes:
         key: The topology key.
-        max_skew: See the module.
+        max_skew: How many more matching pods a domain may have than the emptiest one.
         selects: Tells whether pods of a group count.
         min_domains: With fewer domains the emptiest one counts as empty.
         affinity: Only nodes that the pod's node affinity allows count.
@@ -71,12 +71,12 @@ class Constraint(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class PodTopologySpread:
-    """Filter on DoNotSchedule, score ScheduleAnyway.
+    """The plugin for topology spread: DoNotSchedule filters, ScheduleAnyway scores.
 
     Attributes:
         name: See `FilterPlugin`.
         local: See `ScorePlugin`.
-        defaults: The constraints of pods that have none; what they select is found out.
+        defaults: Constraints for pods without any; the selector comes from owner and Services.
         wakes: See `FilterPlugin`.
     """
 
@@ -93,7 +93,7 @@ class PodTopologySpread:
     )
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
-        """Reject nodes without a topology key, and those in domains that are too full."""
+        """Reject nodes that lack a `topologyKey` label, or where the pod exceeds `maxSkew`."""
         constraints = self._constraints(pod, cluster, "DoNotSchedule")
         if not constraints:
             return None
@@ -116,7 +116,7 @@ class PodTopologySpread:
     def score(
         self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
     ) -> Sequence[int] | None:
-        """Score nodes highest that have the fewest alike pods in their domains.
+        """Score nodes higher the fewer matching pods their topology domains have.
 
         Nodes that miss a topology key get 0, except under Kubernetes' default constraints: a
         node without a zone still takes part in the spreading over nodes.
@@ -134,7 +134,7 @@ class PodTopologySpread:
         return [scores.get(name, 0) for name in names]
 
     def score_sets(self, pod: PodInfo, nodes: NodeSet, cluster: Cluster) -> Partition[int] | None:
-        """Score as `score` does, once for all nodes with the same numbers of alike pods."""
+        """Score as `score` does, once for all nodes with equal counts of matching pods."""
         constraints = self._constraints(pod, cluster, "ScheduleAnyway")
         if not constraints:
             return None
@@ -149,7 +149,7 @@ class PodTopologySpread:
         return scores if scored == nodes else merged([*scores.items(), (0, nodes ^ scored)])
 
     def counts_for(self, pod: PodInfo, other: PodInfo, cluster: Cluster) -> bool:
-        """Tell whether a required constraint of `pod`, its own or a default, is about `other`."""
+        """Tell whether an own or default DoNotSchedule constraint of `pod` selects `other`."""
         group = other.group
         return pod.group.namespace == group.namespace and any(
             constraint.controller_uid in ("", group.controller_uid)
@@ -163,7 +163,7 @@ class PodTopologySpread:
         return [constraint.key for constraint in constraints] if own else []
 
     def _constraints(self, pod: PodInfo, cluster: Cluster, when: str) -> list[Constraint]:
-        """Return the pod's constraints with that `whenUnsatisfiable`."""
+        """Return the pod's own or default constraints whose `whenUnsatisfiable` is `when`."""
         if pod.pod.spec.topology_spread_constraints:
             return _own(pod, when)
         defaults = [c for c in self.defaults if c.when_unsatisfiable == when]
@@ -177,9 +177,10 @@ def _costs(
     names: Collection[str],
     cluster: Cluster,
 ) -> dict[str, float]:
-    """Return a cost for each node with the topology key; it grows with alike pods in its domain.
+    """Return a cost by node name that grows with the matching pods in the node's domain.
 
-    As upstream, each node is a domain of `HOSTNAME`, whatever the label's value.
+    Nodes without the topology key are left out. As upstream, for `kubernetes.io/hostname` each node
+    is a domain of its own, whatever the label's value.
     """
     domains = cluster.domains(constraint.key)
     labelled = [name for name in names if name in domains]
@@ -198,7 +199,7 @@ def _costs(
 def _set_costs(
     constraint: Constraint, keys: Sequence[str], pod: PodInfo, nodes: NodeSet, cluster: Cluster
 ) -> Partition[float]:
-    """Return the nodes by their `_costs`, 0 for those without the topology key."""
+    """Group `nodes` by the spread cost that `_costs` gives; 0 without the topology key."""
     labelled = nodes & cluster.labelled(constraint.key)
     if nodes and not labelled:  # a cluster without zones
         return {0.0: nodes}
@@ -224,7 +225,7 @@ def _set_costs(
 def _by_count(
     groups: Mapping[Group, Mapping[str, int]], nodes: NodeSet, cluster: Cluster
 ) -> list[tuple[int, NodeSet]]:
-    """Return the nodes by how many pods of these groups they have."""
+    """Return (count, node bitmap) pairs that group `nodes` by their pods of `groups`."""
     if len(groups) <= _FEW_GROUPS:
         parts = {0: nodes}
         for group in groups:
@@ -241,7 +242,7 @@ def _by_count(
 
 @lru_cache(maxsize=256)  # the replicas of a workload meet the same few costs
 def _normalized(costs: tuple[float, ...]) -> Sequence[int]:
-    """Return the score of each cost; the lowest gets the best."""
+    """Turn spread costs into node scores; the lowest cost gets MAX_NODE_SCORE."""
     whole = [int(cost + 0.5) for cost in costs]
     least, most = min(whole, default=0), max(whole, default=0)
     return [MAX_NODE_SCORE * (most + least - n) // most if most else MAX_NODE_SCORE for n in whole]
@@ -302,7 +303,7 @@ def _deduced(
 def _limit(
     constraint: Constraint, keys: Sequence[str], pod: PodInfo, cluster: Cluster
 ) -> tuple[Mapping[str, int], int]:
-    """Return the pods in each domain, and how many a domain may have that takes the new pod."""
+    """Return matching pods by domain, and the most a domain may have to accept `pod`."""
     eligible = _eligible(constraint, keys, pod, cluster)
     counts = _counts(constraint, eligible, pod, cluster)
     existing: Collection[str] = cluster.by_label(constraint.key)
@@ -317,7 +318,7 @@ def _limit(
 def _selected(
     constraint: Constraint, pod: PodInfo, cluster: Cluster
 ) -> dict[Group, Mapping[str, int]]:
-    """Return the groups of pods that count, each with its number of pods by node."""
+    """Return the pod groups that `constraint` selects, each with pod counts by node name."""
     groups = cluster.groups(pod.group.namespace, constraint.controller_uid)
     return {group: on for group, on in groups.items() if constraint.selects(group)}
 
@@ -325,7 +326,7 @@ def _selected(
 def _counts(
     constraint: Constraint, eligible: Collection[str] | None, pod: PodInfo, cluster: Cluster
 ) -> Mapping[str, int]:
-    """Count the selected pods in each domain that has any on a node which counts."""
+    """Count by domain the pods that `constraint` selects on `eligible` nodes (None: all)."""
     selected = _selected(constraint, pod, cluster)
     if eligible is None and len(selected) == 1:
         return cluster.counts(next(iter(selected)), constraint.key)
@@ -345,9 +346,11 @@ def _counts(
 def _eligible(
     constraint: Constraint, keys: Sequence[str], pod: PodInfo, cluster: Cluster
 ) -> set[str] | None:
-    """Return the nodes that count: those with all keys, and as the constraint's policies say.
+    """Return the names of the nodes that count for a spread constraint; None for all nodes.
 
-    None stands for all: most pods have one constraint and no node affinity.
+    A node needs the other topology `keys`, and must pass `nodeAffinityPolicy` and
+    `nodeTaintsPolicy`. None is the usual result: most pods have one constraint and no node
+    affinity.
     """
     others = [cluster.domains(key) for key in keys if key != constraint.key]
     allows = required_by(pod) if constraint.affinity else None

@@ -11,14 +11,14 @@ from wherry.scheduler.plugins.normalize import scaled
 
 @dataclass(frozen=True, slots=True)
 class TaintToleration:
-    """Filter on hard taints, score on soft ones."""
+    """The plugin that filters on NoSchedule and NoExecute taints, and scores on the rest."""
 
     name: str = "TaintToleration"
     local: bool = False
     wakes: ClusterEvent = NOWHERE_ELSE
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
-        """Reject a node with a hard taint that `pod` does not tolerate."""
+        """Reject nodes with a NoSchedule or NoExecute taint that `pod` does not tolerate."""
         if not cluster.hard_tainted:
             return None
         tolerations = pod.pod.spec.tolerations
@@ -37,7 +37,7 @@ class TaintToleration:
     def score(
         self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
     ) -> Sequence[int] | None:
-        """Count the soft taints that `pod` does not tolerate; fewer is better."""
+        """Score nodes higher the fewer untolerated PreferNoSchedule taints they have."""
         if not cluster.soft_tainted:
             return None
         tolerations = [t for t in pod.pod.spec.tolerations if t.effect in ("", "PreferNoSchedule")]

@@ -56,7 +56,7 @@ class VolumeBinding:
     timeout_s: float = BIND_TIMEOUT_S
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | Rejection | None:
-        """Reject nodes on which a claim has no volume and gets none."""
+        """Reject nodes that cannot reach, find or provision a volume for each of the pod's PVCs."""
         if not pod.claims:
             return None
         known = cluster.claimable
@@ -75,7 +75,7 @@ class VolumeBinding:
         return fits
 
     def reserve(self, pod: PodInfo, node: Node, cluster: Cluster) -> Writes | None:
-        """Assume the choices for the pod's unbound claims."""
+        """Assume a volume or a selected node for each unbound PVC; return the PreBind writes."""
         known = cluster.claimable
         choices = _choose(_unbound(pod, known), node)
         if isinstance(choices, str):
@@ -122,7 +122,7 @@ def _reaches(volume: PersistentVolume) -> NodeTest:
 
 
 class _Unbound:
-    """A claim that waits for its first consumer, with the facts that no node changes."""
+    """An unbound WaitForFirstConsumer claim, with the facts that are equal for all nodes."""
 
     def __init__(self, claim: PersistentVolumeClaim, known: Claimable) -> None:
         self.claim = claim
@@ -151,7 +151,7 @@ class _Unbound:
 
 
 def _room(claim: PersistentVolumeClaim, known: Claimable) -> list[LabelSelector]:
-    """Return the nodes for which the driver reports enough capacity."""
+    """Return the node selectors of the CSIStorageCapacities that have room for `claim`."""
     return [
         each.node_topology.compiled()
         for each in known.capacities.values()
@@ -213,7 +213,10 @@ def _watched(choice: _Choice, known: Claimable) -> PersistentVolumeClaim:
 
 
 async def _write(choice: _Choice, node: str, known: Claimable, writer: Writer) -> bool:
-    """Write a choice unless the object holds one already; return False after a conflict."""
+    """Patch the chosen volume's `claimRef`, or else the claim's selected-node annotation.
+
+    A value that is set already stays. Return False after a conflict.
+    """
     claim = _watched(choice, known).metadata
     if choice.volume is None:
         body = {"metadata": {"annotations": {SELECTED_NODE: node}}}
@@ -226,7 +229,10 @@ async def _write(choice: _Choice, node: str, known: Claimable, writer: Writer) -
 
 
 def _is_bound(choice: _Choice, node: Node, known: Claimable) -> bool:
-    """Tell whether the claim has a volume that the node reaches; raise if it never will."""
+    """Tell whether the claim is bound to a volume that `node` reaches.
+
+    Raise PreBindError if that can no longer happen.
+    """
     claim, here = _watched(choice, known), node.metadata.name
     if claim.bound:
         volume = known.volumes.watched.get(claim.spec.volume_name)

@@ -1,4 +1,4 @@
-"""What the add-on `acme` shares with the ingress, `wherry stack` and `wherry why`. Pure."""
+"""Kinds and names that the add-on `acme` shares with the ingress and the CLI. Pure."""
 
 from typing import Final
 
@@ -18,7 +18,7 @@ CHALLENGES_KEY: Final = "http01"
 
 
 class LastOrder(View, frozen=True, kw_only=True):
-    """`.lastOrder`, written before lego starts.
+    """The latest ACME order in a ManagedCertificate's status, written before lego starts.
 
     Attributes:
         digest: Of the hosts, the issuer and its credentials.
@@ -33,7 +33,7 @@ class LastOrder(View, frozen=True, kw_only=True):
 
 
 class CertificateStatus(View, frozen=True, kw_only=True):
-    """`.status`; `issued_for` are the hosts of the last order that has succeeded."""
+    """A ManagedCertificate's `.status`; `issued_for` has the last successful order's hosts."""
 
     issuer: str = ""
     hosts: list[str] = []
@@ -45,7 +45,7 @@ class CertificateStatus(View, frozen=True, kw_only=True):
 
 
 class ManagedCertificate(View, frozen=True, kw_only=True):
-    """The controller's record about the Secret of the same name."""
+    """The ACME controller's record of the certificate in the TLS Secret of the same name."""
 
     metadata: ObjectMeta = ObjectMeta()
     status: CertificateStatus = CertificateStatus()

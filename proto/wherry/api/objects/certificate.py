@@ -14,7 +14,7 @@ class TrustBundleSpec(View, frozen=True, kw_only=True):
 
 
 class TrustBundle(View, frozen=True, kw_only=True):
-    """A ClusterTrustBundle."""
+    """A ClusterTrustBundle: the PEM trust anchors of a signer."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: TrustBundleSpec = TrustBundleSpec()
@@ -43,7 +43,7 @@ class CertificateStatus(View, frozen=True, kw_only=True):
 
 
 class CertificateRequest(View, frozen=True, kw_only=True):
-    """A PodCertificateRequest."""
+    """A PodCertificateRequest: a node's request for a certificate for one pod."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: CertificateSpec = CertificateSpec()

@@ -69,7 +69,7 @@ class Offer(View, frozen=True, kw_only=True):
 
     @property
     def key(self) -> PortKey:
-        """Return the Service and port."""
+        """Return (`namespace/name` of the Service, protocol, port)."""
         return f"{self.namespace}/{self.service}", self.protocol, self.port
 
 
@@ -77,14 +77,14 @@ Offers = Annotated[tuple[Offer, ...], Meta(max_length=MAX_OFFERS)]
 
 
 class Export(View, frozen=True, kw_only=True):
-    """An offer with its ready endpoints, which the peer is not told."""
+    """An exported Service port with its ready endpoints, which are not sent to the peer."""
 
     offer: Offer
     backends: tuple[tuple[Address, Port], ...] = ()
 
 
 class Import(View, frozen=True, kw_only=True):
-    """A port of the peer, which the other nodes reach on `gateway_port` of the gateway.
+    """A peer cluster's Service port, which nodes reach on the gateway's `gateway_port`.
 
     `address` is the ClusterSet IP while its connections go to the peer, for the gateway's own pods.
     """
@@ -99,12 +99,12 @@ class Import(View, frozen=True, kw_only=True):
 
     @property
     def key(self) -> PortKey:
-        """Return the Service and port."""
+        """Return (`namespace/name` of the Service, protocol, port)."""
         return self.service, self.protocol, self.port
 
 
 class Gateway(View, frozen=True, kw_only=True):
-    """The node that holds the tunnel; `term` grows with each choice."""
+    """The node that runs a ClusterLink's tunnel; `term` grows each time a node is chosen."""
 
     node: str = ""
     term: int = 0
@@ -130,14 +130,17 @@ class Peer(View, frozen=True, kw_only=True):
 
 
 class Invitation(View, frozen=True, kw_only=True):
-    """The public half of the key in a token that has not been used."""
+    """The public key and expiry time of a ClusterLink's join token that is still unused."""
 
     public_key: Key
     expires: str
 
 
 class LinkSpec(View, frozen=True, kw_only=True):
-    """The side that made the token has `listen_port`, the other `endpoints`."""
+    """`.spec` of a ClusterLink.
+
+    The cluster that made the join token has `listen_port`; the other cluster has `endpoints`.
+    """
 
     id: LinkId
     listen_port: int = 0
@@ -165,7 +168,7 @@ class LinkStatus(View, frozen=True, kw_only=True):
 
 
 class ClusterLink(View, frozen=True, kw_only=True):
-    """A link; its name is what this cluster calls the peer."""
+    """A tunnel to another cluster; the object's name is this cluster's name for the peer."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: LinkSpec
@@ -173,11 +176,11 @@ class ClusterLink(View, frozen=True, kw_only=True):
 
     @property
     def connected(self) -> bool:
-        """Tell whether the present gateway hears the peer."""
+        """Tell whether the current gateway node reports a working tunnel to the peer cluster."""
         report = self.status.report
         return report.connected and report.node == self.status.gateway.node
 
     @property
     def offers(self) -> tuple[Offer, ...]:
-        """Return what the peer exports."""
+        """Return the Service ports that the peer cluster exports; () before first contact."""
         return self.status.peer.offers if self.status.peer else ()

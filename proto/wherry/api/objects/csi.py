@@ -35,7 +35,7 @@ class CSIDriverSpec(View, frozen=True, kw_only=True):
 
 
 class CSIDriver(View, frozen=True, kw_only=True):
-    """A CSIDriver."""
+    """A CSIDriver, with the fields that decide how its volumes are attached and mounted."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: CSIDriverSpec = CSIDriverSpec()
@@ -48,7 +48,7 @@ class VolumeLimit(View, frozen=True, kw_only=True):
 
 
 class CSINodeDriver(View, frozen=True, kw_only=True):
-    """A driver that has registered with a node."""
+    """Entry of a CSINode's `.spec.drivers`: a CSI driver that is registered on the node."""
 
     name: str = ""
     node_id: str = msgspec.field(name="nodeID", default="")
@@ -69,12 +69,12 @@ class CSINode(View, frozen=True, kw_only=True):
     spec: CSINodeSpec = CSINodeSpec()
 
     def driver(self, name: str) -> CSINodeDriver | None:
-        """Return a driver, if it has registered."""
+        """Return the entry of the CSI driver `name`; None if it is not registered on the node."""
         return next((each for each in self.spec.drivers or () if each.name == name), None)
 
 
 class CSIStorageCapacity(View, frozen=True, kw_only=True):
-    """The room for new volumes of a class that some nodes can reach."""
+    """The free capacity for new volumes of a StorageClass on the nodes in `node_topology`."""
 
     metadata: ObjectMeta = ObjectMeta()
     storage_class_name: str = ""
@@ -98,7 +98,7 @@ class VolumeAttachmentSpec(View, frozen=True, kw_only=True):
 
 
 class VolumeError(View, frozen=True, kw_only=True):
-    """The last failure of a driver; `error_code` is gRPC's."""
+    """A VolumeAttachment's last attach or detach error; `error_code` is a gRPC status code."""
 
     message: str = ""
     error_code: int | None = None
@@ -114,7 +114,7 @@ class VolumeAttachmentStatus(View, frozen=True, kw_only=True):
 
 
 class VolumeAttachment(View, frozen=True, kw_only=True):
-    """A VolumeAttachment."""
+    """A VolumeAttachment: the request to attach a CSI volume to a node, and its outcome."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: VolumeAttachmentSpec = VolumeAttachmentSpec()

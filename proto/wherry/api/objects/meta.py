@@ -40,12 +40,12 @@ class ObjectMeta(View, frozen=True, kw_only=True):
 
     @property
     def deleting(self) -> bool:
-        """Tell whether deletion has begun."""
+        """Tell whether the object has a `deletionTimestamp`."""
         return self.deletion_timestamp is not None
 
     @property
     def controller(self) -> OwnerReference | None:
-        """Return the managing owner, if any."""
+        """Return the ownerReference with `controller: true`, or None."""
         for ref in self.owner_references:  # no generator: each event of a pod asks a dozen times
             if ref.controller:
                 return ref
@@ -53,7 +53,7 @@ class ObjectMeta(View, frozen=True, kw_only=True):
 
 
 class Meta(View, frozen=True, kw_only=True):
-    """Any object, only its identity and metadata."""
+    """A view of an object of any kind, with only `apiVersion`, `kind` and `metadata`."""
 
     api_version: str = ""
     kind: str = ""
@@ -75,7 +75,7 @@ class LabelSelector(View, frozen=True, kw_only=True):
     match_expressions: list[LabelSelectorRequirement] = []
 
     def compiled(self) -> Selector:
-        """Return the matcher."""
+        """Compile `matchLabels` and `matchExpressions` into a selector that can match labels."""
         return selector_from(
             self.match_labels, ((r.key, r.operator, r.values) for r in self.match_expressions)
         )

@@ -28,7 +28,7 @@ class ContainerClaim(View, frozen=True, kw_only=True):
 
 
 class ResourceRequirements(View, frozen=True, kw_only=True):
-    """`.resources`: quantities by resource name, as text."""
+    """The `.resources` of a container, pod or claim: unparsed quantities by resource name."""
 
     requests: dict[str, str | int | float] = {}
     limits: dict[str, str | int | float] = {}
@@ -36,7 +36,10 @@ class ResourceRequirements(View, frozen=True, kw_only=True):
 
 
 class Container(View, frozen=True, kw_only=True):
-    """What scheduler, controllers and Services need of a container; the agent has its own view."""
+    """The fields of a container that the scheduler, controllers and Services read.
+
+    The node agent has a view of its own.
+    """
 
     name: str = ""
     image: str = ""
@@ -46,7 +49,7 @@ class Container(View, frozen=True, kw_only=True):
 
 
 class NodeSelectorTerm(View, frozen=True, kw_only=True):
-    """One alternative of a required node affinity."""
+    """Entry of `nodeSelectorTerms`: requirements on labels and fields that must all hold."""
 
     match_expressions: list[LabelSelectorRequirement] = []
     match_fields: list[LabelSelectorRequirement] = []
@@ -67,12 +70,12 @@ class NodeSelectorTerm(View, frozen=True, kw_only=True):
 
 
 class NodeSelector(View, frozen=True, kw_only=True):
-    """Alternatives, of which one must hold."""
+    """A node selector, which matches a node if any of its `nodeSelectorTerms` does."""
 
     node_selector_terms: list[NodeSelectorTerm] = []
 
     def matches(self, node: ObjectMeta) -> bool:
-        """Tell whether a node is selected."""
+        """Tell whether any of the `nodeSelectorTerms` matches the node's metadata."""
         return any(term.matches(node) for term in self.node_selector_terms)
 
 
@@ -95,7 +98,7 @@ class NodeAffinity(View, frozen=True, kw_only=True):
 
 
 class Affinity(View, frozen=True, kw_only=True):
-    """`.spec.affinity`, as far as it is scheduled on."""
+    """A pod's `.spec.affinity` with only `nodeAffinity`; the scheduler's view adds the rest."""
 
     node_affinity: NodeAffinity | None = None
 
@@ -107,20 +110,20 @@ class ClaimSource(View, frozen=True, kw_only=True):
 
 
 class EphemeralSource(View, frozen=True, kw_only=True):
-    """`.ephemeral` of a volume; the template is only copied."""
+    """The `.ephemeral` source of a pod's volume; its PVC template stays undecoded JSON."""
 
     volume_claim_template: dict[str, Any] = {}
 
 
 class Volume(View, frozen=True, kw_only=True):
-    """Entry of `.spec.volumes`, as far as it needs a PersistentVolumeClaim."""
+    """Entry of a pod's `.spec.volumes`, with only the sources that use a PVC."""
 
     name: str = ""
     persistent_volume_claim: ClaimSource | None = None
     ephemeral: EphemeralSource | None = None
 
     def claim_name(self, pod: ObjectMeta) -> str:
-        """Return the name of its claim, "" for none."""
+        """Return the name of the volume's PVC, `<pod>-<volume>` if ephemeral; "" for none."""
         if self.persistent_volume_claim is not None:
             return self.persistent_volume_claim.claim_name
         return "" if self.ephemeral is None else f"{pod.name}-{self.name}"
@@ -197,7 +200,7 @@ class PodStatus(View, frozen=True, kw_only=True):
 
 
 def not_made_for(pod: ObjectMeta, kind: str, claim: ObjectMeta) -> str:
-    """Return the error if a claim with the name of a pod's own claim is another's, else ""."""
+    """Return an error message if `pod` is not the controller of its generated `claim`, or ""."""
     if claim.controller is not None and claim.controller.uid == pod.uid:
         return ""
     return f"{kind} {claim.key} was not created for pod {pod.key} (pod is not owner)"
@@ -217,7 +220,7 @@ class Pod(View, frozen=True, kw_only=True):
 
     @property
     def finished(self) -> bool:
-        """Tell whether the pod has run to its end."""
+        """Tell whether the pod's phase is Succeeded or Failed."""
         return self.status.phase in ("Succeeded", "Failed")
 
     @property
@@ -227,7 +230,7 @@ class Pod(View, frozen=True, kw_only=True):
 
     @property
     def claim_keys(self) -> tuple[str, ...]:
-        """Return `namespace/name` of its PersistentVolumeClaims, each once."""
+        """Return `namespace/name` of each PersistentVolumeClaim that the pod uses, once."""
         keys: tuple[str, ...] = ()
         for volume in self.spec.volumes:
             name = volume.claim_name(self.metadata)

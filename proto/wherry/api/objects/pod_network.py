@@ -1,4 +1,4 @@
-"""Two questions about a pod's network that only Wherry's agent answers. Pure.
+"""Wherry's own requests to list a pod's sockets and to test a connection from a pod. Pure.
 
     POST .../pods/NAME/portforward?sockets=true     where its programs listen
     POST .../pods/NAME/exec?connect=HOST&port=80    the outcome of one TCP connection from it
@@ -34,7 +34,10 @@ class Sockets(msgspec.Struct, frozen=True):
 
 
 class Attempt(msgspec.Struct, frozen=True):
-    """How a connection ended; `address` is what the name resolved to, `error` the system's words."""
+    """The result of a test TCP connection from a pod.
+
+    `address` is what the host name resolved to, and `error` the operating system's message.
+    """
 
     outcome: Literal["connected", "refused", "timeout", "failed", "unknown-name", "no-dns"]
     address: str = ""

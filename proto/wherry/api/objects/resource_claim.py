@@ -24,13 +24,13 @@ MOST_CONSUMERS: Final = MAX_CONSUMERS  # the name in 0.1.0
 
 
 class Expression(View, frozen=True, kw_only=True):
-    """`.cel` of a selector."""
+    """The `.cel` field of a DRA device selector: a CEL expression about a device."""
 
     expression: str = ""
 
 
 class DeviceSelector(View, frozen=True, kw_only=True):
-    """Entry of `.selectors`; a device has to meet all of them."""
+    """Entry of a DeviceClass's or request's `.selectors`, all of which a device must match."""
 
     cel: Expression = Expression()
 
@@ -43,14 +43,14 @@ class DeviceClassSpec(View, frozen=True, kw_only=True):
 
 
 class DeviceClass(View, frozen=True, kw_only=True):
-    """A DeviceClass."""
+    """A DeviceClass: the selectors and driver configuration that a device request names."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: DeviceClassSpec = DeviceClassSpec()
 
 
 class CapacityRequests(View, frozen=True, kw_only=True):
-    """What a request needs of each device's capacities."""
+    """A device request's `.capacity`: the amounts needed from each device, by name."""
 
     requests: dict[str, Quantity] = {}
 
@@ -62,7 +62,7 @@ class DeviceToleration(Toleration, frozen=True, kw_only=True, omit_defaults=True
 
 
 class ExactRequest(View, frozen=True, kw_only=True):
-    """`.exactly` of a request, or with a name an entry of `.firstAvailable`."""
+    """A device request's `.exactly`, or a named subrequest in its `.firstAvailable`."""
 
     name: str = ""
     device_class_name: str = ""
@@ -90,7 +90,7 @@ class DeviceRequest(View, frozen=True, kw_only=True):
 
 
 def is_about(names: list[str], request: str) -> bool:
-    """Tell whether a list of requests means this one; empty, it means all."""
+    """Tell whether `names` lists `request` or its parent request; empty `names` match all."""
     return not names or request in names or request.partition("/")[0] in names
 
 
@@ -103,7 +103,7 @@ class DeviceConstraint(View, frozen=True, kw_only=True):
 
 
 class DeviceClaim(View, frozen=True, kw_only=True):
-    """`.spec.devices`."""
+    """A ResourceClaim's `.spec.devices`: its requests, constraints and configuration."""
 
     requests: list[DeviceRequest] = []
     constraints: list[DeviceConstraint] = []
@@ -152,7 +152,7 @@ class AllocatedDevices(View, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Allocation(View, frozen=True, kw_only=True, omit_defaults=True):
-    """`.status.allocation`; without a selector, all nodes reach the devices."""
+    """A ResourceClaim's `.status.allocation`; no `nodeSelector` means usable on all nodes."""
 
     devices: AllocatedDevices = AllocatedDevices()
     node_selector: NodeSelector | None = None
@@ -177,7 +177,7 @@ class ResourceClaimStatus(View, frozen=True, kw_only=True):
 
 
 class ResourceClaim(View, frozen=True, kw_only=True):
-    """A ResourceClaim."""
+    """A ResourceClaim: a request for DRA devices, with its allocation and consumers."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ResourceClaimSpec = ResourceClaimSpec()
@@ -185,20 +185,20 @@ class ResourceClaim(View, frozen=True, kw_only=True):
 
     @property
     def results(self) -> list[DeviceResult]:
-        """Its devices; none while it is not allocated."""
+        """The devices in the claim's `status.allocation`; empty while it is unallocated."""
         return self.status.allocation.devices.results if self.status.allocation else []
 
     def is_reserved_for(self, uid: str) -> bool:
-        """Tell whether a pod may use it."""
+        """Tell whether `status.reservedFor` lists the consumer with `uid`."""
         return any(each.uid == uid for each in self.status.reserved_for)
 
     def reserving(self, pod: ObjectMeta) -> dict[str, Any]:
-        """Return the patch of the status that adds a pod to the consumers."""
+        """Return the status patch that adds `pod` to the claim's `reservedFor`."""
         added = Consumer(resource="pods", name=pod.name, uid=pod.uid)
         return {"reservedFor": msgspec.to_builtins([*self.status.reserved_for, added])}
 
     def releasing(self, *uids: str) -> dict[str, Any]:
-        """Return the patch of the status that removes consumers."""
+        """Return the status patch that removes the consumers `uids` from `reservedFor`."""
         kept = [each for each in self.status.reserved_for if each.uid not in uids]
         return {"reservedFor": msgspec.to_builtins(kept) or None}
 
@@ -211,7 +211,10 @@ class ResourceClaimTemplate(View, frozen=True, kw_only=True):
 
 
 def claim_name(entry: PodResourceClaim, statuses: Iterable[PodResourceClaim]) -> str | None:
-    """Return the ResourceClaim for an entry of a pod: None until it is created, "" if none is needed."""
+    """Return the name of the ResourceClaim for an entry of a pod's `spec.resourceClaims`.
+
+    Return None until the claim has been created from its template, and "" if none is needed.
+    """
     made = (each.resource_claim_name or "" for each in statuses if each.name == entry.name)
     return entry.resource_claim_name or next(made, None)
 

@@ -10,7 +10,7 @@ from wherry.api.objects.view import View
 
 
 class DeviceId(NamedTuple):
-    """Names a device in the whole cluster."""
+    """The cluster-wide identity of a DRA device: driver, pool and device name."""
 
     driver: str
     pool: str
@@ -18,7 +18,7 @@ class DeviceId(NamedTuple):
 
 
 class RequestRange(View, frozen=True, kw_only=True):
-    """Amounts from `min` to `max`, in steps that count from `min`."""
+    """A capacity's `validRange`: amounts from `min` to `max`, in steps counted from `min`."""
 
     min: Quantity = 0
     max: Quantity | None = None
@@ -26,7 +26,7 @@ class RequestRange(View, frozen=True, kw_only=True):
 
 
 class RequestPolicy(View, frozen=True, kw_only=True):
-    """The shares in which a capacity is given out."""
+    """A device capacity's `requestPolicy`: the amounts that a request may consume."""
 
     default: Quantity | None = None
     valid_values: list[Quantity] = []
@@ -34,21 +34,21 @@ class RequestPolicy(View, frozen=True, kw_only=True):
 
 
 class Amount(View, frozen=True, kw_only=True):
-    """A capacity, or a counter, which has no policy."""
+    """The value of a device's capacity or of a counter; only a capacity has a policy."""
 
     value: Quantity = 0
     request_policy: RequestPolicy = RequestPolicy()
 
 
 class CounterSet(View, frozen=True, kw_only=True):
-    """What overlapping devices share, such as the memory of a GPU and its partitions."""
+    """Entry of `sharedCounters`: resources that devices share, such as one GPU's memory."""
 
     name: str = ""
     counters: dict[str, Amount] = {}
 
 
 class CounterConsumption(View, frozen=True, kw_only=True):
-    """What an allocated device takes of a `CounterSet`."""
+    """Entry of `consumesCounters`: the amounts that a device uses of a shared counter set."""
 
     counter_set: str = ""
     counters: dict[str, Amount] = {}
@@ -71,7 +71,7 @@ class Device(View, frozen=True, kw_only=True):
 
 
 class ResourcePool(View, frozen=True, kw_only=True):
-    """`.spec.pool`; only the slices of its highest generation count."""
+    """A ResourceSlice's `.spec.pool`; only slices of the pool's highest generation count."""
 
     name: str = ""
     generation: int = 0
@@ -79,7 +79,10 @@ class ResourcePool(View, frozen=True, kw_only=True):
 
 
 class ResourceSliceSpec(View, frozen=True, kw_only=True):
-    """`.spec`; all nodes reach a device if neither it nor its slice has a node name or selector."""
+    """`.spec` of a ResourceSlice.
+
+    A device is usable on all nodes if neither it nor its slice has a node name or selector.
+    """
 
     driver: str = ""
     pool: ResourcePool = ResourcePool()
@@ -90,14 +93,14 @@ class ResourceSliceSpec(View, frozen=True, kw_only=True):
 
 
 class ResourceSlice(View, frozen=True, kw_only=True):
-    """A ResourceSlice."""
+    """A ResourceSlice: some or all of the devices in a DRA driver's pool."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ResourceSliceSpec = ResourceSliceSpec()
 
 
 def current_slices(pool: list[ResourceSlice]) -> list[ResourceSliceSpec]:
-    """Return the slices of a pool's newest generation, by name."""
+    """Return the specs of a pool's slices of the newest generation, sorted by slice name."""
     newest = max((each.spec.pool.generation for each in pool), default=0)
     ordered = sorted(pool, key=lambda each: each.metadata.name)
     return [each.spec for each in ordered if each.spec.pool.generation == newest]

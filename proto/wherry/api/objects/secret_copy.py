@@ -7,5 +7,8 @@ _PACKED_COPIES: Final = ("objectset.rio.cattle.io/applied", "banzaicloud.com/las
 
 
 def may_be_copy(name: str, text: str) -> bool:
-    """Judge an annotation. `kubectl apply`, kapp and others keep JSON, so every JSON object counts."""
+    """Tell whether the annotation `name` with value `text` may hold a copy of its Secret.
+
+    `kubectl apply`, kapp and others keep their copies as JSON, so every JSON object counts.
+    """
     return text.lstrip().startswith("{") or name in _PACKED_COPIES or "last-applied" in name

@@ -96,7 +96,7 @@ class ServiceStatus(View, frozen=True, kw_only=True):
 
 
 class Service(View, frozen=True, kw_only=True):
-    """A Service."""
+    """A Service, with the fields that Wherry's components read."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ServiceSpec = ServiceSpec()
@@ -112,13 +112,13 @@ class EndpointConditions(View, frozen=True, kw_only=True):
 
 
 class HintName(View, frozen=True, kw_only=True):
-    """The name of a zone or node."""
+    """Entry of an EndpointSlice hint's `forZones` or `forNodes`: a zone or node name."""
 
     name: str = ""
 
 
 class EndpointHints(View, frozen=True, kw_only=True):
-    """Where an endpoint should be used from."""
+    """An endpoint's topology `hints`: the zones and nodes that should send traffic to it."""
 
     for_zones: list[HintName] = []
     for_nodes: list[HintName] = []

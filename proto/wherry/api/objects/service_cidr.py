@@ -25,7 +25,7 @@ class ServiceCIDRStatus(View, frozen=True, kw_only=True):
 
 
 class ServiceCIDR(View, frozen=True, kw_only=True):
-    """A ServiceCIDR."""
+    """A ServiceCIDR: the ranges from which Services get their cluster IPs."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ServiceCIDRSpec = ServiceCIDRSpec()
@@ -33,18 +33,22 @@ class ServiceCIDR(View, frozen=True, kw_only=True):
 
     @property
     def is_default(self) -> bool:
-        """Whether it only shows the ranges of the API server's flag."""
+        """Whether this is the ServiceCIDR that mirrors `--service-cluster-ip-range`."""
         return self.metadata.name == DEFAULT_SERVICE_CIDR
 
     @property
     def usable(self) -> bool:
-        """Whether new Services may get its addresses; that needs no controller manager."""
+        """Whether new Services may get cluster IPs from this ServiceCIDR.
+
+        It must not be terminating. A missing Ready condition counts as True, so no controller
+        manager is needed.
+        """
         ready = all(c.status == "True" for c in self.status.conditions if c.type == "Ready")
         return ready and not self.metadata.deleting
 
     @property
     def networks(self) -> list[IpNetwork]:
-        """The ranges; one that an earlier release stored without validation is left out."""
+        """The parsed `spec.cidrs`, without invalid ones that an earlier release has stored."""
         found = []
         for cidr in self.spec.cidrs:
             with suppress(ValueError):
@@ -53,6 +57,6 @@ class ServiceCIDR(View, frozen=True, kw_only=True):
 
 
 def offers(network: IpNetwork, address: str) -> bool:
-    """Tell whether a Service may have the address: not a range's first, nor IPv4's broadcast."""
+    """Tell whether `address` is in `network`, and not its first or IPv4 broadcast address."""
     ip = ip_address(address)
     return ip in network and ip != network[0] and (ip.version == 6 or ip != network[-1])

@@ -41,7 +41,7 @@ def storage_bytes(amounts: Mapping[str, Quantity]) -> int:
 
 
 class SecretReference(View, frozen=True, kw_only=True):
-    """A Secret in any namespace."""
+    """A reference to a Secret by namespace and name."""
 
     namespace: str = ""
     name: str = ""
@@ -68,7 +68,7 @@ class CSISource(View, frozen=True, kw_only=True):
 
 
 class HostPathSource(View, frozen=True, kw_only=True):
-    """A path of whichever node runs the pod."""
+    """A PersistentVolume's `.spec.hostPath`: a path on whichever node runs the pod."""
 
     path: str = ""
     type: str = ""
@@ -96,7 +96,10 @@ class VolumeNodeAffinity(View, frozen=True, kw_only=True):
 
 
 class PersistentVolumeSpec(View, frozen=True, kw_only=True):
-    """`.spec` of a PersistentVolume; a source that no node can mount is none of the four."""
+    """`.spec` of a PersistentVolume.
+
+    Only the sources that nodes can mount are decoded: `csi`, `hostPath`, `local` and `nfs`.
+    """
 
     capacity: dict[str, Quantity] = {}
     access_modes: list[str] = []
@@ -121,7 +124,7 @@ class PersistentVolumeStatus(View, frozen=True, kw_only=True):
 
 
 class PersistentVolume(View, frozen=True, kw_only=True):
-    """A PersistentVolume."""
+    """A PersistentVolume, with the fields that binding, scheduling and mounting need."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: PersistentVolumeSpec = PersistentVolumeSpec()
@@ -129,23 +132,26 @@ class PersistentVolume(View, frozen=True, kw_only=True):
 
     @property
     def class_name(self) -> str:
-        """The name of its StorageClass, "" for none."""
+        """The volume's StorageClass, from the beta annotation or the spec; "" for none."""
         return self.metadata.annotations.get(BETA_CLASS, self.spec.storage_class_name)
 
     @property
     def capacity_bytes(self) -> int:
-        """Its size."""
+        """The volume's `spec.capacity.storage` in bytes."""
         return storage_bytes(self.spec.capacity)
 
     @property
     def claim_key(self) -> str:
-        """`namespace/name` of the claim that it names, "" for none."""
+        """`namespace/name` of the claim in the volume's `claimRef`, "" for none."""
         ref = self.spec.claim_ref
         return f"{ref.namespace}/{ref.name}" if ref is not None else ""
 
     @property
     def reclaimable(self) -> bool:
-        """Whether its provisioner shall delete its data; `claimRef` without a uid reserves it."""
+        """Whether the volume is Released with reclaim policy Delete, so its data should go.
+
+        A `claimRef` without a uid is a reservation, and keeps the volume.
+        """
         policy, ref = self.spec.persistent_volume_reclaim_policy, self.spec.claim_ref
         return policy == "Delete" and self.status.phase == "Released" and bool(ref and ref.uid)
 
@@ -156,7 +162,7 @@ class PersistentVolume(View, frozen=True, kw_only=True):
 
 
 class DataSource(View, frozen=True, kw_only=True):
-    """What a new volume is filled from."""
+    """A claim's `dataSource` or `dataSourceRef`: the object that fills the new volume."""
 
     api_group: str = ""
     kind: str = ""
@@ -164,7 +170,10 @@ class DataSource(View, frozen=True, kw_only=True):
 
 
 class PersistentVolumeClaimSpec(View, frozen=True, kw_only=True):
-    """`.spec` of a claim. A class None asks for the default class, and "" for no class."""
+    """`.spec` of a PersistentVolumeClaim.
+
+    A `storage_class_name` of None asks for the default class, and "" for no class.
+    """
 
     access_modes: list[str] = []
     resources: ResourceRequirements = ResourceRequirements()
@@ -198,7 +207,7 @@ class PersistentVolumeClaimStatus(View, frozen=True, kw_only=True):
 
 
 class PersistentVolumeClaim(View, frozen=True, kw_only=True):
-    """A PersistentVolumeClaim."""
+    """A PersistentVolumeClaim, with the fields that binding, scheduling and resizing need."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: PersistentVolumeClaimSpec = PersistentVolumeClaimSpec()
@@ -206,17 +215,17 @@ class PersistentVolumeClaim(View, frozen=True, kw_only=True):
 
     @property
     def class_name(self) -> str:
-        """The name of its StorageClass, "" for none."""
+        """The claim's StorageClass, from the beta annotation or the spec; "" for none."""
         return self.metadata.annotations.get(BETA_CLASS, self.spec.storage_class_name or "")
 
     @property
     def wants_default_class(self) -> bool:
-        """Whether it says nothing about a class."""
+        """Whether the claim sets neither `storageClassName` nor the beta class annotation."""
         return self.spec.storage_class_name is None and BETA_CLASS not in self.metadata.annotations
 
     @property
     def requested_bytes(self) -> int:
-        """The size that it asks for."""
+        """The claim's `spec.resources.requests.storage` in bytes."""
         return storage_bytes(self.spec.resources.requests)
 
     @property
@@ -226,14 +235,18 @@ class PersistentVolumeClaim(View, frozen=True, kw_only=True):
 
     @property
     def waits_for_node(self) -> bool:
-        """Whether its volume has grown, and a node has yet to grow the file system."""
+        """Whether the claim is FileSystemResizePending: a node must still grow the file system."""
         return any(each.type == RESIZE_PENDING for each in self.status.conditions)
 
 
 def expansion_status(
     claim: PersistentVolumeClaim, state: str = "", *conditions: Condition
 ) -> dict[str, Any]:
-    """Return the patch of a claim's status for a step of an expansion; no `state` ends it."""
+    """Return the claim's status patch for a step of volume expansion.
+
+    `conditions` replace the resize conditions. `state` goes into `allocatedResourceStatuses`; an
+    empty `state` ends the expansion.
+    """
     kept = [each for each in claim.status.conditions if "Resiz" not in each.type]
     listed = msgspec.to_builtins([*kept, *conditions])
     return {
@@ -256,7 +269,7 @@ class TopologyTerm(View, frozen=True, kw_only=True):
 
 
 class StorageClass(View, frozen=True, kw_only=True):
-    """A StorageClass."""
+    """A StorageClass, with the fields that provisioning and scheduling read."""
 
     metadata: ObjectMeta = ObjectMeta()
     provisioner: str = ""
@@ -269,12 +282,15 @@ class StorageClass(View, frozen=True, kw_only=True):
 
     @property
     def waits_for_consumer(self) -> bool:
-        """Whether its claims are bound only when the scheduler has chosen a node."""
+        """Whether the class's `volumeBindingMode` is WaitForFirstConsumer."""
         return self.volume_binding_mode == "WaitForFirstConsumer"
 
 
 def default_class(classes: Iterable[StorageClass]) -> str:
-    """Return the name of the default class, "" for none; of several the newest, then the first."""
+    """Return the name of the default StorageClass, "" for none.
+
+    Among several defaults the newest wins, and then the first by name.
+    """
     marked = [
         each.metadata
         for each in sorted(classes, key=lambda each: each.metadata.name)

@@ -6,14 +6,17 @@ import msgspec
 
 
 class View(msgspec.Struct, frozen=True, rename="camel", kw_only=True):
-    """Base of all views: absent and null both mean the default where the type allows None."""
+    """The base of typed, read-only views of API objects, decoded from camelCase JSON.
+
+    An absent field gets its default. Null is accepted only where the type allows None.
+    """
 
 
 V = TypeVar("V", bound=View)
 
 
 class Decoder(Generic[V]):
-    """Decodes JSON bytes into one view; reused, because building a decoder costs."""
+    """A reusable decoder from JSON bytes to one view type; building a decoder is slow."""
 
     def __init__(self, view: type[V]) -> None:
         self._decoder = msgspec.json.Decoder(view)

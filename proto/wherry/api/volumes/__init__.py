@@ -1,1 +1,1 @@
-"""What agents, controllers and commands agree on about the files of claims."""
+"""Types and annotations for volume backups and moves, shared by agents, controllers and CLI."""

@@ -1,4 +1,4 @@
-"""What the add-on `backup`, the agents and the commands agree on. Pure.
+"""The BackupTask kind and the annotations that the `backup` add-on, agents and CLI share. Pure.
 
 A command creates a BackupTask and waits for its status. The controller on the masters does the
 work, and notes the outcome in annotations of the claim and of its PersistentVolume.
@@ -58,7 +58,7 @@ Phase = Literal["", "Running", "Succeeded", "Failed"]
 
 
 class TaskSpec(View, frozen=True, kw_only=True):
-    """What is asked for; `manifests/definitions.yaml` of the add-on describes the fields."""
+    """`.spec` of a BackupTask; the add-on's `manifests/definitions.yaml` describes the fields."""
 
     action: Action = "Backup"
     claim: str = ""
@@ -68,7 +68,10 @@ class TaskSpec(View, frozen=True, kw_only=True):
 
 
 class Listed(View, frozen=True, kw_only=True):
-    """One snapshot: the files of a claim, or a dump. `content` is `live`, `stopped` or a file name."""
+    """A backup snapshot in a BackupTask's status: the files of a claim, or a dump.
+
+    `content` is `live`, `stopped` or a file name.
+    """
 
     id: str = ""
     time: str = ""
@@ -80,7 +83,7 @@ class Listed(View, frozen=True, kw_only=True):
 
 
 class TaskStatus(View, frozen=True, kw_only=True):
-    """How far a task is. `List` answers with `snapshots`."""
+    """`.status` of a BackupTask; the action `List` returns its result in `snapshots`."""
 
     phase: Phase = ""
     message: str = ""
@@ -89,7 +92,7 @@ class TaskStatus(View, frozen=True, kw_only=True):
 
 
 class BackupTask(View, frozen=True, kw_only=True):
-    """A request to the add-on."""
+    """A request to the `backup` add-on to back up, restore or list volume snapshots."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: TaskSpec = TaskSpec()
@@ -97,7 +100,7 @@ class BackupTask(View, frozen=True, kw_only=True):
 
     @property
     def ended(self) -> bool:
-        """Whether the controller is done with it."""
+        """Whether the BackupTask's phase is Succeeded or Failed."""
         return self.status.phase in ("Succeeded", "Failed")
 
 
@@ -113,12 +116,12 @@ def task_body(action: Action, claim: str = "", **spec: str | bool) -> dict[str, 
 
 
 def is_true(annotations: Mapping[str, str], name: str) -> bool:
-    """Tell whether a user's annotation says yes, as Go's `ParseBool` reads it."""
+    """Tell whether the annotation `name` is "true", "t" or "1", ignoring case."""
     return annotations.get(name, "").strip().lower() in ("true", "t", "1")
 
 
 def left_out(annotations: Mapping[str, str]) -> bool:
-    """Tell whether a claim's files are not to be saved. Any value but a clear no saves them."""
+    """Tell whether a claim opts out of backups: `k8up.io/backup` is "false", "f" or "0"."""
     return annotations.get(INCLUDE, "").strip().lower() in ("false", "f", "0")
 
 
@@ -128,7 +131,7 @@ def is_ephemeral(claim: ObjectMeta) -> bool:
 
 
 def time_of(text: str | None) -> float:
-    """Parse a time that a user may have edited; 0 stands for never."""
+    """Parse an RFC 3339 annotation value into epoch seconds; 0 if it is missing or invalid."""
     try:
         return parse_time(text or "")
     except ValueError:
@@ -136,14 +139,17 @@ def time_of(text: str | None) -> float:
 
 
 def last_text(annotations: Mapping[str, str]) -> str:
-    """Return a claim's last complete backup for a table."""
+    """Return a table cell for a claim's last complete backup: a time, "left out" or "none"."""
     if last := time_of(annotations.get(LAST)):
         return f"{format_time(last)} ({annotations.get(COPY, 'live')})"
     return "left out" if left_out(annotations) else "none"
 
 
 def concern(claim: PersistentVolumeClaim, now: float) -> str:
-    """Say what is wrong with a claim's backups while the add-on is on; "" if nothing is."""
+    """Return a warning if a claim's backup has failed or is overdue, else "".
+
+    The result is meaningful only while the `backup` add-on is on.
+    """
     meta = claim.metadata
     notes = meta.annotations if meta.annotations.get(UID) == meta.uid else {}
     last, problem = time_of(notes.get(LAST)), notes.get(PROBLEM, "")

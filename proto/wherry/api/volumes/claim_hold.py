@@ -1,4 +1,4 @@
-"""Keeps a claim's pods stopped, and gives its local-path volume another directory. Pure.
+"""Annotations that keep a claim's pods stopped while its local-path volume is moved. Pure.
 
 No workload is scaled down, so nothing has to be put back after a crash. Two annotations keep new
 pods from starting: the scheduler does not place them, and an agent, which reads claim and volume
@@ -34,7 +34,10 @@ EXPIRES_S: Final = 60.0
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The value of `HOLD`; `pods` are the uids of those to stop, None before they were listed."""
+    """The value of a claim's annotation `volume.wherry.io/hold`, which keeps pods stopped.
+
+    `pods` has the uids of the pods to stop, and is None before they were listed.
+    """
 
     id: str = ""
     reason: str = "an unknown holder"
@@ -43,7 +46,10 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Next(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The value of `NEXT`; `id` is the hold's, and `hostname` the node's label."""
+    """The value of the annotation `volume.wherry.io/next`: where a volume is about to move.
+
+    `id` identifies the hold, and `hostname` is the target node's `kubernetes.io/hostname` label.
+    """
 
     id: str = ""
     node: str = ""
@@ -53,7 +59,10 @@ class Next(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def record_of(claim: ObjectMeta) -> Record | None:
-    """Return a claim's hold. A text that cannot be read holds too, and expires."""
+    """Parse a claim's annotation `volume.wherry.io/hold`; None if the claim has none.
+
+    An unreadable value gives an empty Record, which also blocks pods until it expires.
+    """
     try:
         return msgspec.json.decode(claim.annotations[HOLD], type=Record)
     except KeyError:
@@ -63,7 +72,7 @@ def record_of(claim: ObjectMeta) -> Record | None:
 
 
 def next_of(volume: ObjectMeta) -> Next | None:
-    """Return the place to which a volume is about to be switched."""
+    """Return the node and directory that a volume is about to move to; None without a move."""
     try:
         return msgspec.json.decode(volume.annotations[NEXT], type=Next)
     except KeyError:
@@ -73,7 +82,7 @@ def next_of(volume: ObjectMeta) -> Next | None:
 
 
 def why_held(claim: ObjectMeta, volume: PersistentVolume | None) -> str:
-    """Say why no new pod may use a claim; "" if one may."""
+    """Return why a hold or a pending volume move keeps new pods off `claim`, else ""."""
     if (record := record_of(claim)) is not None:
         return f'persistentvolumeclaim "{claim.name}" is held for {record.reason}'
     if volume is not None and NEXT in volume.metadata.annotations:
@@ -82,7 +91,7 @@ def why_held(claim: ObjectMeta, volume: PersistentVolume | None) -> str:
 
 
 def annotated(name: str, value: Record | Next | None) -> dict[str, Any]:
-    """Return the patch that sets or removes one of the two annotations."""
+    """Return the patch that sets the annotation `name` to `value` as JSON; None removes it."""
     text = None if value is None else msgspec.json.encode(value).decode()
     return {"metadata": {"annotations": {name: text}}}
 
