@@ -1,4 +1,4 @@
-"""What all tabs of the dashboard share: the client, the served kinds, the user, and a pulse."""
+"""The state that all browser tabs share: API client, served kinds, user and API server health."""
 
 import asyncio
 from collections.abc import Sequence
@@ -36,7 +36,7 @@ _DISCOVERY_PULSES: Final = 5
 
 
 class Cluster:
-    """One cluster as one user sees it.
+    """The dashboard's connection to a cluster, with the user's identity and cached discovery.
 
     Attributes:
         api: The client; it reads and writes the present.
@@ -74,16 +74,16 @@ class Cluster:
 
     @property
     def now(self) -> float:
-        """The date as the API server knows it."""
+        """The current time in epoch seconds, corrected to the API server's clock."""
         return self.clock.now() + self._ahead_s
 
     def kind_of(self, api_version: str, kind: str) -> Kind | None:
-        """Return the kind that a reference names; None if it is not served."""
+        """Return the served kind for a reference's `apiVersion` and `kind`, or None."""
         group = api_version.rpartition("/")[0]
         return next((k for k in self.kinds.values() if (k.group, k.kind) == (group, kind)), None)
 
     async def connect(self) -> None:
-        """Read what the frame shows. Raises the errors of `RestApi`."""
+        """Read discovery, readiness, version and user name at start-up; raises API errors."""
         await self.discover()
         if not self.kinds:
             raise ConfigError(
@@ -104,7 +104,7 @@ class Cluster:
             self.user = status.get("userInfo", {}).get("username", "")
 
     async def discover(self) -> None:
-        """Read the served kinds again."""
+        """Refresh `kinds`, `watchable` and `short_names` from aggregated discovery."""
         kinds: dict[str, Kind] = {}
         for path in PATHS:
             document = await self.api.request("GET", path, headers={"Accept": AGGREGATED})
@@ -121,7 +121,7 @@ class Cluster:
         self.kinds = kinds
 
     async def review(self, plural: str, body: dict[str, Any]) -> dict[str, Any]:
-        """Create a review, and return its status."""
+        """POST a review object, such as a SelfSubjectAccessReview, and return its `status`."""
         path = f"/apis/{body['apiVersion']}/{plural}"
         answer = await self.api.request("POST", path, orjson.dumps(body))
         return orjson.loads(answer).get("status") or {}
@@ -129,7 +129,7 @@ class Cluster:
     async def may(
         self, verb: str, kind: Kind, namespace: str = "", subresource: str = "", name: str = ""
     ) -> bool:
-        """Ask whether the user has a right."""
+        """Tell by a SelfSubjectAccessReview whether the user may perform `verb` on `kind`."""
         about = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
         about |= {"namespace": namespace if kind.namespaced else "", "subresource": subresource}
         review = {
@@ -140,7 +140,10 @@ class Cluster:
         return bool((await self.review("selfsubjectaccessreviews", review)).get("allowed"))
 
     async def listable(self, namespace: str) -> set[Kind]:
-        """Return the kinds that the user may list there, or everywhere; all, if that is unknown."""
+        """Return the kinds that the user may list in `namespace` ("": in all namespaces).
+
+        If the permissions cannot be determined, every kind is returned.
+        """
         if self.trouble:
             return set(self.kinds.values())
         everywhere = await self._listable(_NO_NAMESPACE)
@@ -162,7 +165,7 @@ class Cluster:
         }
 
     async def run(self) -> None:
-        """Keep `trouble`, the date, the recorded times and the kinds current."""
+        """Poll the API server forever, to update `trouble`, `now`, `span` and `kinds`."""
         while True:
             for pulse in range(_DISCOVERY_PULSES):
                 await asyncio.sleep(PULSE_S)

@@ -21,7 +21,7 @@ def labelled(label: str, hint: str = "") -> Iterator[None]:
 def entry(
     label: str, value: str, changed: Callable[[str], object], example: str = "", *, rows: int = 1
 ) -> ui.input:
-    """Add an input for text; `label` is for screen readers."""
+    """Add a text input that calls `changed` with its new value; `label` is for screen readers."""
     element = (ui.textarea if rows > 1 else ui.input)(
         value=value, placeholder=example, on_change=lambda event: changed(event.value or "")
     )
@@ -38,7 +38,7 @@ def choice(
     *,
     typed: bool = False,
 ) -> ui.select:
-    """Add a menu of values with their titles; an unknown `value` becomes the first.
+    """Add a drop-down of `options` (value to title), set to `value` or else the first option.
 
     With `typed`, the user can search the menu, and enter a value that is not in it.
     """
@@ -54,14 +54,14 @@ def choice(
 
 
 def tick(label: str, changed: Callable[[bool], object]) -> ui.checkbox:
-    """Add a checkbox that is off."""
+    """Add an unchecked checkbox that calls `changed` with its new state."""
     return ui.checkbox(label, on_change=lambda event: changed(bool(event.value))).props(
         "dense size=xs"
     )
 
 
 def yaml_editor(value: str, changed: Callable[[], object]) -> ui.codemirror:
-    """Add an editor that follows the browser's theme."""
+    """Add a YAML editor that holds `value` and follows the light or dark theme."""
     editor = ui.codemirror(
         value, language="YAML", indent="  ", line_wrapping=True, on_change=changed
     )
@@ -71,7 +71,7 @@ def yaml_editor(value: str, changed: Callable[[], object]) -> ui.codemirror:
 
 
 def notice(message: str, *, broken: bool = True) -> None:
-    """Add a refusal, or a warning."""
+    """Add an alert box with `message`, styled as an error if `broken`, else as a warning."""
     with box(f"w-callout w-callout-{'broken' if broken else 'waiting'}", role="alert"):
         tone_icon("broken" if broken else "waiting")
         text(message)

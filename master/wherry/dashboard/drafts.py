@@ -8,29 +8,29 @@ MAX_DRAFTS: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """The text, and the object that it was made from, against which it is merged."""
+    """Unsaved editor `text`, and the object `read` that is the base for merging it later."""
 
     text: str
     read: dict[str, Any] = field(default_factory=dict)
 
 
 class Drafts:
-    """The newest drafts, each under the uid of its object or the name of its page."""
+    """The latest unsaved editor texts, keyed by an object's uid or a page's name."""
 
     def __init__(self) -> None:
         self._kept: dict[str, Draft] = {}
 
     def get(self, key: str) -> Draft | None:
-        """Return a draft, if there is one."""
+        """Return the unsaved text stored under `key`, or None."""
         return self._kept.get(key)
 
     def keep(self, key: str, draft: Draft) -> None:
-        """Replace a draft."""
+        """Store `draft` under `key`, dropping the oldest draft beyond `MAX_DRAFTS`."""
         self.discard(key)
         self._kept[key] = draft
         if len(self._kept) > MAX_DRAFTS:
             self.discard(next(iter(self._kept)))
 
     def discard(self, key: str) -> None:
-        """Forget a draft, if there is one."""
+        """Remove the draft stored under `key`, if there is one."""
         self._kept.pop(key, None)

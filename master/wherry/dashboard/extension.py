@@ -1,8 +1,8 @@
-"""What can be added to the dashboard: a page, a tab of an object, a button of an object.
+"""The dashboard's extension points: a page, a tab of an object, and a button of an object.
 
 A view draws into the current NiceGUI slot. It may return, or go on for ever to keep what it drew
 current: it is cancelled when the user leaves. A `WherryError` that it raises is shown in its place,
-and after a failure that may pass it is run again.
+and after a transient failure the view is run again.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Subject:
-    """The object of an object view; `obj` is replaced whenever the object changes."""
+    """The API object that a detail page shows; `obj` is replaced whenever it changes."""
 
     kind: Kind
     name: str
@@ -30,7 +30,7 @@ class Subject:
     _changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def update(self, obj: dict[str, Any]) -> None:
-        """Take a newer version."""
+        """Replace `obj` with a newer version, and wake `versions` if it differs."""
         if obj != self.obj:
             self.obj = obj
             self._changed.set()
@@ -46,17 +46,17 @@ class Subject:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A view with a path of its own.
+    """A dashboard page with its own URL path and an entry in the navigation.
 
     Attributes:
         path: Such as `/deploy`. It hides a kind of that name.
         title: In the navigation and the window's title.
         icon: The name of a Material icon.
-        view: Draws it.
+        view: Draws the page.
         group: The heading of the navigation above it; "" is the top.
         past: Whether it can show a recorded moment.
         offered: Whether the navigation has it for this cluster.
-        allowed: Whether it has it for this user, in the chosen namespace.
+        allowed: Whether the navigation has it for this user, in the chosen namespace.
     """
 
     path: str
@@ -71,7 +71,10 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class Tab:
-    """A tab of the object view; `name` is the URL's `tab`. Without `past` only the present has it."""
+    """A tab on an object's detail page; `name` is the URL's `tab` parameter.
+
+    Unless `past` is set, the tab is hidden while a recorded moment is shown.
+    """
 
     name: str
     title: str
@@ -84,7 +87,7 @@ class Tab:
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """A button of the object view, in the present only.
+    """A button on an object's detail page, such as Scale; hidden while the past is shown.
 
     Attributes:
         title: Its text.
@@ -93,7 +96,7 @@ class Action:
         applies: Whether this object has the button; asked again when the object changes.
         verb: The right on the object without which the button is not shown.
         subresource: The subresource that the right is about.
-        danger: Whether it destroys.
+        danger: Whether the action is destructive.
         allowed: Decides in place of `verb` and `subresource`.
     """
 
@@ -108,7 +111,10 @@ class Action:
 
 
 async def permitted(things: Sequence[T], ask: Callable[[T], Awaitable[bool] | None]) -> list[T]:
-    """Return those for which `ask` does not say no; if it fails, the API server decides later."""
+    """Return the `things` that the permission check `ask` does not deny.
+
+    An item is kept if it has no check or the check fails: the API server then decides on use.
+    """
 
     async def answer(thing: T) -> bool:
         with suppress(WherryError):

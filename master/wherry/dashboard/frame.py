@@ -39,7 +39,7 @@ _REFUSED: Final = (
 
 
 class Frame:
-    """Runs one view at a time; it is the `Window` of their sessions."""
+    """The layout of one browser tab: draws the navigation, and runs the view that the URL names."""
 
     def __init__(self, cluster: Cluster, client: Client, url: str, visit: int) -> None:
         self.place = parse_place(url)
@@ -65,12 +65,12 @@ class Frame:
         self._client.run_javascript(f"wherry.obey(...{arguments})")
 
     def arrived(self, url: str, visit: int) -> None:
-        """Take note that the browser shows another URL; it counts its visits."""
+        """Switch to the view of `url`; `visit` is the browser's count of its navigations."""
         self.place, self._visit = parse_place(url), visit
         self._moved.set()
 
     async def run(self) -> None:
-        """Draw the frame, and the views one after the other."""
+        """Draw the layout, then run the current URL's view, replacing it at each navigation."""
         namespace = self.place.query.get("ns") or await self._first_namespace()
         self._allowed = await self._cluster.listable(self.place.changed(ns=namespace).namespace)
         with box("w-app"):
@@ -100,7 +100,10 @@ class Frame:
                         await asyncio.wait(running, timeout=2)
 
     async def _first_namespace(self) -> str:
-        """Return the context's namespace; all, if that is `default` and the user may see them."""
+        """Return the namespace to select at first: that of the kubeconfig's context.
+
+        If that is `default` and the user may list pods everywhere, return `*` for all namespaces.
+        """
         own = self._cluster.api.config.namespace
         with suppress(WherryError):
             if (
@@ -145,7 +148,7 @@ class Frame:
             await asyncio.sleep(0.5)
 
     async def _keep_current(self, navigation: Navigation, tasks: asyncio.TaskGroup) -> None:
-        """Read the user's rights and the namespaces again and again."""
+        """Refresh the navigation every few seconds with the user's rights and the namespaces."""
         while True:
             while self._cluster.trouble:  # noqa: ASYNC110  # what was read last stays
                 await asyncio.sleep(1)
@@ -162,7 +165,7 @@ class Frame:
             await asyncio.sleep(_RIGHTS_EVERY_S)
 
     async def _view(self) -> None:
-        """Run the view of the URL, and the tasks that it starts, until this is cancelled."""
+        """Run the current URL's view and the tasks that it spawns, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             await self._draw(Session(self._cluster, self, tasks))
             await asyncio.Future()

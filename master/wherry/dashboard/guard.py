@@ -10,7 +10,7 @@ machine can send requests to loopback. So:
 
 The key is no cookie, because all ports of a host share their cookies. The page reads it from the
 URL's fragment, which browsers do not send. A command line can be read by other users, so the URL
-that starts the browser has a code instead, which buys the key once.
+that starts the browser has a code instead, which can be exchanged for the key once.
 """
 
 import hmac
@@ -37,7 +37,10 @@ _HEADERS: Final = {
 
 
 def content_security_policy(host: str, nonce: str) -> str:
-    """Return the policy. Vue compiles templates with `eval`; editor and terminal write styles."""
+    """Return the value of the Content-Security-Policy header for the dashboard's responses.
+
+    `unsafe-eval` is for Vue's templates, and inline styles are for the editor and the terminal.
+    """
     return (
         f"default-src 'none'; script-src 'self' 'nonce-{nonce}' 'unsafe-eval'; "
         f"style-src 'self' 'unsafe-inline'; img-src 'self' data:; font-src 'self' data:; "
@@ -47,7 +50,7 @@ def content_security_policy(host: str, nonce: str) -> str:
 
 
 def _loopback_host(scope: Scope) -> str:
-    """Return the request's `Host`; "" if that is no name of loopback."""
+    """Return the request's `Host` header if it names loopback, and otherwise ""."""
     hosts = Headers(scope=scope).getlist("host")
     return hosts[0] if len(hosts) == 1 and _LOOPBACK.fullmatch(hosts[0]) else ""
 
@@ -60,8 +63,8 @@ class Guard:
     """ASGI middleware that lets only the user's own browser in, and adds security headers.
 
     Attributes:
-        key: What a WebSocket must show; it is valid as long as the process runs.
-        code: What buys the key once; "" after that.
+        key: The secret that a WebSocket must present; it is valid as long as the process runs.
+        code: A one-time secret that can be exchanged for the key; "" after that.
     """
 
     def __init__(self, app: ASGIApp, host: str) -> None:
@@ -71,7 +74,7 @@ class Guard:
         self._host = host
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Refuse a request, answer it, or pass it on."""
+        """Refuse a foreign request, answer a request for the key, or pass it to the app."""
         if scope["type"] == "lifespan":
             await self._app(scope, receive, send)
             return
@@ -108,7 +111,7 @@ class Guard:
         return ""
 
     def _key_for(self, query: Mapping[str, str]) -> PlainTextResponse:
-        """Answer with the key if the request has it or the code, and else with nothing.
+        """Respond with the access key if `query` has that key or the one-time code, else "".
 
         A page whose key is that of an earlier process learns it here, and says so.
         """
@@ -119,7 +122,7 @@ class Guard:
         return PlainTextResponse(self.key if known else "", headers={"Cache-Control": "no-store"})
 
     def _confined(self, send: Send, host: str) -> Send:
-        """Add the headers, and give the nonce to the scripts of the empty page."""
+        """Wrap ASGI's `send` to add security headers, and the CSP nonce to the page's scripts."""
         nonce = secrets.token_urlsafe(16)
         page: bytearray | None = None
 

@@ -50,7 +50,7 @@ Entry = tuple[str, str, str]
 
 
 class Picker(ui.element, component="static/picker.js"):
-    """A list to choose from."""
+    """A searchable drop-down in the top bar, for choosing a namespace, page or kind."""
 
 
 class Navigation:
@@ -81,7 +81,7 @@ class Navigation:
     def update(
         self, place: Place, pages: Sequence[Page], allowed: set[Kind], namespaces: Sequence[str]
     ) -> None:
-        """Show the pages, and the kinds that the user may list."""
+        """Refresh links, menus and the highlight for the URL `place` and the `allowed` kinds."""
         cluster, chosen = self._cluster, place.query.get("ns", ALL_NAMESPACES)
         if (entries := self._grouped(pages, allowed)) != self._entries:
             self._entries = entries
@@ -135,7 +135,7 @@ class Navigation:
 
 
 def _set(element: ui.element, props: Mapping[str, object]) -> None:
-    """Set props; NiceGUI would also send those that stay the same."""
+    """Update an element's props only if one differs, since NiceGUI would resend them anyway."""
     if any(element.props.get(name) != value for name, value in props.items()):
         element.props.update(props)
 

@@ -43,22 +43,25 @@ class Place:
         return f"{self.path}?{urlencode(self.query, safe='*:')}" if self.query else self.path
 
     def changed(self, **query: str) -> "Place":
-        """Return this place with other parameters; "" removes one."""
+        """Return this URL with the given query parameters set; a value of "" removes one."""
         return Place(self.path, {k: v for k, v in {**self.query, **query}.items() if v})
 
     def to(self, path: str, **query: str) -> "Place":
-        """Return another path in the same namespace and at the same moment."""
+        """Return the URL for `path`, keeping only the `ns` and `at` parameters, plus `query`."""
         return Place(path, {k: v for k, v in self.query.items() if k in _KEPT}).changed(**query)
 
 
 def parse_place(url: str) -> Place:
-    """Read a path with a query. The result begins with one slash, so it names no other host."""
+    """Parse a dashboard URL's path and query.
+
+    The resulting path starts with a single slash, so it cannot name another host.
+    """
     path, _, query = url.partition("?")
     parts = (quote(unquote(part), safe="") for part in path.split("/") if part)
     return Place("/" + "/".join(parts), dict(parse_qsl(query)))
 
 
 def object_path(kind: Kind, name: str = "", namespace: str = "") -> str:
-    """Return the path of an object's view; without a name, that of the kind's table."""
+    """Return the dashboard's URL path for an object, or without `name` for the kind's table."""
     parts = (kind.qualified, namespace if name and kind.namespaced else "", name)
     return "/" + "/".join(quote(part, safe="") for part in parts if part)

@@ -1,4 +1,4 @@
-"""From the server's Tables to the rows of the dashboard. Pure.
+"""Converts the API server's Table responses into the rows of the dashboard's tables. Pure.
 
 The server writes ages as text, which would stand still in a live table. So an age becomes
 `(text before, epoch seconds, text after)`, and the browser counts on: `3 (5m ago)` is
@@ -32,7 +32,7 @@ _FINE: Final = ("Running", "Ready", "Active", "Bound", "Available", "Healthy")
 
 
 class Column(NamedTuple):
-    """A column; a `wide` one is that of `kubectl get -o wide`."""
+    """A table column; `wide` means that kubectl shows it only with `-o wide`."""
 
     name: str
     wide: bool = False
@@ -41,7 +41,7 @@ class Column(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One object in a table."""
+    """One object's row in a dashboard table: its metadata, cells and health colour."""
 
     meta: Mapping[str, Any]
     cells: Sequence[Cell]
@@ -62,7 +62,10 @@ _PLAIN_COLUMNS: Final = (Column("Name"), Column("Age", age=True))
 
 
 def columns_of(document: Mapping[str, Any]) -> Sequence[Column]:
-    """Return the columns; none for a watch's later events. An aggregated API may have no Tables."""
+    """Return the columns of a Table response; none for a watch's later events, which omit them.
+
+    Any other document, as from an aggregated API without Tables, gets Name and Age.
+    """
     if document.get("kind") != "Table":
         return _PLAIN_COLUMNS
     return tuple(
@@ -108,14 +111,14 @@ def _cell(column: Column, text: str, meta: Mapping[str, Any], now: float) -> Cel
 
 
 def epoch_s(time: object) -> float | None:
-    """Parse a time of an object; None if it is missing or is no time."""
+    """Parse an RFC 3339 timestamp into epoch seconds; None if it is missing or malformed."""
     with suppress(ValueError):
         return parse_time(time) if isinstance(time, str) else None
     return None
 
 
 def tone_of(cells: Mapping[str, str]) -> Tone:
-    """Judge a row by its cells, as a reader of `kubectl get` does."""
+    """Return a row's health colour, judged by `kubectl get` columns such as Status and Ready."""
     status, ready = cells.get("Status") or cells.get("Phase", ""), cells.get("Ready", "")
     if _BROKEN.search(status):
         return "broken"

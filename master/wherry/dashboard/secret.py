@@ -20,7 +20,7 @@ def hide_values(secret: Json) -> Json:
 
 
 def decode_values(secret: Json) -> Json:
-    """Return the same Secret with its text in `stringData`; what is no text stays in `data`."""
+    """Return a Secret with its text values decoded into `stringData`; binary stays in `data`."""
     binary, strings = {}, {}
     for key, value in (secret.get("data") or {}).items():
         text = _as_text(base64.b64decode(value or ""))
@@ -34,7 +34,10 @@ def decode_values(secret: Json) -> Json:
 
 
 def _as_text(value: bytes) -> str | None:
-    """Return None for bytes that an editor or YAML might change, such as a carriage return."""
+    """Decode a Secret's value as UTF-8 text; return None if an editor or YAML might alter it.
+
+    That is so for invalid UTF-8 and for control characters, such as a carriage return.
+    """
     try:
         text = value.decode()
     except UnicodeDecodeError:

@@ -31,7 +31,7 @@ async def serve(
     listener: socket.socket,
     ready: Callable[[str, str], None],
 ) -> None:
-    """Serve until SIGINT or SIGTERM.
+    """Serve the dashboard on the socket `listener` until SIGINT or SIGTERM.
 
     Args:
         load: Reads the kubeconfig.
@@ -77,7 +77,7 @@ def _application(cluster: Cluster) -> FastAPI:
 
     @ui.page("/{_path:path}")
     async def page(client: Client, _path: str) -> None:
-        """Send the empty page. All else follows on its socket, which the guard has let in."""
+        """Serve the empty HTML page; content follows over the authenticated WebSocket."""
         urls: Visits = asyncio.Queue()
         ui.on("place", lambda event: urls.put_nowait((event.args[0], event.args[1])))
         ui.on("left", lambda: urls.put_nowait(None))
@@ -102,7 +102,7 @@ def _application(cluster: Cluster) -> FastAPI:
 
 
 async def _run_frame(frame: Frame, client: Client, urls: Visits) -> None:
-    """Run the frame, and hand it the browser's URLs; None ends it."""
+    """Run a browser tab's `Frame`, and pass it each URL from the queue `urls` until a None."""
 
     async def run() -> None:
         with client:

@@ -1,4 +1,4 @@
-"""What a view gets: the cluster at the chosen moment, the URL, and a parent for its tasks."""
+"""`Session`: the context of a dashboard view, with its URL, cluster reads and task group."""
 
 import asyncio
 import logging
@@ -31,21 +31,21 @@ _BUG: Final = "This is a fault of the dashboard; its terminal has the details."
 
 
 class Window(Protocol):
-    """The browser's tab, as far as a view may change it."""
+    """The browser tab as a view sees it: the current URL, and two ways to change it."""
 
     place: Place
 
     def go(self, url: str) -> None:
-        """Show another view, as a link does."""
+        """Navigate to `url`, as a click on a link does."""
         ...
 
     def remember(self, place: Place) -> None:
-        """Change the URL, and leave the view as it is."""
+        """Replace the browser's URL with `place`, without redrawing the view."""
         ...
 
 
 class Session:
-    """One view in one tab of the browser.
+    """The context of one dashboard view in one browser tab: its URL, reads and tasks.
 
     Attributes:
         cluster: What all tabs share.
@@ -66,18 +66,18 @@ class Session:
 
     @property
     def now(self) -> float:
-        """The date of what is shown."""
+        """The time that the view shows, in epoch seconds: the chosen moment, or the present."""
         return self.cluster.now if self.at is None else self.at
 
     # The URL
 
     @property
     def place(self) -> Place:
-        """The URL; `place.query` has its parameters."""
+        """The browser tab's current URL; `place.query` has its parameters."""
         return self._window.place
 
     def url(self, path: str, **query: str) -> str:
-        """Return the URL of a page, in this namespace and at this moment."""
+        """Return a link to the page `path` that keeps the chosen namespace and moment."""
         return self.place.to(path, **query).url
 
     def url_of(self, kind: Kind, name: str = "", namespace: str = "", **query: str) -> str:
@@ -85,7 +85,7 @@ class Session:
         return self.url(object_path(kind, name, namespace), **query)
 
     def go(self, url: str) -> None:
-        """Show another view; this one is cancelled."""
+        """Navigate the browser tab to `url`, which cancels the current view."""
         self._window.go(url)
 
     def remember(self, **query: str) -> None:
@@ -95,7 +95,10 @@ class Session:
     # Tasks
 
     def spawn(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[None]:
-        """Run `work` in the current slot until the view ends; a `WherryError` becomes a toast."""
+        """Run `work` as a task that draws into the current UI container and ends with the view.
+
+        A `WherryError` from it is shown as a toast.
+        """
         slot = ui.context.slot
 
         async def run() -> None:
@@ -112,21 +115,21 @@ class Session:
     def part(
         self, view: Callable[[], Awaitable[object]], classes: str = "w-part"
     ) -> asyncio.Task[None]:
-        """Run a part of the view beside the rest; its failure is shown in its own place."""
+        """Run `view` concurrently in a new UI container, which also shows its error if it fails."""
         with box(classes) as place:
             return self.spawn(contained(place, view))
 
     # Reading
 
     async def get(self, kind: Kind, name: str, namespace: str = "") -> Json:
-        """Return an object."""
+        """Get an API object as a dict, as of the moment that the view shows."""
         found: Json = orjson.loads(await self.source.get(kind, name, namespace))
         return found
 
     async def list(
         self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
     ) -> Sequence[Json]:
-        """Return the objects of one namespace, or of all."""
+        """List the objects of `kind` in `namespace` ("": all), as of the moment shown."""
         items = await self.source.items(Query(kind, namespace, labels, fields))
         head = {"apiVersion": kind.api_version, "kind": kind.kind}
         return [head | orjson.loads(item) for item in items]
@@ -134,7 +137,10 @@ class Session:
     async def follow(
         self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
     ) -> AsyncGenerator[Sequence[Json], None]:
-        """Yield all objects, and again after changes in batches; in the past once."""
+        """List and watch `kind`, and yield the full sorted list after each batch of changes.
+
+        For a past moment the list is yielded once.
+        """
         known: dict[tuple[str, str], Json] = {}
         head = {"apiVersion": kind.api_version, "kind": kind.kind}
         async with aclosing(self.source.changes(Query(kind, namespace, labels, fields))) as changes:
@@ -153,7 +159,9 @@ class Session:
     async def poll(
         self, read: Callable[[], Awaitable[T]], period_s: float = 2.0
     ) -> AsyncGenerator[T, None]:
-        """Yield what `read` returns, and again whenever that changes; in the past once.
+        """Call `read` periodically, and yield its first result and each changed one.
+
+        For a past moment only the first result is yielded.
 
         Reading takes at most a fifth of the time. After the first result, a server that is away
         is waited for.
@@ -179,7 +187,7 @@ class Session:
         thorough: bool = False,
         without: Iterable[Evidence] = (),
     ) -> T:
-        """Run a function of `wherry.explain`, whose reads block, in a thread."""
+        """Run `explain`, a blocking `wherry why` function, in a thread; return its result."""
         kind = _Present if self.at is None else _Blocking
         reader = kind(self.source, self.now, asyncio.get_running_loop())
         try:
@@ -197,7 +205,7 @@ class Session:
 
 
 async def contained(place: ui.element, view: Callable[[], Awaitable[object]]) -> None:
-    """Run a view in `place`; show its failure there, and try again after one that may pass."""
+    """Run `view` in the element `place`; show any error there, and retry a transient one."""
     while True:
         error: BaseException | None = None
         try:
@@ -221,7 +229,7 @@ async def contained(place: ui.element, view: Callable[[], Awaitable[object]]) ->
 
 
 def moment_of(place: Place) -> float | None:
-    """Return the moment that a URL names; None for the present.
+    """Return the URL's `at` parameter in epoch seconds, or None if it shows the present.
 
     Raises:
         BadRequestError: `at` is no time.
@@ -237,7 +245,7 @@ def moment_of(place: Place) -> float | None:
 
 
 class _Blocking:
-    """`wherry.explain.reader.Reader` for another thread; its requests run on the server's loop."""
+    """A blocking `explain` `Reader` for a worker thread; its requests run on the event loop."""
 
     is_past = True
 

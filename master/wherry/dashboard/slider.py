@@ -22,7 +22,7 @@ _MAX_PAGES: Final = 5
 
 
 class Slider(ui.element, component="static/slider.js"):
-    """The slider of one tab; it is hidden while the server keeps no history."""
+    """The time slider for viewing past cluster states; hidden if the server keeps no history."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
@@ -35,7 +35,7 @@ class Slider(ui.element, component="static/slider.js"):
         self._show(cluster.span)
 
     def follow(self, at: float | None, namespace: str) -> None:
-        """Take the moment and the namespace of the URL; the slider grows to reach the moment."""
+        """Set the slider to the URL's time `at` and `namespace`; widen its range to reach `at`."""
         self.props["at"] = at
         back_s = 0.0 if at is None else self._cluster.now - at
         if 0 < self.props["window"] < back_s:
@@ -46,7 +46,7 @@ class Slider(ui.element, component="static/slider.js"):
             self._stale.set()
 
     async def run(self) -> None:
-        """Keep the slider current."""
+        """Keep the slider's time range and its marks for changes up to date, until cancelled."""
         marks: Counter[int] = Counter()
         read_until = 0.0
         while True:
@@ -69,7 +69,7 @@ class Slider(ui.element, component="static/slider.js"):
             self.props["marks"] = sorted(marks.items())
 
     async def _count(self, since: float, until: float) -> Counter[int]:
-        """Count the changes in each second, the newest first and as far back as a few pages reach."""
+        """Count recorded changes by epoch second, going back from `until` for a few pages."""
         counted: Counter[int] = Counter()
         pages, length_s = _MAX_PAGES, 60.0
         while until > since and pages:

@@ -49,7 +49,10 @@ _CAUGHT_UP_BYTES: Final = 16 << 10
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """Which objects; `namespace` is "" for all. `accept` is `OBJECTS` or `TABLE`."""
+    """The parameters of a list or watch: kind, namespace ("" for all) and selectors.
+
+    `accept` is the media type, `OBJECTS` or `TABLE`.
+    """
 
     kind: Kind
     namespace: str = ""
@@ -58,7 +61,7 @@ class Query:
     accept: str = OBJECTS
 
     def path(self, **more: object) -> str:
-        """Return the path of the list."""
+        """Return the API path that lists these objects, with `more` as extra query parameters."""
         query = {"labelSelector": self.labels, "fieldSelector": self.fields, **more}
         given = urlencode({name: value for name, value in query.items() if value})
         return f"{self.kind.path(_segment(self.namespace))}?{given}".removesuffix("?")
@@ -66,7 +69,7 @@ class Query:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """News about a query: lists, Tables or objects as the server sent them.
+    """One page of a list, or a batch of watch events, as the API server sent them.
 
     With `reset`, all that came before is void. With `more`, the list goes on in the next change.
     """
@@ -83,18 +86,18 @@ class _List(msgspec.Struct):
 
 
 class Source:
-    """The cluster at one moment; `at` is None for the present."""
+    """Reads API objects, either current ones or, with `at`, those of a recorded past time."""
 
     def __init__(self, cluster: Cluster, at: float | None) -> None:
         self._cluster = cluster
         self._at = at
 
     async def get(self, kind: Kind, name: str, namespace: str = "", accept: str = OBJECTS) -> bytes:
-        """Return an object, or its Table."""
+        """Get one object as raw JSON, or its Table if `accept` is `TABLE`."""
         return await self._read(kind.path(_segment(namespace), _segment(name)), accept)
 
     async def items(self, query: Query) -> Sequence[bytes]:
-        """Return the objects; those of built-in kinds lack `apiVersion` and `kind`."""
+        """List all pages as raw JSON objects; built-in kinds lack `apiVersion` and `kind`."""
         items: list[bytes] = []
         token = ""
         while True:
@@ -105,7 +108,10 @@ class Source:
                 return items
 
     async def request(self, method: str, path: str) -> bytes:
-        """Ask for evidence; see `wherry.explain.reader.Requester`. Only the present has it."""
+        """Send a bounded raw request, such as for pod logs, on behalf of `wherry why`.
+
+        It always reads the present. See `wherry.explain.reader.Requester`.
+        """
         return await bounded_request(self._cluster.api, method, path)
 
     async def _read(self, path: str, accept: str) -> bytes:
@@ -124,7 +130,7 @@ class Source:
                 return
 
     async def changes(self, query: Query) -> AsyncGenerator[Change, None]:
-        """Yield the list, and in the present every change of it, for ever.
+        """Yield the pages of a list, then its watch events forever; for a past time, only pages.
 
         The errors of the first list are raised. After it, a server that is away is waited for.
         """
@@ -157,7 +163,7 @@ class Source:
                 await asyncio.sleep(1)
 
     async def _watch(self, query: Query, revision: str) -> AsyncGenerator[Change, None]:
-        """Yield changes after a revision, in batches."""
+        """Watch `query` from the resourceVersion `revision`, and yield the events in batches."""
         api, headers = self._cluster.api, {"Accept": query.accept}
         while True:
             path = query.path(watch=1, resourceVersion=revision, allowWatchBookmarks="true")
@@ -179,18 +185,18 @@ class Source:
 
 
 def escaped(value: str) -> str:
-    """Return a value as it stands in a field selector."""
+    """Escape backslashes, commas and equals signs in a value for a field selector."""
     return re.sub(r"([\\,=])", r"\\\1", value)
 
 
 def checked(name: str) -> str:
-    """Return a name or namespace that may stand in a path.
+    """Return `name` after checking that it is safe as one segment of an API path.
 
     Any site can link to the dashboard, and kube-apiserver reads `%2F` as a slash: the namespace
     `shop/services/web/proxy` would send a request to a pod with the user's rights.
 
     Raises:
-        BadRequestError: it may not.
+        BadRequestError: `name` is `.` or `..`, or contains a slash.
     """
     if name in (".", "..") or "/" in name:
         raise BadRequestError(f"invalid name {name!r}: may not be '.' or '..', or contain '/'")

@@ -35,14 +35,14 @@ _ICONS: Final = {
 
 
 def box(classes: str = "", tag: str = "div", **attributes: Any) -> ui.element:
-    """Add an element for others to stand in; `aria_label` becomes `aria-label`."""
+    """Add an HTML container element; an attribute `aria_label` becomes `aria-label`."""
     element = ui.element(tag).classes(classes)
     element.props.update({name.replace("_", "-"): value for name, value in attributes.items()})
     return element
 
 
 def text(content: object, classes: str = "", tag: str = "span", **attributes: Any) -> TextElement:
-    """Add text, whatever it contains."""
+    """Add an element with `content` as plain text, which is never interpreted as HTML."""
     element = TextElement(tag=tag, text=str(content)).classes(classes)
     element.props.update({name.replace("_", "-"): value for name, value in attributes.items()})
     return element
@@ -74,7 +74,7 @@ def button(
 
 
 class Ago(ui.element, component="static/ago.js"):
-    """How long before `now` something was, as kubectl writes it; in the present it counts on."""
+    """A UI element showing the age of `since` in kubectl's format; it ticks on if `live`."""
 
     def __init__(self, since: float, now: float, *, live: bool, suffix: str = "") -> None:
         super().__init__()
@@ -82,7 +82,7 @@ class Ago(ui.element, component="static/ago.js"):
 
 
 class Moment(ui.element, component="static/moment.js"):
-    """A time in the browser's time zone."""
+    """A UI element that shows the epoch time `at` in the browser's time zone."""
 
     def __init__(self, at: float) -> None:
         super().__init__()
@@ -94,18 +94,18 @@ class Yaml(ui.element, component="static/yaml.js"):
 
 
 def badge(content: str, tone: Tone = "plain") -> TextElement:
-    """Add a short state, such as `Running`."""
+    """Add a coloured badge with a short status text, such as `Running`."""
     return text(content, f"w-badge w-{tone}")
 
 
 def tone_icon(tone: Tone) -> TextElement:
-    """Add the symbol of a state."""
+    """Add the coloured icon for a health `tone`, such as a check mark for `fine`."""
     return icon(_ICONS[tone], f"w-{tone}")
 
 
 @contextmanager
 def heading(title: str, note: str = "") -> Iterator[None]:
-    """Add a page's title; what is drawn inside stands at its right."""
+    """Add a page's title; widgets drawn inside the block appear to its right."""
     with box("w-heading", "header"):
         text(title, tag="h1")
         if note:
@@ -116,7 +116,7 @@ def heading(title: str, note: str = "") -> Iterator[None]:
 
 @contextmanager
 def card(title: str = "", note: str = "", *, flush: bool = False) -> Iterator[ui.element]:
-    """Add a card, and yield its body; that of a `flush` one has no padding."""
+    """Add a card, and yield its body element; with `flush` the body has no padding."""
     with box("w-card", "section"):
         if title:
             with box("w-card-head"):
@@ -127,7 +127,7 @@ def card(title: str = "", note: str = "", *, flush: bool = False) -> Iterator[ui
 
 
 def facts(pairs: Iterable[tuple[str, Cell]]) -> None:
-    """Add names with their values; an empty value is left out."""
+    """Add a definition list of (name, value) pairs, leaving out those with an empty value."""
     with box("w-facts", "dl"):
         for name, value in pairs:
             if value:
@@ -174,7 +174,7 @@ def diff(lines: Iterable[str]) -> None:
 
 
 def state(symbol: str, title: str, detail: str = "") -> ui.element:
-    """Add what stands in the place of content: nothing there, forbidden, not reachable."""
+    """Add a placeholder with icon and title where content is empty, forbidden or unreachable."""
     with box("w-state", role="status") as element:
         icon(symbol)
         text(title, "w-state-title", "div")
@@ -184,7 +184,7 @@ def state(symbol: str, title: str, detail: str = "") -> ui.element:
 
 
 def failure(error: WherryError) -> ui.element:
-    """Add the state for an error."""
+    """Add a placeholder that explains `error`, such as Forbidden or Not found."""
     if isinstance(error, ForbiddenError):
         with state("lock", "Forbidden", str(error)) as element:
             text("If your rights are in another namespace, choose that at the top.", "w-muted")

@@ -1,6 +1,7 @@
 """Controllers, scheduler and hollow nodes in the API server's process, for the kit and for envtest.
 
-They are the users that they are under `wherry up` (`machine/layout.py`), and nobody is elected.
+Each component acts as the same user as under `wherry up` (`machine/layout.py`), and there is no
+leader election.
 """
 
 import asyncio
@@ -40,7 +41,7 @@ _decode_node = Decoder(Node)
 
 
 class _Delayed:
-    """An `Api` whose deletions wait for an event."""
+    """An `Api` wrapper whose `delete` calls wait until the `asyncio.Event` `allowed` is set."""
 
     def __init__(self, api: Api, allowed: asyncio.Event) -> None:
         self._api = api
@@ -60,8 +61,8 @@ class Beside:
     Args:
         pki: Issues the certificates between API server and nodes, and those that are requested.
         nodes: How many hollow nodes; None: no scheduler either.
-        controllers: In the words of `--controllers`.
-        root_ca: What pods are to trust, PEM.
+        controllers: Which controllers run, in the syntax of `--controllers`.
+        root_ca: The CA certificate that pods are to trust, PEM.
         token_key: Signs the tokens in Secrets, PEM.
 
     Attributes:
@@ -100,14 +101,17 @@ class Beside:
         )
 
     async def dial(self, address: AgentAddress) -> Connection:
-        """Connect to the hollow nodes. The port in their Nodes is nominal: each fork has another."""
+        """Connect to the listener that all hollow nodes share, on loopback.
+
+        The port in `address`, taken from the Node, is ignored: each fork listens on another port.
+        """
         if self.fleet is not None and self.fleet.is_stopped(address.node):
             raise BadGatewayError(f"error dialing backend: node {address.node} is stopped")
         port = self.listener.port if self.listener else 0
         return await self._dialer.dial(replace(address, host=LOOPBACK, port=port))
 
     def start(self, server: ApiServer, spawn: Spawn, clock: Clock, rng: Random) -> None:
-        """Start the components, once the API server is ready."""
+        """Start controllers, scheduler and hollow nodes; call this once `server` is ready."""
 
         def api_of(name: str, *groups: str, manager: str = "") -> Api:
             return server.in_process(User(name, (*groups, "system:authenticated")), manager)
@@ -135,7 +139,7 @@ class Beside:
             self.listener = listen(agents, api, clock, host=LOOPBACK, port=0, tls=tls)
 
     async def is_ready(self) -> bool:
-        """Tell whether the controllers act, and every node takes pods."""
+        """Tell whether the controllers are running and all hollow nodes are Ready and untainted."""
         if self._manager.not_ready():
             return False
         nodes = map(_decode_node, (await self._api.list(NODE)).items)

@@ -28,19 +28,19 @@ FROZEN: Final = (
 
 
 def line(message: dict[str, Any]) -> bytes:
-    """Encode a message."""
+    """Encode a message of the control channel as one line of JSON."""
     return json.dumps(message).encode() + b"\n"
 
 
 def refusal(error: WherryError) -> dict[str, Any]:
-    """Return the message that makes `result` raise this error."""
+    """Return the reply to a failed call, which makes the caller's `result` raise `error`."""
     return (
         {"status": error.to_status()} if isinstance(error, StatusError) else {"error": str(error)}
     )
 
 
 def send_call(control: socket.socket, call: str, arguments: dict[str, Any]) -> socket.socket:
-    """Begin a call, and return the socket on which it is answered.
+    """Send a call to the cluster's process; return the new socket that will carry the reply.
 
     Raises:
         OSError: the cluster's process has ended.
@@ -59,7 +59,10 @@ def send_call(control: socket.socket, call: str, arguments: dict[str, Any]) -> s
 
 
 def accept_call(control: socket.socket) -> tuple[socket.socket, str, dict[str, Any]] | None:
-    """Wait for a call; return its socket, name and arguments, or None at the end of the test."""
+    """Wait for the test's next call on `control`; return its socket, name and arguments.
+
+    Return None when `control` has closed, which means that the test's process has ended.
+    """
     while True:
         try:
             data, descriptors, _, _ = socket.recv_fds(control, 1, 1)
@@ -74,7 +77,7 @@ def accept_call(control: socket.socket) -> tuple[socket.socket, str, dict[str, A
 
 
 def result(answering: socket.socket) -> Any:
-    """Wait for the answer to a call.
+    """Wait for the cluster's reply on the socket from `send_call`, and return the call's result.
 
     Raises:
         StatusError, ConfigError: the call was refused.

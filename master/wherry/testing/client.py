@@ -1,4 +1,7 @@
-"""`Client`: kubectl's words for tests, on any cluster. Every call blocks; any thread may make one."""
+"""`Client`: kubectl-like `apply`, `get`, `patch`, `delete` and `wait` for tests, on any cluster.
+
+Every call blocks, and may be made from any thread.
+"""
 
 import asyncio
 import json
@@ -31,7 +34,7 @@ _POLL_S: Final = (0.005, 0.1)
 
 
 class WaitError(AssertionError):
-    """What a test waited for did not happen."""
+    """`Client.wait` or `Cluster.wait_quiet` timed out, or an operator ended during the wait."""
 
 
 class Client:
@@ -56,7 +59,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections."""
+        """Close the HTTP connections to the API server; a later call connects again."""
         self._disconnect()
 
     def _disconnect(self) -> None:
@@ -78,7 +81,7 @@ class Client:
         return given or self._connect().api.config.namespace
 
     def served(self) -> list[Kind]:
-        """Return the kinds that the cluster serves now, of each group the preferred version first."""
+        """Run API discovery and return the served kinds, each group's preferred version first."""
         self._served = self._ask(_discover)
         return [each.kind for each in self._served]
 
@@ -147,7 +150,10 @@ class Client:
         labels: str = "",
         all_namespaces: bool = False,
     ) -> Any:
-        """Return the object `TYPE/NAME`, or the list of those of a `TYPE` that have the labels."""
+        """Return one object if `what` is `TYPE/NAME`, or a list of objects if it is `TYPE`.
+
+        `labels` is a label selector, and applies only to a list.
+        """
         kind, name = self._address(what)
         if name and (labels or all_namespaces):
             raise ConfigError(f"{what}: a name cannot be given with labels or all_namespaces")
@@ -165,7 +171,10 @@ class Client:
         namespace: str | None = None,
         subresource: str = "",
     ) -> Object:
-        """Merge `patch` into an object, or into its `status` or `scale`; None removes a field."""
+        """Send a JSON merge patch to the object `what` (`TYPE/NAME`); return the result.
+
+        `subresource` may be `status` or `scale`. A value of None in `patch` removes that field.
+        """
         (kind, name), within = self._object(what), self._namespace(namespace)
         path = kind.path(quote(within, safe=""), quote(name, safe=""), subresource)
         patched: Object = self.request(
@@ -174,7 +183,10 @@ class Client:
         return patched
 
     def delete(self, what: str, *, namespace: str | None = None) -> None:
-        """Begin to delete an object and what it owns; `wait(what, "delete")` awaits its end."""
+        """Delete the object `what` (`TYPE/NAME`) with background propagation, without waiting.
+
+        `wait(what, "delete")` waits until the object is gone.
+        """
         (kind, name), within = self._object(what), self._namespace(namespace)
         self._ask(lambda api: api.delete(kind, name, within, propagation="Background"))
 
@@ -188,7 +200,7 @@ class Client:
     def request(
         self, method: str, path: str, body: object = None, *, content_type: str = "application/json"
     ) -> Any:
-        """Send any request; return the answer's JSON, or its text if it is none."""
+        """Send a raw API request; return the response as parsed JSON, or as text if not JSON."""
         data = b"" if body is None else json.dumps(body).encode()
         headers = {"Content-Type": content_type} if data else None
         raw = self._ask(lambda api: api.request(method, path, data, headers=headers))
@@ -206,7 +218,9 @@ class Client:
         labels: str = "",
         timeout: float = WAIT_S,
     ) -> Any:
-        """Wait for a state, for at most `timeout` real seconds; return what `get` returned then.
+        """Poll `get(what)` until `until` holds, and return the last result (None if deleted).
+
+        `timeout` is in real seconds, not those of the cluster's clock.
 
         `until` is one of `kubectl wait --for`'s `create`, `delete`, `condition=Ready` and
         `condition=Ready=False`, or a function of what `get` returns. While the function raises
@@ -243,7 +257,7 @@ class Client:
             pause_s = min(1.5 * pause_s, _POLL_S[1])
 
     def _hopeless(self) -> str:
-        """Say why waiting cannot help any more; "" if it may."""
+        """Return a reason for `wait` to give up early, or "". `Cluster` overrides this hook."""
         return ""
 
 
@@ -253,7 +267,10 @@ async def _discover(api: RestApi) -> list[Served]:
 
 
 def _state(until: str) -> Callable[[Any], object]:
-    """Return the test for a value of `kubectl wait --for`; of a list all must pass, and one exist."""
+    """Return the predicate for a `kubectl wait --for` value, such as `condition=Ready`.
+
+    A list of objects meets a condition if it is not empty and every object meets it.
+    """
     word, _, rest = until.partition("=")
     type_, _, status = rest.partition("=")
     if until in ("create", "delete"):
@@ -298,7 +315,7 @@ class Connection:
         self._thread.start()
 
     def run(self, call: Coroutine[Any, Any, T]) -> T:
-        """Return the result of a call of `api`."""
+        """Run the coroutine `call` on the connection's loop, and block until it has a result."""
         future = asyncio.run_coroutine_threadsafe(call, self._loop)
         try:
             return future.result()
@@ -306,7 +323,7 @@ class Connection:
             future.cancel()
 
     def close(self) -> None:
-        """End the thread."""
+        """Close the API client, then stop the event loop and its thread."""
         self.run(self.api.close())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()

@@ -1,4 +1,4 @@
-"""`Cluster`: a test's handle on a cluster's process, and on the operators that it runs."""
+"""`Cluster`: a test's handle on the process of a test cluster, and on the operators under test."""
 
 import math
 import os
@@ -38,7 +38,10 @@ _QUALIFIED: Final = re.compile(r"(?:([a-z0-9-]{1,63})/)?([a-z0-9][a-z0-9.-]*)")
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
-    """Where a forwarded Service's server listens; `cert_dir` has tls.crt, tls.key and ca.crt."""
+    """The address at which a test's webhook server must listen, as `Cluster.forward` returns it.
+
+    `cert_dir` holds the server's tls.crt, tls.key and ca.crt.
+    """
 
     port: int
     cert_dir: Path
@@ -46,7 +49,7 @@ class Webhook:
 
 
 class Operator:
-    """A process that `Cluster.run` started. It ends with its cluster.
+    """The process of an operator under test, started by `Cluster.run` and ended with the cluster.
 
     Attributes:
         name: Its name in the cluster and in reports.
@@ -70,29 +73,29 @@ class Operator:
 
     @property
     def returncode(self) -> int | None:
-        """The exit code, negative for a signal; None while it runs."""
+        """The operator's exit code, negative for a signal; None while the process runs."""
         code: int | None = self._cluster.call("states")[self.name]["returncode"]
         return code
 
     @property
     def output(self) -> str:
-        """Standard output and standard error of all its runs, until the cluster is closed."""
+        """The operator's stdout and stderr across restarts; readable until the cluster closes."""
         return self._output.read_text("utf-8", errors="replace")
 
     def stop(self) -> None:
-        """Send SIGTERM, and SIGKILL after five seconds; return when it has ended."""
+        """Send the operator SIGTERM, and SIGKILL after five seconds; wait until it has exited."""
         self._cluster.call("signal", name=self.name, action="stop")
 
     def kill(self) -> None:
-        """Send SIGKILL; return when it has ended."""
+        """Send the operator SIGKILL, and wait until it has exited."""
         self._cluster.call("signal", name=self.name, action="kill")
 
     def start(self) -> None:
-        """Start it again, unless it runs."""
+        """Start the operator's process again, unless it is running."""
         self._cluster.call("signal", name=self.name, action="start")
 
     def restart(self) -> None:
-        """Kill it, and start it again."""
+        """Kill the operator with SIGKILL, and start it again."""
         self.kill()
         self.start()
 
@@ -113,10 +116,10 @@ class Cluster(Client):
         disable_admission_plugins: Default plugins not to run.
 
     Attributes:
-        kubeconfig: An administrator's.
+        kubeconfig: The path of an administrator's kubeconfig.
         server: The URL of the API server.
         pid: The id of the cluster's process.
-        operators: What `run` has started.
+        operators: The processes that `run` has started.
     """
 
     def __init__(
@@ -226,7 +229,10 @@ class Cluster(Client):
             remove_remains(self.kubeconfig.parent)
 
     def call(self, call: str, /, **arguments: object) -> Any:
-        """Call a method of `wherry.testing.inside.Inside`; for the parts of the kit."""
+        """Call the method `call` of `Inside` in the cluster's process, and return its result.
+
+        For use within the test kit, not by tests.
+        """
         if self._unusable:
             raise ConfigError(self._unusable)
         with self._send(call, arguments) as answering:
@@ -290,15 +296,20 @@ class Cluster(Client):
     # How pods and the API behave
 
     def set_hollow_rules(self, rules: "GivenRules") -> None:
-        """Say how pods behave: by YAML text, a `Path` or a list of dicts (docs/hollow-nodes.md).
+        """Set how simulated pods behave, as YAML text, a `Path` or a list of dicts.
 
-        They replace those given earlier, and come after the kit's own: pods of Jobs succeed after a
-        second, and a pod waits for its ConfigMaps and Secrets.
+        docs/hollow-nodes.md describes the rules.
+
+        The rules replace those given earlier, and come after the kit's own: pods of Jobs succeed
+        after a second, and a pod waits for its ConfigMaps and Secrets.
         """
         self.call("hollow_rules", rules=_encoded(rules))
 
     def stop_node(self, name: str) -> None:
-        """Cut a node's power. It reports nothing more; `advance(60)` makes it NotReady."""
+        """Simulate a power cut on a hollow node, which then sends no heartbeat or status.
+
+        `advance(60)` afterwards makes the node NotReady.
+        """
         self.call("stop_node", name=str(name).removeprefix("node/"))
 
     def start_node(self, name: str) -> None:
@@ -308,7 +319,9 @@ class Cluster(Client):
     def crash(
         self, pod: str, *, namespace: str | None = None, container: str = "", exit_code: int = 1
     ) -> None:
-        """End the running containers of a pod, or one; return when the pod's status shows that.
+        """Make a pod's running containers, or only `container`, exit with `exit_code`.
+
+        The call returns when the pod's status shows the exit.
 
         The pod is named `NAME` or `pod/NAME`. Its `restartPolicy` decides what follows.
         """
@@ -325,7 +338,7 @@ class Cluster(Client):
 
     @property
     def faults(self) -> Faults:
-        """Makes the API fail for the operators (docs/faults.md)."""
+        """The controls for injecting API faults into operators' requests (docs/faults.md)."""
         return Faults(self)
 
     # Operators
@@ -338,9 +351,9 @@ class Cluster(Client):
         namespace: str = "default",
         service_account: str = "",
     ) -> Path:
-        """Return a kubeconfig of a user, or of the ServiceAccount `NAMESPACE/NAME`.
+        """Write a kubeconfig for a user or a ServiceAccount (`NAMESPACE/NAME`); return its path.
 
-        It has the rights that roles give.
+        The identity has only the rights that RBAC bindings give it.
         """
         if service_account:
             if user or groups:
@@ -431,7 +444,10 @@ class Cluster(Client):
         ]
 
     def _account(self, namespace: str, name: str) -> tuple[str, Path, dict[str, str]]:
-        """Return a ServiceAccount's user name, a kubeconfig, and what a pod is given."""
+        """Issue a token for a ServiceAccount; return user name, kubeconfig path and pod data.
+
+        The pod data are the `token` and `namespace` that a pod would find in its mounted files.
+        """
         path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{quote(name)}/token"
         issued = self.request("POST", path, {"spec": {"expirationSeconds": _TOKEN_S}})
         user, token = f"system:serviceaccount:{namespace}:{name}", issued["status"]["token"]
@@ -451,7 +467,7 @@ class Cluster(Client):
         return ""
 
     def forward(self, service: str, port: int = 0) -> Webhook:
-        """Lead the API server's calls of the Service `NAMESPACE/NAME` to a port on loopback.
+        """Route the API server's calls to `service` (`NAMESPACE/NAME`) to a port on loopback.
 
         That concerns admission and conversion webhooks. Without `port`, a free one is chosen.
         The server there may use the returned certificate, or one that the `caBundle` accepts.
@@ -472,11 +488,13 @@ class Cluster(Client):
         ports: Mapping[int, int] | None = None,
         exec: Sequence[Argument] = (),
     ) -> None:
-        """Answer for the processes that hollow pods lack; a later stand-in wins.
+        """Let local programs serve exec and port-forward for hollow pods, which run nothing.
+
+        If several stand-ins match a container, the one registered last is used.
 
         Args:
             match: The containers, as in a hollow rule: `{"labels": "app=db"}`.
-            ports: Port-forward and the proxy reach, for a port of the pod, this one on loopback.
+            ports: Maps a pod's port to the loopback port that port-forward and proxy reach.
             exec: Runs on this machine for each exec, with the command as further arguments.
         """
         if isinstance(exec, str | os.PathLike):
@@ -493,7 +511,7 @@ class Cluster(Client):
         )
 
     def report(self) -> str:
-        """Return what the plugin prints for a failed test."""
+        """Return the diagnostic report on this cluster that pytest prints for a failed test."""
         from wherry.testing.report import sections  # loads the controllers, so only when needed
 
         return "".join(f"--- {title}\n{text}\n" for title, text in sections(self))

@@ -1,9 +1,9 @@
 """API server, scheduler, controllers and hollow nodes in one event loop.
 
 They are wired as `wherry up` wires its processes (`machine/plan.py`), with the same users and
-certificates. What differs: the store is in memory, nobody is elected, components call the API server
-without a wire, and the two listeners (REST, and the agents' for logs and usage) are run by the
-caller, who closes them before a fork.
+certificates. What differs: the store is in memory, there is no leader election, components call the
+API server in-process, and the two listeners (REST, and the agents' for logs and usage) are run by
+the caller, who closes them before a fork.
 """
 
 from collections.abc import Callable
@@ -117,11 +117,11 @@ class Components:
 
     @property
     def listeners(self) -> list[HttpServer]:
-        """The REST listener, and the nodes' if there are any."""
+        """The HTTP servers: the API server's, and the hollow nodes' if there are any nodes."""
         return [self.rest, *filter(None, [self.beside.listener])]
 
     async def start(self, spawn: Spawn) -> None:
-        """Start everything, and return when pods can be scheduled."""
+        """Start all components of the test cluster, and return when pods can be scheduled."""
         spawn(self._server.run(listen=False))
         spawn(self._gate.run())
         while not self._server.ready:

@@ -1,4 +1,4 @@
-"""A test cluster's authority, certificates and kubeconfigs. Forks share the authority."""
+"""A test cluster's CA, certificates and kubeconfigs. Forks of a cluster share its CA."""
 
 import base64
 import json
@@ -18,7 +18,10 @@ _IDENTITIES: Final = identities([_HOST], [_HOST], service_ip="10.96.0.1", hollow
 
 
 class Pki:
-    """Makes the authorities, and files in `directory`, which only its owner can enter."""
+    """Creates a test cluster's CAs and token key, and issues certificates into `directory`.
+
+    The directory is private to its owner.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -34,13 +37,13 @@ class Pki:
         return _write(self._directory / name, self.ca, _IDENTITIES[name])
 
     def serving(self, directory: Path, namespace: str, service: str) -> None:
-        """Write a Service's certificate under the names that a Secret of cert-manager has."""
+        """Write a Service's serving certificate to `directory`: tls.crt, tls.key, ca.crt."""
         name = f"{service}.{namespace}.svc"
         hosts = (name, f"{name}.cluster.local", "localhost", LOOPBACK)
         _write(directory, self.ca, Subject("webhook", hosts=hosts, server=True, client=False))
 
     def user(self, name: str, groups: tuple[str, ...]) -> dict[str, str]:
-        """Return a kubeconfig's user with a new client certificate."""
+        """Issue a client certificate, and return it with its key as a kubeconfig `user` entry."""
         pair = issue(self.ca, Subject(name, groups), now_s=REAL.now())
         return {
             "client-certificate-data": _text(pair.certificate),
@@ -48,7 +51,10 @@ class Pki:
         }
 
     def kubeconfig(self, port: int, user: dict[str, str], namespace: str) -> str:
-        """Return a kubeconfig; JSON is YAML, and is written much faster."""
+        """Return a kubeconfig for the API server at `port` on loopback.
+
+        The text is JSON, which is valid YAML and much faster to write.
+        """
         cluster = {
             "server": f"https://{LOOPBACK}:{port}",
             "certificate-authority-data": _text(self.ca.certificate),
@@ -66,7 +72,7 @@ class Pki:
 
 
 def write_private(path: Path, data: bytes) -> None:
-    """Write a file that holds a key; helm warns of a kubeconfig that others could read."""
+    """Write a file with mode 0600; helm warns of a kubeconfig that others could read."""
     path.touch(0o600)
     path.write_bytes(data)
 

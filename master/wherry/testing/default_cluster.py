@@ -22,7 +22,11 @@ _LOCATION: Final = "KUBE_CONFIG_DEFAULT_LOCATION"
 
 @contextmanager
 def default_cluster(kubeconfig: Path) -> Iterator[None]:
-    """Within the block, a client that is given no configuration uses this one, or has none."""
+    """Make Kubernetes client libraries default to `kubeconfig` within the block.
+
+    A client that is given no configuration uses this one or has none; it never reaches another
+    cluster.
+    """
     usual = os.environ.get("KUBECONFIG") or str(Path.home() / ".kube/config")
     imported = _config_modules()
     with pytest.MonkeyPatch.context() as patch:

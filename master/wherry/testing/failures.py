@@ -17,7 +17,7 @@ ever."""
 
 
 def fleet_with(fleet: HollowFleet | None, node: str) -> HollowFleet:
-    """Return the fleet, if the node is one of its own."""
+    """Return `fleet` after checking that it has the hollow node `node`; else raise ConfigError."""
     if fleet is None or node not in fleet.runtimes:
         known = ", ".join(fleet.runtimes) if fleet else "none"
         raise ConfigError(f"there is no hollow node {node!r}; this cluster has {known}")
@@ -27,7 +27,7 @@ def fleet_with(fleet: HollowFleet | None, node: str) -> HollowFleet:
 async def crash(
     fleet: HollowFleet | None, namespace: str, pod: str, container: str, exit_code: int
 ) -> None:
-    """End one running container, or all of a pod; return when its status says so."""
+    """Make `container` (all running ones if "") exit, and wait until the pod's status shows it."""
     for agent in fleet.agents.values() if fleet else ():
         worker = agent.find(namespace, pod)
         running = {

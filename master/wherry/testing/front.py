@@ -25,7 +25,7 @@ _MESSAGE: Final = re.compile(rb'"message":\s*"((?:[^"\\]|\\.){0,500})')
 
 @dataclass(frozen=True, slots=True)
 class Logged:
-    """An answered request; `message` is that of a refusal."""
+    """A log entry for an API request that was answered; `message` is the error's, or ""."""
 
     time: float
     user: str
@@ -36,7 +36,7 @@ class Logged:
 
 
 class Front:
-    """The `Handler` before the API server's."""
+    """An HTTP handler around the test API server's, which logs requests, warnings and 403s."""
 
     def __init__(self, inner: Handler, gate: Gate, loop: ClusterLoop) -> None:
         self._inner = inner
@@ -49,7 +49,7 @@ class Front:
         """How often a user got 403 with a message."""
 
     async def __call__(self, request: Request) -> Reply:
-        """Answer a request."""
+        """Pass a request to the API server, with clock skipping paused, and log the outcome."""
         with self._loop.real_time():
             user = await self._user(request)
             reply = await self._inner(request)
@@ -84,7 +84,10 @@ def _why(reply: Reply) -> str:
 
 
 class RealTimeWatches:
-    """`Verbs` whose watches end by real time, and tell the loop when an operator has news."""
+    """A `Verbs` wrapper whose watches time out in real time, not by the cluster's clock.
+
+    Each event that is delivered is reported to the loop, which then delays skipping time.
+    """
 
     def __init__(self, verbs: Verbs, loop: ClusterLoop) -> None:
         self._verbs = verbs

@@ -42,7 +42,7 @@ class InPod:
 
     @property
     def variables(self) -> dict[str, str]:
-        """What the kubelet tells every container about the API server."""
+        """The `KUBERNETES_SERVICE_*` environment variables that a kubelet gives every container."""
         return {
             "KUBERNETES_SERVICE_HOST": LOOPBACK,
             "KUBERNETES_SERVICE_PORT": str(self.port),
@@ -50,7 +50,9 @@ class InPod:
         }
 
     def enter(self) -> None:
-        """Mount the files for this process; to be called between fork and exec.
+        """Mount the ServiceAccount files at a pod's path, in a new mount namespace.
+
+        Call this in the child, between fork and exec.
 
         Raises:
             OSError: the system does not allow it. The reason is also written to standard error.
@@ -110,7 +112,10 @@ def _mount(source: str, target: Path, flags: int, kind: bytes | None = None) -> 
 
 
 def _call(name: str, *arguments: object) -> None:
-    """Call the C library; `os.unshare` needs Python 3.12, and there is no `os.mount`."""
+    """Call the libc function `name`, and raise OSError if it fails.
+
+    `os.unshare` needs Python 3.12, and there is no `os.mount`.
+    """
     function = getattr(ctypes.CDLL(None, use_errno=True), name, None)
     if function is None:
         raise OSError(f"{name}: only Linux has it")

@@ -1,4 +1,4 @@
-"""What a test can ask of its cluster's process: the methods of `Inside` that `CALLS` names."""
+"""The calls that a test can make into its cluster's process: the `Inside` methods in `CALLS`."""
 
 import asyncio
 import socket
@@ -51,7 +51,7 @@ _INSTANT_S: Final = 0.001
 
 
 class Inside:
-    """A cluster, from the start of its loop to its end.
+    """A test cluster inside its own process: owns the components and serves the test's calls.
 
     Attributes:
         directory: Gets the files that tests are given; a fork has its own.
@@ -78,7 +78,7 @@ class Inside:
 
     @property
     def collecting(self) -> asyncio.Event:
-        """The garbage collector deletes only while this is set."""
+        """The event that gates the garbage collector, which deletes only while it is set."""
         return self.components.beside.collecting
 
     def spawn(self, main: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
@@ -91,7 +91,7 @@ class Inside:
             await asyncio.Event().wait()
 
     async def serve(self, control: socket.socket) -> Call | None:
-        """Answer calls up to the first `fork`, which is returned; None: the test has ended."""
+        """Answer the test's calls until a `fork`, and return that call; None if the test ends."""
         readable = asyncio.Event()
         while True:
             self.loop.add_reader(control, readable.set)
@@ -129,7 +129,10 @@ class Inside:
         enable: Sequence[str] = (),
         disable: Sequence[str] = (),
     ) -> Json:
-        """Listen; with `nodes`, start the components first. Return where the cluster is."""
+        """Open the HTTP listeners; return the admin `kubeconfig` path and the API server's `port`.
+
+        If `nodes` is given, the components are started first; in a fork they exist already.
+        """
         if nodes is not None:
             pki = self.directory / "pki"
             if date is not None:
@@ -159,7 +162,7 @@ class Inside:
         return {"kubeconfig": kubeconfig, "port": self.components.rest.port}
 
     async def _stop_listening(self) -> None:
-        """Close every socket, and forget what belongs to this cluster and not to its forks."""
+        """Before a fork, close every socket and clear the state that forks must not inherit."""
         for task in self._listening:
             task.cancel()
         await asyncio.wait(self._listening)
@@ -183,7 +186,7 @@ class Inside:
         await self.loop.advance(_INSTANT_S)
 
     async def time(self) -> Json:
-        """Return the cluster's date, and how far it is ahead."""
+        """Return the cluster's date (`now`) and its lead on real time (`ahead_s`), in seconds."""
         return {"now": self.loop.now(), "ahead_s": self.loop.ahead_s}
 
     async def kubeconfig(self, user: str, groups: Sequence[str], token: str, namespace: str) -> str:
@@ -201,7 +204,7 @@ class Inside:
         return str(path)
 
     async def forward(self, namespace: str, service: str, port: int) -> str:
-        """Lead a Service to a local port; return the directory with its certificate."""
+        """Route a Service's webhook calls to a local `port`; return its certificate directory."""
         directory = self.directory / f"serving-certs-{next(self._serial)}"
         self.components.pki.serving(directory, namespace, service)
         self.components.outbound.ports[namespace, service] = port
@@ -240,7 +243,10 @@ class Inside:
             process.start()
 
     async def states(self) -> Json:
-        """Return the state of each operator; `wanted`: it should run, and nobody restarts it."""
+        """Return `pid`, `returncode` and `wanted` for each operator, by name.
+
+        `wanted` means that the process should be running and that no sweep will restart it.
+        """
         restarts = self._injector.restarts
         return {
             name: {
@@ -252,7 +258,7 @@ class Inside:
         }
 
     async def log(self) -> Json:
-        """Return the last requests of other users than the test, and the last warnings."""
+        """Return recent API requests (not the test's own), Warning headers and fault notes."""
         front = self.components.front
         return {
             "requests": [*map(asdict, front.requests)],
@@ -298,7 +304,7 @@ class Inside:
         await self._stop([*self.processes.values()])
 
     async def _stop(self, processes: Sequence[Process]) -> None:
-        """Ask processes to end, while the API still answers them; kill those that do not."""
+        """Send `processes` SIGTERM while the API still serves them, and SIGKILL after `GRACE_S`."""
         deadline = REAL.monotonic() + GRACE_S
         for process in processes:
             process.terminate()

@@ -73,25 +73,31 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         super().__init__(_Selector(self))
 
     def time(self) -> float:
-        """Return the time of the loop's timers."""
+        """Return the monotonic time that drives the loop's timers, including skipped seconds."""
         return REAL.monotonic() + self._offset_s
 
     monotonic = time
 
     def now(self) -> float:
-        """Return the cluster's date."""
+        """Return the cluster's date, in seconds since the epoch."""
         return self._epoch_s + self.time()
 
     def run_in_executor(  # type: ignore[override]  # the arguments are not typed one by one
         self, _executor: Any, function: Callable[..., T], *args: Any
     ) -> "asyncio.Future[T]":
-        """Call the function at once; what it raises, the caller sees at once."""
+        """Call `function` synchronously, without a thread, and return a completed future.
+
+        An exception is raised directly to the caller.
+        """
         future: asyncio.Future[T] = self.create_future()
         future.set_result(function(*args))
         return future
 
     async def advance(self, seconds: float, settle_s: float = 0.0) -> None:
-        """Skip `seconds`, timer by timer; after each `touch`, first wait `settle_s` of real time."""
+        """Move the clock forward by `seconds`, firing each timer on the way in order.
+
+        After each operator activity (`touch`), skipping pauses for `settle_s` real seconds.
+        """
         self._owed_s += seconds
         self._settle_s, self._skipped_at = settle_s, REAL.monotonic()
         if self._owed_s > 0:
@@ -104,12 +110,12 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         self.ahead_s += seconds
 
     def touch(self) -> None:
-        """Note that an operator was told something, or asked something."""
+        """Record that an operator made a request or got an event, which delays clock skipping."""
         self._active_at = REAL.monotonic()
 
     @contextmanager
     def real_time(self) -> Iterator[None]:
-        """Skip nothing during the block."""
+        """Suspend clock skipping during the `with` block, so that only real time passes."""
         self._holds += 1
         try:
             yield
@@ -137,7 +143,10 @@ class ClusterLoop(asyncio.SelectorEventLoop):
                 timer.cancel()
 
     def held_s(self) -> float | None:
-        """Return how much real time must pass before the next skip; None: there is none to come."""
+        """Return the real seconds to wait before the clock may skip again.
+
+        Return None if no `advance` is pending, or a `real_time` block is active.
+        """
         if self._owed_s <= 0 or self._holds:
             return None
         if self.is_awaiting():
@@ -149,7 +158,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         return max(0.0, self._active_at + self._settle_s - REAL.monotonic())
 
     def skip(self, timer_s: float | None) -> None:
-        """Move the clock to the next timer, or by the rest of the time that was asked for."""
+        """Move the clock by `timer_s`, to the next timer, or by the rest of `advance` if less."""
         step_s = self._owed_s if timer_s is None else min(timer_s, self._owed_s)
         self._owed_s -= step_s
         self._skipped_at = REAL.monotonic()
@@ -159,16 +168,16 @@ class ClusterLoop(asyncio.SelectorEventLoop):
                 paid.set_result(None)
 
     def set_date(self, date: float) -> None:
-        """Give the cluster a date of its own; call this before anything has read the clock."""
+        """Set the cluster's date in epoch seconds, before anything has read the clock."""
         self._epoch_s = date - self.time()
         self._has_own_date = True
 
     def pause(self) -> None:
-        """Note when the loop stops running, for `resume`."""
+        """Record the real time at which the loop stops, so that `resume` can correct for it."""
         self._paused_at = REAL.monotonic()
 
     def resume(self) -> None:
-        """Set the clock right after the start or a pause; timers and date move together.
+        """Correct the cluster's clock after start-up or a `pause`; timers and date move together.
 
         Operators read the machine's clock, so the date becomes today's plus `ahead_s`, and the
         timers on the way are due. A date of the cluster's own has stood still instead.

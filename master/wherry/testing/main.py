@@ -1,4 +1,4 @@
-"""The life of a cluster's process: `python -m wherry.testing.main DESCRIPTOR`.
+"""The entry point of a test cluster's process: `python -m wherry.testing.main DESCRIPTOR`.
 
     serving --the first call `fork`--> frozen --each `fork`--> a child, which is serving
        |                                  |
@@ -34,7 +34,7 @@ _GC_THRESHOLDS = (50_000, 20, 50)
 
 
 def main(control: socket.socket) -> NoReturn:
-    """Serve the test at the other end of `control`."""
+    """Run a test cluster, and serve the calls and forks that the test asks for on `control`."""
     logging.basicConfig(level=logging.WARNING, format="%(levelname).1s %(name)s: %(message)s")
     gc.freeze()
     gc.set_threshold(*_GC_THRESHOLDS)
@@ -65,7 +65,7 @@ def main(control: socket.socket) -> NoReturn:
 
 
 async def _serve(inside: Inside, control: socket.socket, root: asyncio.Task[None]) -> Call | None:
-    """Serve calls; if a component fails meanwhile, raise its error."""
+    """Run `inside.serve`; if the components' task `root` fails meanwhile, raise its error."""
     serving = asyncio.current_task()
 
     def interrupt(_root: object) -> None:
@@ -82,7 +82,10 @@ async def _serve(inside: Inside, control: socket.socket, root: asyncio.Task[None
 
 
 def _fork_on_demand(control: socket.socket, call: Call | None) -> socket.socket | None:
-    """Fork for each call. A child returns its control socket; the parent None, at its end."""
+    """Fork the frozen cluster's process for each `fork` call, beginning with `call`.
+
+    Each child returns its new control socket. The parent returns None when the test has ended.
+    """
     gc.freeze()  # or a child's collector would touch, and so copy, every page
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # no zombies
     while call is not None and call[1] != "close":

@@ -20,10 +20,10 @@ objects that come with them."""
 
 
 def read(sources: Iterable[Source]) -> list[Object]:
-    """Return the objects in the order in which they can be applied.
+    """Load the objects of `sources`: Namespaces and CRDs first, webhook configurations last.
 
     Raises:
-        ConfigError: a source cannot be read, has no object, or has something that is none.
+        ConfigError: a source cannot be read, has no object, or has a value that is no object.
     """
     found = []
     for source in sources:

@@ -72,7 +72,7 @@ def _forbidden(cluster: "Cluster") -> list[str]:
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """List the 403s of tests that passed: each is a right that the operator's roles may lack."""
+    """List the 403s of tests that passed, which hint at missing RBAC rules of the operator."""
     lines = [
         f"{report.nodeid}: {message}"
         for report in terminalreporter.stats.get("passed", ())

@@ -1,4 +1,4 @@
-"""Operators, as children of the cluster's process: it outlives a killed pytest, and ends them."""
+"""Runs operators as children of the cluster's process, which ends them even if pytest is killed."""
 
 import os
 import shutil
@@ -55,12 +55,12 @@ class Process:
 
     @property
     def pid(self) -> int:
-        """The process id of the last start."""
+        """The pid from the most recent start; 0 if the process was never started."""
         return self._popen.pid if self._popen else 0
 
     @property
     def returncode(self) -> int | None:
-        """The exit code, negative for a signal; None while it runs."""
+        """The exit code, negative for a signal; None while the process runs or never started."""
         if self._popen is None:
             return None
         if self._popen.returncode is None and self._popen.poll() is not None:
@@ -69,7 +69,7 @@ class Process:
         return self._popen.returncode
 
     def start(self) -> None:
-        """Start it, unless it runs.
+        """Start the operator's process, unless it is running.
 
         Raises:
             ConfigError: there is no such program or directory.
@@ -88,7 +88,7 @@ class Process:
         self.started_at = SystemClock().monotonic()
 
     def note(self, line: str) -> None:
-        """Add a line to its output."""
+        """Append `line` to the file that collects the process's output."""
         with self._output.open("a", encoding="utf-8") as output:
             output.write(f"{line}\n")
 
@@ -114,13 +114,13 @@ class Process:
             )
 
     def terminate(self) -> None:
-        """Send SIGTERM."""
+        """Send SIGTERM to the process group, without waiting."""
         self.wanted = False
         if self.returncode is None:
             self._signal(signal.SIGTERM)
 
     def kill(self) -> None:
-        """Send SIGKILL, and return when it is dead."""
+        """Send SIGKILL to the process group, and wait until the process has exited."""
         self.wanted = False
         if self._popen is not None and self.returncode is None:
             self._signal(signal.SIGKILL)

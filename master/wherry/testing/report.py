@@ -1,4 +1,4 @@
-"""What a failed test prints about its cluster."""
+"""Builds the diagnostic report that is printed about the cluster of a failed test."""
 
 import os
 import tempfile
@@ -35,7 +35,7 @@ _LOOKED_AT: Final = (
 
 
 class ReportedOperator(Protocol):
-    """What the report reads of an `Operator`."""
+    """The attributes of an `Operator` that the failure report reads."""
 
     name: str
 
@@ -46,7 +46,7 @@ class ReportedOperator(Protocol):
 
 
 class ReportedCluster(Protocol):
-    """What the report reads of a `Cluster`, whose module imports this one."""
+    """The part of `Cluster` that the failure report uses; a protocol, to avoid an import cycle."""
 
     kubeconfig: Path
 
@@ -59,12 +59,12 @@ class ReportedCluster(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Folder:
-    """Where files go that outlast the cluster; by default among the system's temporary files."""
+    """The directory for report files that outlive the cluster; by default the temp directory."""
 
     path: Path | None = None
 
     def write(self, prefix: str, text: str) -> Path:
-        """Write a new file that only this user can read."""
+        """Write `text` to a new `wherry-PREFIX-*.log` file with mode 0600, and return its path."""
         descriptor, name = tempfile.mkstemp(".log", f"wherry-{prefix}-", self.path)
         with os.fdopen(descriptor, "w", encoding="utf-8", errors="replace") as file:
             file.write(text)
@@ -74,7 +74,7 @@ class Folder:
 def sections(
     cluster: ReportedCluster, folder: Callable[[], Folder] | None = Folder
 ) -> list[tuple[str, str]]:
-    """Return title and text of each section that has something to say.
+    """Return (title, text) for each non-empty section of the failure report on `cluster`.
 
     An operator's long output is cut, and all of it goes to a file in `folder()`, which the section
     names. Without `folder`, neither output nor requests are cut.
@@ -90,7 +90,7 @@ def sections(
 
 
 def save(cluster: ReportedCluster, heading: str, folder: Folder) -> Path:
-    """Write the uncut report to a new file."""
+    """Write the full failure report on `cluster` to a new file in `folder`; return its path."""
     parts = (f"--- {title}\n{text}\n" for title, text in sections(cluster, None))
     return folder.write("report", f"{heading.strip()}\n{''.join(parts)}")
 
@@ -151,7 +151,10 @@ def _event(event: Object) -> str:
 
 
 def is_ready(kind: Kind, obj: Object) -> bool:
-    """Tell whether an object is as it should be; a custom one by its conditions, if it has any."""
+    """Tell whether an object is ready, complete or bound, as fits its kind, and not being deleted.
+
+    A custom object is judged by its Ready and Available conditions, and passes if it has neither.
+    """
     status = obj["status"] if isinstance(obj.get("status"), dict) else {}
     listed = status["conditions"] if isinstance(status.get("conditions"), list) else []
     conditions = {
@@ -173,7 +176,10 @@ def is_ready(kind: Kind, obj: Object) -> bool:
 
 
 def _not_ready(cluster: ReportedCluster) -> Iterator[tuple[Kind, Object]]:
-    """Yield what is not ready, but for objects whose built-in owner's answer names them."""
+    """Yield (kind, object) for each object that is not ready, custom resources included.
+
+    An object is skipped if its built-in owner is unready too: the owner's explanation covers it.
+    """
     groups = {kind.group for kind in BUILT_IN}
     custom = {k.qualified: k for k in reversed(cluster.served()) if k.group not in groups}
     covered: set[str] = set()

@@ -1,4 +1,4 @@
-"""Leads the API server's calls of a Service to a port of this machine.
+"""Routes the API server's webhook calls from a Service to a port of this machine.
 
 Hollow pods have no processes, so the Service of a webhook or a conversion leads
 nowhere. A forwarded Service is dialled on loopback instead. Its server is verified under the
@@ -32,7 +32,10 @@ connections first, and a pod gets this long."""
 
 
 class LocalOutbound(Outbound):
-    """`Outbound` with forwarded Services, whose time-outs are real time."""
+    """The test API server's webhook client: dials forwarded Services on loopback.
+
+    Its timeouts run in real time, not by the cluster's clock.
+    """
 
     def __init__(self, loop: ClusterLoop, registry: Registry, rng: Random) -> None:
         super().__init__(registry, rng)
@@ -83,7 +86,10 @@ class LocalOutbound(Outbound):
     def _is_worth_waiting(
         self, backend: Backend, error: UnavailableError, pids: set[int], began: float
     ) -> bool:
-        """Tell whether the server does not listen yet, has died during the call, or is ending."""
+        """Tell whether to retry a failed call to a local webhook, as its operator is (re)starting.
+
+        That is so if the server does not listen yet, has died during the call, or may be exiting.
+        """
         is_local = backend.service is not None or backend.host in ("127.0.0.1", "localhost", "::1")
         if self.operators is None or not is_local or BY_OPERATOR.get():
             return False

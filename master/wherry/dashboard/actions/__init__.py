@@ -1,1 +1,1 @@
-"""What changes the cluster: deploy, edit, scale, restart, roll back, drain, delete."""
+"""The dashboard's actions that write: deploy, edit, scale, restart, roll back, drain, delete."""

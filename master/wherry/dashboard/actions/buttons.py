@@ -168,7 +168,7 @@ async def _drain(session: Session, subject: Subject) -> None:
 
 
 def _drain_table(pods: list[Drained]) -> Callable[[Json, str], None]:
-    """Draw the pods; return the function that changes what is said of one."""
+    """Draw the drain dialog's table of pods; return a function that sets a pod's status text."""
     cells: dict[str, TextElement] = {}
 
     def cell(each: Drained) -> None:

@@ -52,7 +52,7 @@ async def _deploy(session: Session) -> None:
 
 
 def _deployed(session: Session, outcomes: Sequence[Outcome]) -> None:
-    """Say what was done, and show the first workload, or else the first object."""
+    """Show a toast with the results, then open the first workload, or else the first object."""
     said = [f"{each.title} is {each.result}." for each in outcomes]
     warnings = [note for each in outcomes for note in each.notes]
     summary = said if len(said) <= 3 else [f"{len(said)} objects are applied."]

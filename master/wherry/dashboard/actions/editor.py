@@ -1,4 +1,4 @@
-"""The tab Edit: an object's YAML, a dry run with its diff, and a write that loses no other."""
+"""The dashboard's Edit tab: edits an object's YAML, with a dry run and a three-way merge."""
 
 import asyncio
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Reads what the user wants to deploy: the form, or YAML. Pure."""
+"""Turns the Deploy page's input, a form or YAML text, into API objects. Pure."""
 
 import re
 import shlex
@@ -16,7 +16,7 @@ _FIRST: Final = ("Namespace", "CustomResourceDefinition")
 
 @dataclass(slots=True)
 class Form:
-    """The fields as the user typed them; `service` is the type of a Service, or "" for none."""
+    """The Deploy form's fields as typed; `service` is the Service's type, or "" for none."""
 
     name: str = ""
     image: str = ""
@@ -31,7 +31,9 @@ class Form:
 
 
 def from_form(form: Form) -> list[Json]:
-    """Return a Deployment, and with a port its Service. The API server checks names and amounts.
+    """Build a Deployment from the Deploy form, and a Service if the form has a port and type.
+
+    Validating names and quantities is left to the API server.
 
     Raises:
         BadRequestError: a field cannot be read.
@@ -90,7 +92,9 @@ def _number(what: str, text: str) -> int:
 
 
 def from_yaml(text: str) -> list[Json]:
-    """Return the objects of YAML or JSON, Namespaces and definitions first; Lists are opened.
+    """Parse YAML or JSON manifests into objects, with Namespaces and CRDs sorted first.
+
+    A `List` is replaced by its items.
 
     Raises:
         BadRequestError: the text is no YAML, or a document is no object with a kind and a name.

@@ -1,4 +1,4 @@
-"""Puts a user's edit on an object that has changed since the editor read it. Pure.
+"""Merges a user's edit into an object that has changed since the editor read it. Pure.
 
 Controllers write all the time, so the resourceVersion that the editor read is soon stale, and
 sending the text without one would undo what others did. The edit is therefore merged three ways,
@@ -34,7 +34,7 @@ _ABSENT: Final = object()
 
 
 def editable(obj: Json) -> Json:
-    """Return an object without the fields that the server keeps."""
+    """Return `obj` without `status` and server-set metadata such as `uid` and `managedFields`."""
     meta = {key: value for key, value in obj["metadata"].items() if key not in _OF_THE_SERVER}
     head = {"apiVersion": obj["apiVersion"], "kind": obj["kind"], "metadata": meta}
     return head | {key: value for key, value in obj.items() if key not in (*head, "status")}
@@ -46,7 +46,7 @@ def as_text(obj: Json) -> str:
 
 
 def difference(before: Json | None, after: Json) -> list[str]:
-    """Return a unified diff of the YAML, without the names of files."""
+    """Return the lines of a unified diff between two objects' YAML, without the file headers."""
     old, new = (as_text(_sorted(each)).splitlines() if each else [] for each in (before, after))
     return list(difflib.unified_diff(old, new, lineterm=""))[2:]
 
@@ -58,7 +58,10 @@ def _sorted(value: Any) -> Any:
 
 
 def merge_edit(read: Json, text: str, current: Json) -> tuple[Json, list[str]]:
-    """Return the object to write, and a sentence for each conflict, in which the edit has won.
+    """Three-way merge the edited YAML `text`, based on `read`, into the `current` object.
+
+    Return the object to write and a message for each conflicting field. In a conflict the edit's
+    value is used.
 
     Raises:
         BadRequestError: the text is not this object, or the object was replaced by another.
@@ -109,7 +112,7 @@ def _merge(read: Any, edited: Any, current: Any, path: str, conflicts: list[str]
 
 
 def _same(one: Any, other: Any) -> bool:
-    """Compare as JSON does, for which `true` is not 1."""
+    """Tell whether two JSON values are equal; unlike with `==`, `true` differs from 1."""
     if isinstance(one, dict) and isinstance(other, dict):
         return one.keys() == other.keys() and all(_same(one[key], other[key]) for key in one)
     if isinstance(one, list) and isinstance(other, list):

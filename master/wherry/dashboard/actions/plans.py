@@ -1,4 +1,6 @@
-"""The request behind each button, with the arguments of the `kubectl` command that does the same. Pure.
+"""Builds the API request behind each dashboard button, and the equivalent kubectl arguments.
+
+Pure.
 
 Every request names the uid of the object that the user saw, so it cannot hit a later object of the
 same name.
@@ -32,7 +34,7 @@ _NOT_ROLLED_BACK: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One request, and kubectl's arguments for it."""
+    """An API request that a dashboard button sends, with the equivalent kubectl `arguments`."""
 
     arguments: tuple[str, ...]
     method: str
@@ -54,7 +56,7 @@ class Revision:
 def command_line(
     flags: Sequence[str], arguments: Sequence[str], stdin: str = "", *, program: str = "kubectl"
 ) -> str:
-    """Return a command for a POSIX shell; `stdin` becomes a here-document."""
+    """Format a kubectl command for a POSIX shell, to show; `stdin` becomes a here-document."""
     end_of_flags = [*arguments, "--"].index("--")
     line = shlex.join([program, *arguments[:end_of_flags], *flags, *arguments[end_of_flags:]])
     if not stdin:
@@ -66,21 +68,21 @@ def command_line(
 
 
 def target(kind: Kind, obj: Json) -> tuple[str, ...]:
-    """Return the arguments that name an object."""
+    """Return the kubectl arguments that name `obj`, such as `deployment/web -n shop`."""
     meta = obj["metadata"]
     word = kind.kind.lower() if kind.group in ("", "apps", "batch") else kind.qualified
     return f"{word}/{meta['name']}", *(("-n", meta["namespace"]) if kind.namespaced else ())
 
 
 def path_of(kind: Kind, obj: Json, subresource: str = "") -> str:
-    """Return the path of an object; without a name, that of its collection."""
+    """Return the API path of `obj`, or of its collection if it has no name."""
     meta = obj["metadata"]
     namespace, name = (quote(meta.get(key) or "", safe="") for key in ("namespace", "name"))
     return kind.path(namespace, name, subresource)
 
 
 def scale(kind: Kind, obj: Json, replicas: str) -> Plan:
-    """Set the number of replicas, as the user typed it."""
+    """Return the request that scales `obj` to `replicas`, a number as the user typed it."""
     count = replicas.strip()
     if not (count.isascii() and count.isdecimal() and len(count) < 10):
         raise BadRequestError("Replicas must be a whole number, 0 or more.")
@@ -90,7 +92,7 @@ def scale(kind: Kind, obj: Json, replicas: str) -> Plan:
 
 
 def restart(kind: Kind, obj: Json, now: float) -> Plan:
-    """Replace all pods by the workload's own strategy."""
+    """Return the patch that sets the `restartedAt` annotation, as `kubectl rollout restart`."""
     _refuse_paused(obj)
     annotations = {"kubectl.kubernetes.io/restartedAt": format_time(now)}
     body = _with_uid(obj, {"spec": {"template": {"metadata": {"annotations": annotations}}}})
@@ -99,7 +101,10 @@ def restart(kind: Kind, obj: Json, now: float) -> Plan:
 
 
 def run_now(cron_job: Json, now: float) -> Plan:
-    """Create a Job from a CronJob's template. The CronJob owns it, as with `kubectl create job`."""
+    """Return the request that creates a Job from a CronJob's template, owned by that CronJob.
+
+    It is the equivalent of `kubectl create job --from`.
+    """
     meta, template = cron_job["metadata"], cron_job["spec"]["jobTemplate"]
     name = f"{meta['name'][:44].rstrip('.-')}-manual-{int(now)}"
     given = template.get("metadata") or {}
@@ -117,7 +122,10 @@ def run_now(cron_job: Json, now: float) -> Plan:
 
 
 def revisions(obj: Json, holders: Sequence[Json]) -> list[Revision]:
-    """Return the revisions of a workload, the current one first."""
+    """Return a workload's rollout revisions, newest first.
+
+    `holders` are ReplicaSets or ControllerRevisions; those that `obj` does not own are skipped.
+    """
     found = []
     for holder in holders:
         meta = holder["metadata"]
@@ -133,7 +141,7 @@ def revisions(obj: Json, holders: Sequence[Json]) -> list[Revision]:
 
 
 def roll_back(kind: Kind, obj: Json, to: Revision) -> Plan:
-    """Give a workload the pod template of a revision."""
+    """Return the patch that restores the pod template of revision `to`, as `rollout undo`."""
     _refuse_paused(obj)
     arguments = ("rollout", "undo", *target(kind, obj), f"--to-revision={to.number}")
     if kind != DEPLOYMENT:  # a ControllerRevision holds the patch
@@ -151,7 +159,7 @@ def roll_back(kind: Kind, obj: Json, to: Revision) -> Plan:
 
 
 def template_of(revision: Revision) -> Json:
-    """Return the pod template as the workload had it."""
+    """Return a revision's pod template, without the `pod-template-hash` label."""
     template = revision.holder.get("data", revision.holder)["spec"]["template"]
     meta = template.get("metadata") or {}
     labels = {k: v for k, v in (meta.get("labels") or {}).items() if k != "pod-template-hash"}
@@ -159,14 +167,14 @@ def template_of(revision: Revision) -> Json:
 
 
 def cordon(kind: Kind, node: Json, *, closed: bool) -> Plan:
-    """Keep new pods off a node, or let them on it again."""
+    """Return the patch that cordons `node` if `closed`, and otherwise uncordons it."""
     body = _with_uid(node, {"spec": {"unschedulable": closed or None}})
     arguments = ("cordon" if closed else "uncordon", node["metadata"]["name"])
     return Plan(arguments, "PATCH", path_of(kind, node), body, PatchType.MERGE)
 
 
 def delete(kind: Kind, obj: Json, *, orphan: bool = False) -> Plan:
-    """Delete an object, and unless `orphan` what it owns."""
+    """Return the request that deletes `obj`, and its dependents too unless `orphan` is set."""
     body = {
         "preconditions": {"uid": obj["metadata"].get("uid")},
         "propagationPolicy": "Orphan" if orphan else "Background",
@@ -176,7 +184,10 @@ def delete(kind: Kind, obj: Json, *, orphan: bool = False) -> Plan:
 
 
 def evict(pod: Json) -> Plan:
-    """Delete a pod if its PodDisruptionBudget allows that; kubectl has no command for one pod."""
+    """Return the request that evicts `pod`, which respects its PodDisruptionBudget.
+
+    The plan has no kubectl arguments, because kubectl cannot evict a single pod.
+    """
     meta = pod["metadata"]
     body = {
         "apiVersion": "policy/v1",
@@ -189,7 +200,11 @@ def evict(pod: Json) -> Plan:
 
 @dataclass(frozen=True, slots=True)
 class Drained:
-    """What a drain does with a pod: it `stays` for a reason, or it `needs` flags of kubectl."""
+    """How a node drain treats one pod.
+
+    `stays` is the reason why the pod is not evicted, or "". `needs` lists the `kubectl drain` flags
+    without which it may not be evicted.
+    """
 
     pod: Json
     stays: str = ""
@@ -201,7 +216,7 @@ EMPTY_DIR: Final = "--delete-emptydir-data"
 
 
 def drained(pod: Json) -> Drained:
-    """Judge a pod as `kubectl drain --ignore-daemonsets` does."""
+    """Decide whether a drain evicts `pod` and needs flags, as with `--ignore-daemonsets`."""
     meta = pod["metadata"]
     owners = [each["kind"] for each in meta.get("ownerReferences") or () if each.get("controller")]
     if "kubernetes.io/config.mirror" in (meta.get("annotations") or {}):

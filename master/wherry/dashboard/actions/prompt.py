@@ -1,4 +1,4 @@
-"""The dialog before each action: what will happen, the `kubectl` command, and two buttons."""
+"""The confirmation dialog of an action: what will happen, the kubectl command, and two buttons."""
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
@@ -15,7 +15,7 @@ from wherry.dashboard.widgets import box, button, command, text, toast
 
 
 class Prompt:
-    """An open dialog; the action draws its fields into `body`."""
+    """An open confirmation dialog for an action, which draws its input fields into `body`."""
 
     def __init__(self, session: Session, title: str, verb: str, *, danger: bool) -> None:
         self._session = session
@@ -35,7 +35,7 @@ class Prompt:
         (self.cancel if danger else self._go).props("data-autofocus")
 
     def confirm(self) -> None:
-        """Take the user's yes, if it is being waited for."""
+        """Accept the dialog, if `confirmed` is waiting and the confirm button is enabled."""
         if self._answer and not self._answer.done() and not self._go.props.get("disabled"):
             self._answer.set_result(True)
 
@@ -45,19 +45,19 @@ class Prompt:
             self._answer.set_result(False)
 
     def offer(self, arguments: Sequence[str], *, enabled: bool = True) -> None:
-        """Show the command of the action as it is set now."""
+        """Show the kubectl command with `arguments`, and enable or disable the confirm button."""
         self._command.text = command_line(self._session.cluster.flags, arguments)
         self._go.props["disabled"] = not enabled
         self._problem.clear()
 
     def refuse(self, error: WherryError) -> None:
-        """Show why the action was not done."""
+        """Show `error` in the dialog, as the reason why the action was not performed."""
         self._problem.clear()
         with self._problem:
             notice(explained(error))
 
     def preview(self, plan: Callable[[], Plan]) -> None:
-        """Show the command of a plan, or why there is none."""
+        """Show the kubectl command of `plan()`, or its error with the confirm button disabled."""
         try:
             self.offer(plan().arguments)
         except BadRequestError as error:
@@ -65,7 +65,7 @@ class Prompt:
             self.refuse(error)
 
     async def confirmed(self) -> bool:
-        """Wait for the user; False if the dialog is closed."""
+        """Wait until the user confirms (True) or closes the dialog (False)."""
         self._answer = asyncio.get_running_loop().create_future()
         self._go.props["aria-busy"] = "false"
         answer = not self.closed.is_set() and await self._answer
@@ -73,7 +73,10 @@ class Prompt:
         return answer
 
     async def perform(self, plan: Callable[[], Plan], done: str) -> bool:
-        """Send the plan when the user confirms; after a refusal the user may try again."""
+        """Send the request `plan()` when the user confirms, and then show the toast `done`.
+
+        After an error the user may try again. Return False if the dialog is closed without success.
+        """
         self.preview(plan)
         while await self.confirmed():
             try:
@@ -88,7 +91,7 @@ class Prompt:
 
 @contextmanager
 def prompt(session: Session, title: str, verb: str, *, danger: bool = False) -> Iterator[Prompt]:
-    """Show a dialog for as long as the block runs; what is drawn in it goes into its body."""
+    """Show a confirmation dialog during the block; widgets drawn inside go into its body."""
     asking = Prompt(session, title, verb, danger=danger)
     try:
         with asking.body:
@@ -99,7 +102,7 @@ def prompt(session: Session, title: str, verb: str, *, danger: bool = False) -> 
 
 
 def explained(error: WherryError) -> str:
-    """Return the message of a write's failure."""
+    """Return a failed write's message; without an answer, warn that it may have succeeded."""
     if isinstance(error, UnavailableError):
         return f"{error}. The change may have been made: look before you try again."
     return str(error)

@@ -1,4 +1,4 @@
-"""The two steps of the editor and of a deployment: a dry run with its diff, and then the write."""
+"""The review step of the Edit tab and the Deploy page: a dry run with its diff, then the write."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
@@ -21,10 +21,10 @@ _TONES: Final[dict[str, Tone]] = {
 
 
 class Review:
-    """A card with the dry run's result and the buttons. Only what was reviewed can be written.
+    """A card with a dry run's diff and the write button, enabled only after a good dry run.
 
     Args:
-        session: The view's.
+        session: The session of the view that shows the card.
         verb: The text of the button that writes.
         write: Writes what the user has entered now; its argument says whether as a dry run.
         written: Is called after a write of which nothing was refused.
@@ -53,7 +53,7 @@ class Review:
         self.outdated()
 
     def outdated(self) -> None:
-        """Take note that the user has changed the input."""
+        """Discard the dry run's result and disable writing, because the input has changed."""
         self._edits += 1
         if not self._blank:
             self._blank = self._go.props["disabled"] = True

@@ -1,4 +1,4 @@
-"""Sends what `plans.py`, `manifests.py` and `merge.py` have decided."""
+"""Sends the dashboard's writes to the API server: button actions, edits, deployments and drains."""
 
 import asyncio
 import re
@@ -56,12 +56,12 @@ class Outcome:
 
     @property
     def failed(self) -> bool:
-        """Whether nothing was written, or would be."""
+        """Whether the write, or its dry run, was refused or met a conflict."""
         return self.result in ("refused", "conflict")
 
 
 async def send(api: RestApi, plan: Plan, **query: str) -> tuple[Json, list[str]]:
-    """Return the server's answer and its warnings.
+    """Send the request `plan`; return the response's JSON and its Warning headers' texts.
 
     Raises:
         StatusError: the server refuses.
@@ -106,14 +106,18 @@ def _title(obj: Json) -> str:
 
 
 def as_edited(kind: Kind, obj: Json) -> Json:
-    """Return an object as the editor has it."""
+    """Return `obj` as the editor shows it: a Secret's text values decoded into `stringData`."""
     return decode_values(obj) if kind == SECRET else obj
 
 
 async def edit(
     api: RestApi, kind: Kind, read: Json, text: str, overwrite: Set[str], *, dry_run: bool
 ) -> Outcome:
-    """Write an edit of the object `read`; a conflict stops it unless it is in `overwrite`."""
+    """Merge the edited YAML `text` into the current object and update it, retrying on 409.
+
+    `read` is the object that the editor started from. A field that someone else has changed too
+    stops the write, unless its conflict message is in `overwrite`.
+    """
     for tries_left in reversed(range(_TRIES)):
         current = as_edited(kind, await _get(api, kind, read))
         merged, conflicts = merge_edit(as_edited(kind, read), text, current)
@@ -139,9 +143,12 @@ async def deploy(
     create: bool = False,
     force: bool = False,
 ) -> list[Outcome]:
-    """Apply objects server-side, or `create` them; one that is refused does not stop the others.
+    """Server-side apply `objects`, or POST them if `create`; return an outcome for each.
 
-    `namespace` is for those that name none. With `force`, fields of other managers are taken over.
+    An object that is refused does not stop the others.
+
+    `namespace` is for objects that name none. With `force`, fields of other managers are taken
+    over.
     """
     outcomes = []
     for index, given in enumerate(objects):
@@ -185,7 +192,7 @@ async def _apply(api: RestApi, kind: Kind, obj: Json, query: dict[str, str]) -> 
 
 
 def _needs(obj: Json, namespace: str, earlier: Json) -> bool:
-    """Tell whether `earlier` is the Namespace of an object, or may be the definition of its kind."""
+    """Tell whether `obj` depends on `earlier`: its Namespace, or a CRD of its API group."""
     name: str = earlier["metadata"]["name"]
     if earlier["kind"] == "CustomResourceDefinition":
         return bool(name.partition(".")[2] == obj["apiVersion"].rpartition("/")[0])
@@ -195,7 +202,10 @@ def _needs(obj: Json, namespace: str, earlier: Json) -> bool:
 
 
 async def _find_kind(api: RestApi, obj: Json, *, patient: bool) -> Kind:
-    """Look a kind up in the version that the object names; a new definition takes a moment."""
+    """Find the kind of `obj` by discovery of its `apiVersion`, or raise NotFoundError.
+
+    With `patient`, retry for ten seconds, since a new CRD takes a moment to be served.
+    """
     group, _, version = obj["apiVersion"].rpartition("/")
     path = f"/{'apis' if group else 'api'}/{obj['apiVersion']}"
     for tried in range(50 if patient else 1):
@@ -210,7 +220,7 @@ async def _find_kind(api: RestApi, obj: Json, *, patient: bool) -> Kind:
 
 
 async def pods_on(api: RestApi, node: str) -> list[plans.Drained]:
-    """Return the pods of a node, each with what a drain does with it."""
+    """List the pods on `node`, each with the decision whether a drain evicts it."""
     found = await api.list(POD, fields=f"spec.nodeName={node}")
     return [plans.drained(orjson.loads(item)) for item in found.items]
 
@@ -224,7 +234,9 @@ async def drain(
     *,
     retry_s: float = 2.0,
 ) -> None:
-    """Cordon a node, evict its pods, and wait until they are gone; `tell` hears of each pod.
+    """Cordon `node`, evict its pods and wait until they are gone.
+
+    `tell` is called with a pod and a status text as each eviction progresses.
 
     Raises:
         BadRequestError: a pod needs one of kubectl's flags that is not in `flags`; none is evicted.

@@ -1,1 +1,1 @@
-"""How the cluster works: the masters, the way of a write, of a packet, and of calls in the mesh."""
+"""Dashboard pages on how the cluster works: masters, a write's effects, packets and mesh calls."""

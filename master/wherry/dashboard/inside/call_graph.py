@@ -4,7 +4,10 @@ from collections.abc import Iterable
 
 
 def columns(calls: Iterable[tuple[str, str]]) -> list[list[str]]:
-    """Return the names by column. In a circle, the call that closes it points backwards."""
+    """Arrange the names in (caller, callee) pairs into columns, callers left of callees.
+
+    In a cycle, the call that closes it points backwards.
+    """
     callees: dict[str, list[str]] = {}
     for caller, callee in sorted(set(calls)):
         callees.setdefault(caller, []).append(callee)

@@ -19,7 +19,7 @@ _ACCOUNT: Final = "system:serviceaccount:"
 
 
 def actor(change: Change) -> tuple[Actor, str]:
-    """Return the kind of the writer, and its name."""
+    """Classify a change's author as user, controller, scheduler or agent; add a display name."""
     who = change.impersonated or change.user
     if who == "system:kube-scheduler":
         return "scheduler", "scheduler"
@@ -35,7 +35,10 @@ def actor(change: Change) -> tuple[Actor, str]:
 
 
 def commands(changes: Sequence[Change]) -> list[list[Change]]:
-    """Return the writes of users, grouped into commands, the newest command first."""
+    """Group the changes made by users into commands, and return the newest command first.
+
+    A command is one user's writes to different objects in quick succession, as by `kubectl apply`.
+    """
     found: list[list[Change]] = []
     last_of: dict[str, list[Change]] = {}
     for change in changes:
@@ -51,7 +54,7 @@ def commands(changes: Sequence[Change]) -> list[list[Change]]:
 
 
 def consequences(command: Sequence[Change], changes: Sequence[Change]) -> list[Change]:
-    """Return the writes of a command with all that followed from them, in the store's order."""
+    """Return a user's writes (`command`) and the `changes` they caused, in revision order."""
     own = {change.revision for change in command}
     roots = {change.uid for change in command}
     owners = {change.uid: change.owner for change in changes if change.owner}
@@ -74,7 +77,10 @@ def _lineage(uid: str, owners: dict[str, str]) -> Iterator[str]:
 
 
 def describe(change: Change, obj: Json | None) -> str:
-    """Say what a change did; `obj` is the object after it, if that was read."""
+    """Return a short phrase for a recorded change, such as `scaled to 3`.
+
+    `obj` is the object after the change, or None if it was not read.
+    """
     spec = (obj or {}).get("spec")
     spec = spec if isinstance(spec, dict) else {}
     if change.type == "DELETED":

@@ -1,4 +1,4 @@
-"""Puts the state of the store's members, and its changes, into words. Pure."""
+"""Describes the store's Raft members, quorum and elections in words. Pure."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -10,14 +10,14 @@ Tone = Literal["fine", "waiting", "broken", "plain"]
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """A change between two answers of `/raft`."""
+    """A message about a Raft event, such as an election, noticed between two polls of `/raft`."""
 
     state: Tone
     text: str
 
 
 def role(member: Member, raft: Raft) -> tuple[Tone, str]:
-    """Return what a member is at the moment."""
+    """Return the colour tone and label of a Raft member's role, such as Leader or Down."""
     if member.problem:
         return "broken", "Down"
     if member.name == raft.leader:
@@ -28,7 +28,7 @@ def role(member: Member, raft: Raft) -> tuple[Tone, str]:
 
 
 def quorum(raft: Raft) -> tuple[Tone, str]:
-    """Say whether the store takes writes, and how many more failures it survives."""
+    """Return a tone and a sentence on whether Raft has a quorum, and how many may still fail."""
     voters = [member for member in raft.members if not member.learner]
     up, needed = sum(not member.problem for member in voters), len(voters) // 2 + 1
     count = f"{up} of {len(voters)} voting members answer, and a write needs {needed}:"
@@ -41,7 +41,7 @@ def quorum(raft: Raft) -> tuple[Tone, str]:
 
 
 def news(before: Raft | None, now: Raft) -> list[News]:
-    """Return what has changed, causes first."""
+    """Return messages for members that failed or came back, then for a change of leader."""
     was = {member.name: member.problem for member in before.members} if before else {}
     told = [
         News("broken", f"{member.name} does not answer")

@@ -1,4 +1,4 @@
-"""The page Masters: the store's members with leader, term and lag, and who else leads."""
+"""The Masters page: Raft members with leader, term and lag, and the leader-election Leases."""
 
 import asyncio
 from collections import deque

@@ -77,7 +77,7 @@ async def _mesh(session: Session) -> None:
 async def _read(
     session: Session, pods: Sequence[ObjectMeta], readings: dict[str, "deque[Reading]"]
 ) -> list[str]:
-    """Add a reading for each pod; return why some have none."""
+    """Scrape each pod's sidecar metrics into `readings`; return a message for each failure."""
     from wherry.addons.mesh.graph import metrics_path, read
 
     problems: list[str] = []
@@ -151,7 +151,10 @@ def _show(calls: Sequence["Edge"], picture: ui.element) -> None:
 
 
 def _picture(calls: Sequence["Edge"]) -> None:
-    """Draw a box for each name. A call past the next column takes a track above all boxes."""
+    """Draw the mesh's call graph as SVG, with a box for each caller and callee.
+
+    An arrow that does not lead to the next column is routed above all boxes.
+    """
     pairs = sorted({(call.caller, call.callee) for call in calls})
     laid_out = columns(pairs)
     column_of = {name: x for x, column in enumerate(laid_out) for name in column}
@@ -214,7 +217,10 @@ def _has_kinds(cluster: Cluster) -> bool:
 
 
 async def _is_on(session: Session) -> bool:
-    """Look for the add-on's template of the sidecar: Istio itself defines the same kinds."""
+    """Tell whether Wherry's mesh add-on is enabled, by looking for its sidecar PodTemplate.
+
+    The CRDs alone do not tell, because Istio itself defines the same kinds.
+    """
     try:
         await session.api.get(POD_TEMPLATE, "wherry-mesh-sidecar", "kube-system")
     except NotFoundError:

@@ -38,7 +38,7 @@ _STAGES: Final = {
 
 
 async def _some(session: Session, kind: Kind) -> list[Json]:
-    """Return the first page of a list, which is enough to choose from."""
+    """Return the first page of `kind` in the chosen namespace, which is enough for a menu."""
     pages = session.source.pages(Query(kind, session.namespace, accept=OBJECTS))
     try:
         return (await anext(pages)).get("items") or []
@@ -101,7 +101,11 @@ async def _packet(session: Session) -> None:
 
 
 def _ends(source: str, target: str) -> tuple[Ref, Ref | str, str]:
-    """Read `NAMESPACE/POD`, and `svc/NAMESPACE/NAME:PORT`, `pod/NAMESPACE/NAME:PORT` or `HOST:PORT`."""
+    """Parse the Packet page's two inputs into (client pod, server, port).
+
+    `source` is `NAMESPACE/POD`. `target` is `svc/NAMESPACE/NAME:PORT`, `pod/NAMESPACE/NAME:PORT` or
+    `HOST:PORT`.
+    """
     namespace, _, pod = source.partition("/")
     host, colon, port = target.rpartition(":")
     match (host if colon else port).split("/"):

@@ -1,4 +1,4 @@
-"""The page Apply: the way of one command through controllers, scheduler and agents."""
+"""The Apply page: a timeline of what controllers, scheduler and agents did after a user's write."""
 
 import asyncio
 from collections.abc import Sequence
@@ -31,7 +31,7 @@ _LANES: Final = {
 
 
 async def _between(session: Session, since: float, until: float) -> list[Change] | None:
-    """Return the changes of a time, without Events; None if there are too many."""
+    """Return the recorded changes from `since` to `until`, Events aside; None if too many."""
     found: list[Change] = []
     token = ""
     while len(found) <= MAX_CHANGES:
@@ -45,7 +45,10 @@ async def _between(session: Session, since: float, until: float) -> list[Change]
 
 
 async def _recent(session: Session, recorded_since: float, until: float) -> list[Change]:
-    """Read backwards until there are enough commands, or too many changes."""
+    """Return the recorded changes before `until`, in revision order.
+
+    History is read backwards until it holds `MAX_COMMANDS` user commands or too many changes.
+    """
     known: dict[int, Change] = {}
     end = until
     for window_s in _WINDOWS_S:
@@ -102,7 +105,10 @@ def _kind(change: Change) -> Kind:
 async def _objects(
     session: Session, steps: Sequence[Change], known: dict[int, Json | None]
 ) -> dict[int, Json | None]:
-    """Return the object after each step, by revision."""
+    """Fetch the object as it was after each of `steps`, keyed by revision; None if unreadable.
+
+    Objects in `known` are reused.
+    """
     found = {step.revision: known[step.revision] for step in steps if step.revision in known}
     for step in steps:
         if step.revision not in found:
@@ -169,7 +175,7 @@ def _steps(session: Session, steps: Sequence[Change], objects: dict[int, Json | 
 
 
 def _url_then(session: Session, step: Change) -> str:
-    """Return the URL of the object right after the step, or right before its removal."""
+    """Return the URL that shows the object just after the change `step`, or before a deletion."""
     time = step.time - (0.000_002 if step.type == "DELETED" else 0)
     return session.url_of(_kind(step), step.name, step.namespace, at=format_micro_time(time))
 

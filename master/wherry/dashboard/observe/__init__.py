@@ -1,1 +1,1 @@
-"""What runs in the pods: logs, a shell, CPU and memory."""
+"""The dashboard's views into running pods: logs, a shell, and CPU and memory charts."""

@@ -114,7 +114,10 @@ class _Chart:
 
 
 def _bounds(subject: Subject, resource: str) -> dict[str, float]:
-    """Return what the usage is to be compared with."""
+    """Return the reference amounts for a cpu or memory chart, keyed by their caption.
+
+    They are a node's allocatable amount, or the sums of a pod's requests and limits.
+    """
     obj = subject.obj
     if subject.kind == NODE:
         amount = obj.get("status", {}).get("allocatable", {}).get(resource, "0")
@@ -131,7 +134,7 @@ def _bounds(subject: Subject, resource: str) -> dict[str, float]:
 
 
 def _target(subject: Subject) -> tuple[Target, tuple[str, ...]]:
-    """Return what to sample, and the arguments of kubectl for it."""
+    """Return the metrics `Target` for an object, and the matching `kubectl top` arguments."""
     name, namespace = subject.name, subject.namespace
     if subject.kind == NODE:
         return Target(NODE_METRICS, name=name), ("top", "node", name)

@@ -23,7 +23,7 @@ _TIME: Final = attrgetter("time_ns")
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A line of a container; `time_ns` is 0 if it came without a time."""
+    """One line of a container's log; `time_ns` is 0 if the line had no timestamp."""
 
     time_ns: int
     pod: str
@@ -32,7 +32,7 @@ class Line:
 
 
 def plain(text: str) -> str:
-    """Return a line without colours and control characters, of a bounded length."""
+    """Strip ANSI colours and control characters from a log line, and cut it if too long."""
     shown = _CONTROL.sub("", text[:LINE_CHARACTERS])
     return f"{shown}…" if len(text) > LINE_CHARACTERS else shown
 
@@ -49,7 +49,7 @@ def parse_line(stamped: str, pod: str, container: str) -> Line:
 
 
 class Search:
-    """What the user typed, as an RE2 pattern that ignores case; as plain text if it is no pattern."""
+    """A case-insensitive log search: `typed` is an RE2 pattern, or literal text if invalid."""
 
     def __init__(self, typed: str) -> None:
         options = re2.Options()
@@ -73,7 +73,10 @@ class Search:
 
 
 class Tail:
-    """The newest lines of several containers, by time; `dropped` if there were older ones."""
+    """A bounded buffer of the newest log lines of several containers, sorted by time.
+
+    `dropped` is set once older lines have been discarded.
+    """
 
     def __init__(self) -> None:
         self.lines: list[Line] = []
@@ -81,13 +84,13 @@ class Tail:
         self._new: list[Line] = []
 
     def add(self, lines: Sequence[Line]) -> None:
-        """Take lines; `flush` puts them in their place."""
+        """Queue log lines, which the next `flush` sorts into the buffer."""
         self._new += lines
         if len(self._new) > 2 * MAX_LINES:
             self._new = self._newest(sorted(self._new, key=_TIME))
 
     def flush(self) -> tuple[list[Line], bool]:
-        """Return the lines that came since the last call, and whether they belong at the end.
+        """Merge queued lines into the buffer; return them, and whether they went at the end.
 
         The clocks of nodes differ a little, so a line that is a moment late counts as the last.
         """

@@ -35,14 +35,17 @@ Report = Callable[[str, str], None]
 
 
 class Follower:
-    """Follows containers as they come, restart and go; no line is shown twice."""
+    """Streams the logs of a changing set of containers into a `Tail`, with no line twice."""
 
     def __init__(self, api: RestApi, namespace: str, tail: Tail, report: Report) -> None:
         self._api, self._namespace, self._tail, self._report = api, namespace, tail, report
         self._wanted: dict[tuple[str, str], Container] = {}
 
     async def run(self, containers: AsyncGenerator[Sequence[Container], None]) -> None:
-        """Follow the first `MAX_CONTAINERS` that have a log, until cancelled."""
+        """Stream logs until cancelled; `containers` yields the current set after each change.
+
+        At most `MAX_CONTAINERS` are followed, and only those that have run.
+        """
         reading: dict[tuple[str, str], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks, aclosing(containers):
             async for present in containers:
@@ -89,7 +92,7 @@ class Follower:
 async def read_previous(
     api: RestApi, namespace: str, containers: Sequence[Container], tail: Tail, report: Report
 ) -> None:
-    """Read the run before the last restart of each container."""
+    """Read each restarted container's previous log into `tail`, as `kubectl logs --previous`."""
     crashed = [each for each in containers if each.crashed]
     report("", _too_many(len(crashed)))
     for each in crashed[:MAX_CONTAINERS]:
@@ -110,7 +113,7 @@ class _EnoughError(UnavailableError):
 async def read_archive(
     api: RestApi, namespace: str, query: LogQuery, tail: Tail, report: Report
 ) -> None:
-    """Search on the nodes, which also have the logs of deleted pods."""
+    """Search the nodes' log archives, which include deleted pods, and add matches to `tail`."""
     count = 0
 
     async def show(lines: Sequence[LogLine]) -> None:

@@ -38,12 +38,16 @@ _DRAWN_PER_S: Final = 2500
 
 
 class _Block(ui.element, component="log_block.js"):
-    """Up to `_BLOCK_LINES` lines as one element: thousands of elements would be slow."""
+    """A UI element that shows up to `_BLOCK_LINES` log lines; one per line would be slow."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Scope:
-    """Whose logs: `pods` selects the present ones (None: nothing can), `query` those of all times."""
+    """The pods whose logs a log view shows.
+
+    `pods` is the selector for live pods, or None if the object has none. `query` selects the pods
+    in the nodes' log archives.
+    """
 
     namespace: str
     pods: dict[str, str] | None
@@ -54,7 +58,7 @@ class _Scope:
 
 
 class _Screen:
-    """The lines. Its scroll position stays at the end unless the user scrolls up."""
+    """The scrolling area of the log view, which stays at the end unless the user scrolls up."""
 
     def __init__(self, scope: _Scope) -> None:
         self._scope = scope
@@ -99,7 +103,7 @@ class _Screen:
 
 
 class _Logs:
-    """The toolbar, the lines and the command; each change of a setting starts the reading anew."""
+    """The log view: toolbar, lines and equivalent command; a changed setting restarts reading."""
 
     def __init__(self, session: Session, scope: _Scope) -> None:
         self._session, self._scope = session, scope

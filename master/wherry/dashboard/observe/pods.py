@@ -1,4 +1,4 @@
-"""The pods and containers that an object stands for. Pure."""
+"""Finds the pods and containers that belong to a pod, workload or Service. Pure."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -39,19 +39,19 @@ def selector_of(kind: Kind, obj: Json) -> str:
 
 
 def has_pods(kind: Kind, obj: Json) -> bool:
-    """Tell whether an object is a pod or selects some."""
+    """Tell whether `obj` is a Pod, or a workload or Service with a pod selector."""
     return kind == kinds.POD or bool(selector_of(kind, obj))
 
 
 def pod_query(kind: Kind, obj: Json) -> dict[str, str]:
-    """Return `labels` or `fields` for a list of an object's pods."""
+    """Return the selector that lists an object's pods, as `{"labels": …}` or `{"fields": …}`."""
     if kind == kinds.POD:
         return {"fields": f"metadata.name={obj['metadata']['name']}"}
     return {"labels": selector_of(kind, obj)}
 
 
 def containers_of(pod: Json) -> Iterator[Container]:
-    """Yield a pod's containers, first the one that kubectl would take."""
+    """Yield a pod's containers from its status, with kubectl's default container first."""
     meta, status = pod["metadata"], pod.get("status") or {}
     lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
     names = [each["name"] for each in pod["spec"]["containers"]]

@@ -29,7 +29,7 @@ Usage = tuple[float, float]
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One node or pod by its name, or pods by their labels."""
+    """What to fetch metrics for: a node or pod by `name`, or pods by a `labels` selector."""
 
     kind: Kind
     namespace: str = ""
@@ -39,7 +39,10 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The usage at one time; `total` is None if nothing was measured."""
+    """CPU and memory usage at one time, in total and by container or pod (`parts`).
+
+    `total` is None if nothing was measured.
+    """
 
     time: float
     total: Usage | None
@@ -48,7 +51,7 @@ class Sample:
 
 @dataclass(slots=True)
 class Series:
-    """The samples of a target, the oldest first; `problem` is why the last one is empty."""
+    """The usage samples of one target, oldest first; `problem` is the last read's error."""
 
     wanted_at: float
     samples: deque[Sample] = field(default_factory=lambda: deque(maxlen=MAX_SAMPLES))
@@ -56,7 +59,7 @@ class Series:
 
 
 class Sampler:
-    """Keeps the series of all tabs of the browser."""
+    """Polls metrics.k8s.io and keeps usage history for the charts, shared by all browser tabs."""
 
     def __init__(self, api: RestApi, clock: Clock) -> None:
         self.series: dict[Target, Series] = {}
@@ -64,7 +67,7 @@ class Sampler:
         self._clock = clock
 
     async def want(self, target: Target) -> Series:
-        """Return the series of a target; it goes on for an hour after the last call."""
+        """Return the usage history of `target`, and keep sampling it for another hour."""
         series = self.series.pop(target, None) or Series(0)
         series.wanted_at = self._clock.now()
         self.series[target] = series
@@ -75,7 +78,7 @@ class Sampler:
         return series
 
     async def run(self) -> None:
-        """Sample until cancelled."""
+        """Sample every wanted target each `PERIOD_S` seconds, until cancelled."""
         while True:
             await asyncio.sleep(PERIOD_S)
             for target, series in list(self.series.items()):
@@ -99,7 +102,7 @@ class Sampler:
         series.samples.append(Sample(self._clock.now(), total if used else None, parts))
 
     async def _read(self, target: Target) -> dict[str, Usage]:
-        """Return the usage of a node, of the containers of one pod, or of several pods."""
+        """Return (CPU cores, memory bytes) by name: of a node, a pod's containers, or pods."""
         if target.name:
             one = orjson.loads(await self._api.get(target.kind, target.name, target.namespace))
             parts = one.get("containers") or []

@@ -52,7 +52,7 @@ class _Console:
         session.spawn(self._show())
 
     async def _show(self) -> None:
-        """Send the output as fast as the browser takes it.
+        """Send the shell's output to the browser's terminal, as fast as it accepts it.
 
         Of a flood only the end is kept. If the container had to wait instead, megabytes would pile
         up in the sockets between, and would still arrive minutes after Ctrl-C.
@@ -80,7 +80,7 @@ class _Console:
             self._shell.resize(*self._size)
 
     async def connect(self, to: Container, status: ui.element) -> None:
-        """Run a shell to its end, and say in `status` how it is."""
+        """Exec a shell in the container `to` until it ends, showing its state in `status`."""
 
         def say(word: str, tone: Tone, detail: str = "") -> None:
             with status.clear():
@@ -142,7 +142,7 @@ class _Console:
 
 
 async def _running(session: Session, subject: Subject) -> dict[str, Container]:
-    """Return the running containers by their titles; if there is none, say so and wait for one."""
+    """Return the subject's running containers by `POD / NAME`, waiting until there is one."""
     following = session.follow(POD, subject.namespace, **pod_query(subject.kind, subject.obj))
     waiting = box("w-state-place")
     async with aclosing(following):

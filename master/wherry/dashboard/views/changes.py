@@ -23,7 +23,7 @@ _OPEN: Final = 3
 
 
 async def show_changes(session: Session, subject: Subject) -> None:
-    """Draw the changes up to the chosen moment, the newest first, and add new ones."""
+    """Draw an object's History tab: its changes up to the chosen moment, kept up to date."""
     quiet = session.place.query.get("status") == "no"
     with box("w-row"):
         other = session.place.changed(status="" if quiet else "no").url
@@ -55,10 +55,10 @@ async def show_changes(session: Session, subject: Subject) -> None:
 async def _read(
     session: Session, subject: Subject, last: Change | None, *, quiet: bool
 ) -> tuple[Sequence[tuple[Change | None, Change]], int, Change | None]:
-    """Read the changes after `last`; with `quiet`, leave out those of the status.
+    """Read an object's recorded changes after `last`; `quiet` leaves out status changes.
 
     Returns:
-        The newest of them, each after the one before it; how many there are; the last one read.
+        The newest changes as (previous, change) pairs, the total count, and the last change read.
     """
     kept: deque[tuple[Change | None, Change]] = deque(maxlen=MAX_CHANGES)
     since, token, total = last.time if last else 0.0, "", 0

@@ -16,7 +16,10 @@ MAX_CHARACTERS: Final = 4000
 
 
 async def show_data(session: Session, subject: Subject) -> None:
-    """Draw the card, and keep it current. A Secret's values reach the browser after a click."""
+    """Draw the keys and values of a ConfigMap or Secret, and keep them current.
+
+    A Secret's values are sent to the browser only after a click.
+    """
     shown = subject.kind != SECRET
 
     def draw() -> None:

@@ -34,7 +34,10 @@ MAX_PODS: Final = 120
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A node, None if it may not be read, with the pods of the chosen namespace on it."""
+    """A node on the Home page, with its pods of the chosen namespace and their total requests.
+
+    `node` is None if the user may not read it, and for the group of unscheduled pods.
+    """
 
     name: str
     node: Node | None
@@ -44,7 +47,7 @@ class Placed:
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """All that Home shows but the metrics."""
+    """The data of the Home page, except metrics: problems, object counts by health, and nodes."""
 
     survey: Survey
     counts: Mapping[Kind, Counter[Tone]]
@@ -52,11 +55,14 @@ class Overview:
 
 
 class Nodes(ui.element, component="../static/nodes.js"):
-    """The nodes in the browser."""
+    """The Home page's UI component that draws each node with its pods and load."""
 
 
 def look(namespace: str, reader: CachedReader) -> Overview:
-    """Read the cluster; counts and nodes use the lists that the survey has read."""
+    """Gather the Home page's problems, counts and nodes for `namespace`.
+
+    The counts and nodes reuse the lists that the problem survey has cached in `reader`.
+    """
     found = survey(reader, namespace)
     tones: dict[tuple[Kind, str, str], Tone] = {
         (ref.kind, ref.namespace, ref.name): problem.answer.state
@@ -96,7 +102,7 @@ def _condition(placed: Placed) -> tuple[Tone, str]:
 
 
 async def show_home(session: Session) -> None:
-    """Draw Home, and keep it current."""
+    """Draw the Home page (problems, object counts and nodes), and keep it current."""
     # Evidence takes requests for each workload, so the first picture comes without it.
     left_out = chain([get_args(Source) if session.at is None else ()], repeat(()))
 
@@ -135,7 +141,7 @@ async def show_home(session: Session) -> None:
 
 
 async def _usage(session: Session) -> dict[str, Resources]:
-    """Return what each node uses; nothing in the past, and without the metrics API."""
+    """Return CPU and memory usage by node name; empty for a past time or without metrics."""
     kind = session.cluster.kinds.get(_NODE_METRICS)
     with suppress(WherryError):
         found = await session.list(kind) if kind and session.at is None else ()

@@ -15,12 +15,12 @@ def title_of(kind: Kind) -> str:
 
 
 def is_custom(kind: Kind) -> bool:
-    """Tell by its group whether a kind is none of Kubernetes' or Wherry's own."""
+    """Tell by its API group whether `kind` is third-party, not Kubernetes' or Wherry's own."""
     return "." in kind.group and not kind.group.endswith(".k8s.io") and kind.group != "wherry.io"
 
 
 async def show_kinds(session: Session) -> None:
-    """Draw the kinds by group."""
+    """Draw the All kinds page: every served kind by API group, locked if not listable."""
     allowed = await session.cluster.listable(session.namespace)
     kinds = sorted(session.cluster.kinds.values(), key=lambda k: ("." in k.group, k.group, k.kind))
     with heading("All kinds", str(len(kinds))):

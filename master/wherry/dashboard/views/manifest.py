@@ -12,7 +12,7 @@ from wherry.dashboard.widgets import Yaml, box, button, card, icon, text
 
 
 def to_yaml(obj: Json, *, without: tuple[str, ...] = ("managedFields",)) -> str:
-    """Return an object's YAML without some fields of its metadata, its status last."""
+    """Format `obj` as YAML with `status` last, omitting the metadata fields in `without`."""
     names = sorted(obj["metadata"], key=lambda name: (not name.startswith("name"), name))
     meta = {name: obj["metadata"][name] for name in names if name not in without}
     head = {name: obj[name] for name in ("apiVersion", "kind") if name in obj} | {"metadata": meta}
@@ -21,7 +21,10 @@ def to_yaml(obj: Json, *, without: tuple[str, ...] = ("managedFields",)) -> str:
 
 
 async def show_yaml(session: Session, subject: Subject) -> None:
-    """Draw the YAML, and keep it current. A Secret's values reach the browser only after a click."""
+    """Draw an object's YAML tab, and keep it current.
+
+    A Secret's values are sent to the browser only after a click.
+    """
     chosen = {"managedFields": False, "values": False}
 
     def draw() -> None:

@@ -1,4 +1,4 @@
-"""One object: its title, its buttons, and its tabs."""
+"""The dashboard's detail page for one object: its title, its buttons, and its tabs."""
 
 from collections.abc import AsyncGenerator, Awaitable, Sequence
 from contextlib import aclosing, suppress
@@ -29,7 +29,7 @@ _HISTORY: Final = Tab("history", "History", show_changes, past=True)
 
 
 async def show_object(session: Session, kind: Kind, name: str, namespace: str) -> None:
-    """Draw the object view, and keep its `Subject` current."""
+    """Draw an object's detail page with its buttons and tabs, and follow the object's changes."""
     subject = Subject(kind, name, namespace, {})
     found = await _get(session, subject)
     with box("w-heading", "header"):
@@ -83,7 +83,7 @@ async def _versions(session: Session, subject: Subject) -> AsyncGenerator[Json |
 
 
 async def _show_absent(session: Session, subject: Subject) -> None:
-    """Say that there is no such object, show what became of it, and wait for it."""
+    """Draw Not found with the object's history, and reload the page once the object exists."""
     about = f"{subject.kind.kind} of this name"
     with card():
         if session.at is None:

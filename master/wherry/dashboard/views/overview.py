@@ -1,4 +1,4 @@
-"""The first tab of an object: why, its facts, its tree, its containers, conditions and pods."""
+"""An object's Overview tab: the `wherry why` answer, details, owners, containers and conditions."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
@@ -25,7 +25,7 @@ _LONGEST: Final = 300
 
 
 async def show_overview(session: Session, subject: Subject) -> None:
-    """Draw the tab, and keep it current."""
+    """Draw an object's Overview tab, and keep it current."""
     session.part(partial(show_why, session, subject))
     with box("w-columns"):
         about = box("w-part")
@@ -48,13 +48,13 @@ async def show_overview(session: Session, subject: Subject) -> None:
 
 
 def since(session: Session, time: object, suffix: str = "") -> Cell:
-    """Return the cell for how long ago a time of an object was."""
+    """Return a table cell that shows the age of the RFC 3339 timestamp `time`; "" if invalid."""
     at = epoch_s(time)
     return partial(Ago, at, session.now, live=session.at is None, suffix=suffix) if at else ""
 
 
 def _pods_of(subject: Subject) -> Query | None:
-    """Return the pods that an object has without owning them."""
+    """Return the query for the pods of a Node, Namespace or Service; None for other objects."""
     if subject.kind == k.NODE:
         return Query(k.POD, fields=f"spec.nodeName={subject.name}")
     if subject.kind == k.NAMESPACE:
@@ -65,7 +65,7 @@ def _pods_of(subject: Subject) -> Query | None:
 
 
 async def _cells(session: Session, subject: Subject) -> list[tuple[str, Cell]]:
-    """Return what `kubectl get -o wide` says."""
+    """Return the object's `kubectl get -o wide` columns as (name, cell), but for name and age."""
     found: list[tuple[str, Cell]] = []
     with suppress(WherryError):
         raw = await session.source.get(subject.kind, subject.name, subject.namespace, TABLE)

@@ -18,7 +18,7 @@ _STATE_COLUMNS: Final = ("Status", "Ready", "Phase", "Type")
 
 
 class Grid(ui.element, component="../static/grid.js"):
-    """The table in the browser."""
+    """The UI component for a live table of objects, which `static/grid.js` implements."""
 
 
 async def show_kind(session: Session, kind: Kind) -> None:
@@ -31,7 +31,10 @@ async def show_kind(session: Session, kind: Kind) -> None:
 async def show_table(
     session: Session, query: Query, title: str, note: str = "", *, page: bool = False
 ) -> None:
-    """Draw a table and keep it current. A `page` fills the view, and keeps its search in the URL."""
+    """Draw a live table of the objects that `query` selects.
+
+    With `page`, the table fills the view and keeps its search text in the URL.
+    """
     grid = Grid()
     grid.props.update(title=title, note=note, plural=title_of(query.kind), page=page)
     grid.props.update(query=session.url(""), live=session.at is None)
@@ -65,7 +68,10 @@ async def show_table(
 def _encoded(
     session: Session, kind: Kind, row: Row, columns: Sequence[Column], *, mixed: bool
 ) -> tuple[str, str, str, Sequence[Cell]]:
-    """Return a row's path, tone, labels and cells. An Event leads to the object that it is about."""
+    """Return a row as the browser's grid takes it: link path, tone, labels and cells.
+
+    An Event's row links to the object that the Event is about.
+    """
     path = object_path(kind, row.name, row.namespace)
     if kind.kind == "Event":
         cells = dict(zip((column.name for column in columns), row.cells, strict=True))

@@ -44,7 +44,7 @@ _SEARCH_EVERY_S: Final = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """An object in the tree; `kind` is None for an owner whose kind is not served."""
+    """An object in the ownership tree; `kind` is None for an owner whose kind is not served."""
 
     kind: Kind | None
     title: str
@@ -61,7 +61,10 @@ Found = tuple[Branch, Mapping[str, Any]]
 
 
 def grow(root: Found, candidates: Iterable[Found]) -> Branch:
-    """Return `root` with its dependents among the candidates, of each owner the worst first."""
+    """Build the tree of `root`'s dependents from the `ownerReferences` of `candidates`.
+
+    Each owner's dependents are sorted with the least healthy first.
+    """
     owned: dict[str, list[Found]] = defaultdict(list)
     for found in candidates:
         for owner in found[1].get("ownerReferences") or ():
@@ -77,7 +80,7 @@ def grow(root: Found, candidates: Iterable[Found]) -> Branch:
 
 
 class _Family:
-    """Reads the tree of one object, again and again."""
+    """Reads an object's owners and dependents at each poll, remembering which kinds to list."""
 
     def __init__(self, session: Session, subject: Subject, *, search: bool) -> None:
         self._session = session
@@ -86,7 +89,7 @@ class _Family:
         self._search_at = 0.0 if search else float("inf")
 
     async def read(self) -> Sequence[Branch]:
-        """Return the trees that lead to the object: one for each of its owners."""
+        """Return the ownership trees that contain the object, one for each of its owners."""
         subject, cluster = self._subject, self._session.cluster
         kinds, labels = self._kinds, ""
         if cluster.clock.monotonic() >= self._search_at:
@@ -161,7 +164,7 @@ class _Family:
 
 
 async def show_tree(session: Session, subject: Subject) -> None:
-    """Draw the tree, and keep it current."""
+    """Draw the card with an object's owners and dependents, and keep it current."""
     search = is_custom(subject.kind) or "dependents" in session.place.query
     with card("Owners and dependents", flush=True):
         place = box("w-tree w-loading", "ul")

@@ -1,4 +1,4 @@
-"""The page of claims with their nodes, pods and last backups."""
+"""The Volumes page: PersistentVolumeClaims with their nodes, pods and last backups."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -24,7 +24,7 @@ def show_ref(session: Session, ref: Ref, classes: str = "") -> None:
 def show_answer(
     session: Session, answer: Answer, *, where: bool = False, ahead: bool = False
 ) -> None:
-    """Add the cause, what is behind it, and the remedy.
+    """Draw a `wherry why` answer: the cause, evidence, underlying causes and remedy.
 
     `where` also names the namespace, and `ahead` what comes next.
     """
@@ -50,7 +50,7 @@ def show_answer(
 
 
 def _show_evidence(session: Session, answer: Answer) -> None:
-    """Add what was observed, with links to the logs and to the history of what has changed."""
+    """Draw an answer's evidence, with links to container logs and to objects' history."""
     about, bare = answer.about, Answer(answer.about, answer.state, "", "")
     if answer.output:
         text("\n".join(map(plain, answer.output)), "w-mono w-output", "div")
@@ -70,7 +70,7 @@ def _show_evidence(session: Session, answer: Answer) -> None:
 
 
 async def show_why(session: Session, subject: Subject) -> None:
-    """Draw why the object is as it is, and keep that current."""
+    """Draw the `wherry why` answer for the object, and keep it current."""
     thorough = "details" in session.place.query
     explain = partial(ask, subject.kind, subject.name, subject.namespace)
 

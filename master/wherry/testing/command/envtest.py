@@ -19,7 +19,7 @@ from wherry.testing.envtest.programs import variables, write_programs
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What runs beside the API server."""
+    """The flags of `wherry envtest`: controllers to run, and API server flags to ignore."""
 
     controllers: Annotated[
         Literal["none", "gc", "all"],

@@ -1,8 +1,8 @@
 """Ends the processes that a test program has left behind.
 
-They are recognised by the start of a variable in their environment. The program cannot have a
-process group of its own (see `program.py`), and daemons would leave that anyway. Without /proc, as
-on macOS, none is found.
+The processes are recognised by the start of a variable in their environment. The program cannot
+have a process group of its own (see `program.py`), and daemons would leave that anyway. Without
+/proc, as on macOS, none is found.
 
 As a script, `guard.py MARK DIRECTORY` waits for the end of its input, which comes however
 `wherry test` ends. It then ends the processes and removes the directory. It imports only the
@@ -24,7 +24,7 @@ _POLLS: Final = 250
 
 
 def marked(mark: str) -> set[int]:
-    """Return the processes with an entry in their environment that begins with `mark`."""
+    """Return the pids of processes with a `NAME=VALUE` environment entry starting with `mark`."""
     found, entry = set(), b"\0" + os.fsencode(mark)
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended, or is another user's
@@ -34,7 +34,10 @@ def marked(mark: str) -> set[int]:
 
 
 def end_marked(mark: str) -> None:
-    """Send SIGTERM, and SIGKILL to those that stay; return when they have ended."""
+    """End the processes whose environment has an entry starting with `mark`, and wait for them.
+
+    They get SIGTERM first, and SIGKILL if they are still there after five seconds.
+    """
     for number in (signal.SIGTERM, signal.SIGKILL):
         told: set[int] = set()
         for _ in range(_POLLS):

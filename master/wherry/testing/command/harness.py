@@ -1,4 +1,4 @@
-"""A prepared template, and runs of the user's program on forks of it."""
+"""Prepares the template cluster of `wherry test` and `wherry sweep`, and runs programs on forks."""
 
 import os
 import resource
@@ -74,7 +74,7 @@ class Setup:
     ] = None
 
     def __post_init__(self) -> None:
-        """Refuse flags that would have no effect."""
+        """Reject an empty `--operator`, flags that need a missing one, and a bad forward port."""
         if self.operator is not None and not self.operator.strip():
             raise click.UsageError("--operator is empty")
         if self.operator is None and (self.service_account, self.forward) != (None, None):
@@ -129,7 +129,7 @@ class Harness:
         output: IO[bytes] | None = None,
         stop: Callable[[], str] = str,
     ) -> Ended:
-        """Start the operator, run the test program, and end what that leaves running.
+        """Start `--operator`, run the test program `command`, then end its leftover processes.
 
         The program is ended if the operator fails, as it would wait in vain. Without
         `output` it has the terminal.
@@ -177,7 +177,10 @@ class Harness:
 
 @contextmanager
 def harness(setup: Setup) -> Iterator[Harness]:
-    """Start and prepare the template. However this process ends, nothing stays."""
+    """Start and prepare the template cluster, and yield a `Harness` for it.
+
+    No process or file is left behind, however this process ends.
+    """
     programs = Programs()
     _allow_open_files()
     with ExitStack() as stack:
@@ -197,7 +200,7 @@ def harness(setup: Setup) -> Iterator[Harness]:
 
 @contextmanager
 def _guarded_directory() -> Iterator[Path]:
-    """Make a private directory for sockets, and start `guard.py` for it."""
+    """Yield a private directory for sockets, which `guard.py` removes when this process ends."""
     is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_DIRECTORY_BYTES
     directory = Path(tempfile.mkdtemp(prefix="wherry-", dir=None if is_short else "/tmp"))  # noqa: S108
     with subprocess.Popen(  # noqa: S603
@@ -211,7 +214,7 @@ def _guarded_directory() -> Iterator[Path]:
 
 
 def _allow_open_files() -> None:
-    """Raise the limit of open files: each fork takes about six, and 1,024 or 256 is usual."""
+    """Raise the soft RLIMIT_NOFILE: each fork takes about six files, and 256 or 1,024 is usual."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = _OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, _OPEN_FILES)
     if 0 <= soft < wanted:
@@ -224,7 +227,10 @@ def _is_program(path: Path) -> bool:
 
 
 def _environment(cluster: Cluster, socket: Path) -> dict[str, str]:
-    """Return this process's environment, without what would lead a client to another cluster."""
+    """Return the test program's environment, with `$KUBECONFIG` and `$WHERRY_TEST_SOCKET` set.
+
+    Inherited variables that would point a client at another cluster are dropped.
+    """
     other = ("KUBERNETES_SERVICE_", "KUBERNETES_MASTER", "HELM_KUBE")
     kept = {name: value for name, value in os.environ.items() if not name.startswith(other)}
     return (
@@ -233,12 +239,15 @@ def _environment(cluster: Cluster, socket: Path) -> dict[str, str]:
 
 
 def _own_cache(cluster: Cluster) -> dict[str, str]:
-    """Give kubectl a cache of this cluster's own; its shared cache is by port, and ports recur."""
+    """Return a `KUBECACHEDIR` variable that gives kubectl a separate cache for `cluster`.
+
+    kubectl's default cache is keyed by port, and later test clusters may reuse a port.
+    """
     return {"KUBECACHEDIR": str(cluster.kubeconfig.with_name("kubectl-cache"))}
 
 
 def run_command(main: Callable[[], int]) -> None:
-    """Exit with what `main` returns: a code, or a negated signal."""
+    """Call `main` and exit with its result, which is an exit code or a negated signal number."""
     try:
         code = main()
     except Interrupted as interrupted:

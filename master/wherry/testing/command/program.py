@@ -1,4 +1,4 @@
-r"""The user's program as a child, which behaves as if the shell had started it.
+r"""Runs the user's test program as a child that behaves as if the shell had started it.
 
 The child stays in this process's group. It can therefore read the terminal, Ctrl-Z stops both, and
 a `make` above them sees Ctrl-C. Signals are handled as follows:
@@ -32,14 +32,14 @@ _CLOCK: Final = SystemClock()
 
 
 class Interrupted(BaseException):
-    """A signal asks this process to end."""
+    """Raised when SIGINT, SIGQUIT, SIGTERM or SIGHUP arrives; `number` is the signal."""
 
     def __init__(self, number: int) -> None:
         self.number = number
 
 
 class NotStartedError(WherryError):
-    """The program cannot be run; `code` is what a shell exits with then."""
+    """The user's program could not be executed; `code` is the shell's exit code, 126 or 127."""
 
     def __init__(self, name: str, error: OSError) -> None:
         super().__init__(f"cannot run {name}: {error.strerror}")
@@ -62,7 +62,7 @@ class Ended:
 
 
 class Programs:
-    """Runs programs, and owns this process's signals."""
+    """Runs the user's programs as children, and handles the signals that this process receives."""
 
     def __init__(self) -> None:
         # A signal that is ignored, as under nohup, stays so for this process and its children.
@@ -85,7 +85,7 @@ class Programs:
     ) -> Ended:
         """Run a program to its end, with this process's input and output. For the main thread.
 
-        `stop` is asked twice a second for a reason to end the program.
+        `stop` is called twice a second; a non-empty result is a reason to end the program.
         """
         self._raises = False
         # The descriptors that the shell gave stay open, such as make's jobserver or `<(...)`.
@@ -102,7 +102,10 @@ class Programs:
         *,
         to: IO[bytes],
     ) -> Ended:
-        """As `run`, for any thread: without a terminal or input, and with its output in a file."""
+        """Run a program to its end without a terminal or stdin, writing its output to `to`.
+
+        Unlike `run`, this works in any thread. The program is killed when `stop` returns a reason.
+        """
         with _child(
             command, env=env, stdin=subprocess.DEVNULL, stdout=to, stderr=to, start_new_session=True
         ) as child:
@@ -135,7 +138,10 @@ class Programs:
         return Ended(child.returncode, received, stopped)
 
     def _next_signal(self) -> tuple[int, bool]:
-        """Wait a moment; return a signal or 0, and whether it came from the terminal's keys."""
+        """Wait briefly for a signal; return its number (0 if none) and whether a key sent it.
+
+        A signal from the terminal's keys, such as Ctrl-C, has already reached the child too.
+        """
         if self._pending:  # the handler is not told the sender
             number = self._pending.pop(0)
             return number, number in _KEYS and _is_in_foreground()
@@ -161,7 +167,10 @@ def _child(command: Sequence[str], **how: Any) -> Iterator[subprocess.Popen[byte
 
 @contextmanager
 def _blocked(numbers: set[signal.Signals]) -> Iterator[None]:
-    """Keep signals that arrive between two waits for `sigtimedwait`, which names the sender."""
+    """Block the signals `numbers`, so that they stay pending until the next `sigtimedwait`.
+
+    Unlike a signal handler, `sigtimedwait` tells who sent a signal.
+    """
     before = signal.pthread_sigmask(
         signal.SIG_BLOCK, numbers if hasattr(signal, "sigtimedwait") else ()
     )
@@ -180,7 +189,9 @@ def _is_in_foreground() -> bool:
 
 
 def exit_code(code: int) -> int:
-    """Return the status for a program's exit code; after SIGINT, die of it as well.
+    """Convert a child's return code to a shell exit status: 128 + N for signal N.
+
+    If the child died of SIGINT, this process kills itself with SIGINT instead of returning.
 
     A shell ends a loop or a script at Ctrl-C only if its child has died of the signal.
     """

@@ -24,30 +24,30 @@ def _snake_case(name: str) -> str:
 
 
 class Call(msgspec.Struct, tag_field="call", tag=_snake_case, forbid_unknown_fields=True):
-    """A line from a client."""
+    """The base of all requests on the socket of `wherry test`; each is one line of JSON."""
 
 
 class Fork(Call):
-    """Give this connection a cluster of its own."""
+    """Asks for a new copy of the template cluster, which this connection's later calls then use."""
 
 
 class Close(Call):
-    """End the connection's fork now."""
+    """Asks to shut down the cluster copy that this connection got with `fork`, at once."""
 
 
 class Report(Call):
-    """`Cluster.report`."""
+    """Asks for the cluster's diagnostic report, as text (`Cluster.report`)."""
 
 
 class Apply(Call):
-    """`Client.apply`."""
+    """Asks to apply manifests with server-side apply (`Client.apply`)."""
 
     manifests: str | dict[str, Any] | list[dict[str, Any]]
     namespace: str = ""
 
 
 class Get(Call):
-    """`Client.get`."""
+    """Asks for the object `TYPE/NAME`, or for the objects of a `TYPE` (`Client.get`)."""
 
     what: Name
     namespace: str = ""
@@ -55,7 +55,7 @@ class Get(Call):
 
 
 class Wait(Call):
-    """`Client.wait`."""
+    """Asks to wait until an object exists, is deleted or has a condition (`Client.wait`)."""
 
     what: Name
     until: str = "create"
@@ -65,7 +65,7 @@ class Wait(Call):
 
 
 class Patch(Call):
-    """`Client.patch`."""
+    """Asks to send a JSON merge patch to the object `TYPE/NAME` (`Client.patch`)."""
 
     what: Name
     patch: dict[str, Any]
@@ -74,49 +74,49 @@ class Patch(Call):
 
 
 class Delete(Call):
-    """`Client.delete`."""
+    """Asks to delete the object `TYPE/NAME` (`Client.delete`)."""
 
     what: Name
     namespace: str = ""
 
 
 class Advance(Call):
-    """`Cluster.advance`."""
+    """Asks to move the cluster's clock forward, firing every timer in order (`Cluster.advance`)."""
 
     seconds: Seconds
     settle: Seconds = 0.05
 
 
 class Jump(Call):
-    """`Cluster.jump`."""
+    """Asks to move the cluster's clock forward in a single step (`Cluster.jump`)."""
 
     seconds: Seconds
 
 
 class Time(Call):
-    """`Cluster.now` and `Cluster.offset`."""
+    """Asks for the cluster's date, and how many seconds it is ahead of the machine's."""
 
 
 class Rules(Call):
-    """`Cluster.set_hollow_rules`."""
+    """Asks to replace the rules for how simulated pods behave (`Cluster.set_hollow_rules`)."""
 
     rules: str | list[dict[str, Any]]
 
 
 class StopNode(Call):
-    """`Cluster.stop_node`."""
+    """Asks to simulate a power cut on a hollow node (`Cluster.stop_node`)."""
 
     name: Name
 
 
 class StartNode(Call):
-    """`Cluster.start_node`."""
+    """Asks to boot a hollow node that was stopped (`Cluster.start_node`)."""
 
     name: Name
 
 
 class Crash(Call):
-    """`Cluster.crash`."""
+    """Asks to make a pod's containers exit with `exit_code` (`Cluster.crash`)."""
 
     pod: Name
     namespace: str = ""
@@ -125,11 +125,11 @@ class Crash(Call):
 
 
 class Forbidden(Call):
-    """`Cluster.forbidden`."""
+    """Asks for the messages of the 403s that operators and ServiceAccounts have received."""
 
 
 class Kubeconfig(Call):
-    """An identity for an operator that the client runs by itself."""
+    """Asks for a user's or ServiceAccount's kubeconfig, for an operator that the client starts."""
 
     service_account: str = ""
     user: str = ""
@@ -137,7 +137,7 @@ class Kubeconfig(Call):
 
 
 class Run(Call):
-    """`Cluster.run`."""
+    """Asks to start an operator's process with its own `$KUBECONFIG` (`Cluster.run`)."""
 
     command: tuple[str, ...]
     name: str = ""
@@ -147,21 +147,21 @@ class Run(Call):
 
 
 class Operator(Call):
-    """A method of `Operator`, or only its state."""
+    """Asks for an operator's pid, exit code and output, after performing `action` if given."""
 
     name: str = "operator"
     action: Literal["stop", "kill", "start", "restart"] | None = None
 
 
 class Forward(Call):
-    """`Cluster.forward`."""
+    """Asks to route a webhook's Service to a port on loopback (`Cluster.forward`)."""
 
     service: Name
     port: int = 0
 
 
 class StandIn(Call):
-    """`Cluster.stand_in`."""
+    """Asks that local programs serve exec and port-forward for hollow pods (`Cluster.stand_in`)."""
 
     match: dict[str, Any]
     ports: dict[str, int] = msgspec.field(default_factory=dict)
@@ -169,21 +169,21 @@ class StandIn(Call):
 
 
 class WaitQuiet(Call):
-    """`Cluster.wait_quiet`."""
+    """Asks to wait until no object has changed for `seconds` (`Cluster.wait_quiet`)."""
 
     seconds: Seconds = 1
     timeout: Seconds = 60
 
 
 class Writes(Call):
-    """`Cluster.writes`."""
+    """Asks for the operators' successful API writes so far (`Cluster.writes`)."""
 
     verb: str = ""
     resource: str = ""
 
 
 class Inject(Call):
-    """`Faults.inject`."""
+    """Asks to inject a fault into matching API requests; the reply is an id (`Faults.inject`)."""
 
     fault: Name
     verb: str = ""
@@ -196,14 +196,14 @@ class Inject(Call):
 
 
 class WaitFault(Call):
-    """`Injection.wait`."""
+    """Asks to wait until the injected fault `id` has hit all its requests (`Injection.wait`)."""
 
     id: int
     timeout: Seconds = 60
 
 
 class EndWatches(Call):
-    """`Faults.cut_watches` and `Faults.expire_watches`."""
+    """Asks to close the operators' open watches, with 410 Expired if `expire` is set."""
 
     resource: str = ""
     expire: bool = False
@@ -211,7 +211,7 @@ class EndWatches(Call):
 
 
 class HoldWatches(Call):
-    """The start of `Faults.hold_watches`."""
+    """Asks to withhold the operators' watch events until a `cancel` with the returned id."""
 
     resource: str = ""
     expire: bool = False
@@ -219,11 +219,11 @@ class HoldWatches(Call):
 
 
 class Revision(Call):
-    """`Faults.revision`."""
+    """Asks for the cluster's current resourceVersion, for use in a later `stale_reads` call."""
 
 
 class StaleReads(Call):
-    """The start of `Faults.stale_reads`."""
+    """Asks to serve cached reads at the past resourceVersion `revision` until a `cancel`."""
 
     revision: str
     resource: str = ""
@@ -231,7 +231,7 @@ class StaleReads(Call):
 
 
 class Cancel(Call):
-    """End an injected fault, a hold, or stale reads."""
+    """Asks to end the `inject`, `hold_watches` or `stale_reads` call that returned `id`."""
 
     id: int
 
@@ -240,7 +240,7 @@ CALLS: Final = {_snake_case(each.__name__): each for each in Call.__subclasses__
 
 
 def parse_call(line: bytes) -> Call:
-    """Read one line.
+    """Parse one JSON line from a client of the test socket into its `Call` subclass.
 
     Raises:
         ConfigError: it is no call, or an argument is unknown, missing or of another type.

@@ -28,7 +28,10 @@ _TOO_LONG: Final = {
 
 
 class Server:
-    """Listens from the constructor until `close`. Only its directory keeps other users out."""
+    """Serves the Unix socket `$WHERRY_TEST_SOCKET`, from construction until `close`.
+
+    There is no authentication: only the permissions of the socket's directory keep other users out.
+    """
 
     def __init__(self, path: Path, shared: Cluster, forks: Forks) -> None:
         self._path = path

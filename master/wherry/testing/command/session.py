@@ -1,4 +1,4 @@
-"""What the calls of one connection do."""
+"""Performs the calls that one client sends on the socket of `wherry test`."""
 
 import threading
 from collections.abc import Callable
@@ -20,7 +20,9 @@ identity."""
 
 
 class Session:
-    """One connection. Its calls concern `shared`, the cluster of `$KUBECONFIG`, until it forks.
+    """One client's connection to the test socket, with its injected faults and its fork.
+
+    Calls act on `shared`, the cluster of `$KUBECONFIG`, until the client sends `fork`.
 
     `answer` is for one thread at a time. Another may call `close` meanwhile.
     """
@@ -37,7 +39,7 @@ class Session:
         self._holds: dict[int, ExitStack] = {}
 
     def answer(self, line: bytes) -> Json:
-        """Perform a call, and return its result or its error."""
+        """Perform the call in the JSON `line`; return a dict with `result` or `error`."""
         try:
             call = calls.parse_call(line)
             if self._is_closed and not isinstance(call, calls.Close):
@@ -55,7 +57,7 @@ class Session:
         return {"result": result}
 
     def close(self) -> None:
-        """End the connection's holds and its fork."""
+        """Release the connection's held watches and stale reads, and shut down its fork."""
         with self._lock:
             self._is_closed = True
             self._cleanup.close()

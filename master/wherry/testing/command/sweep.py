@@ -27,7 +27,7 @@ _SHOWN_SECONDS: Final = Flag(metavar="SECONDS", show_default=True)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """Which faults are tried, and how a run is judged."""
+    """The flags of `wherry sweep`: which faults are tried, and how a run is judged."""
 
     setup: Setup
     only: Annotated[
@@ -61,7 +61,7 @@ class Flags:
 
 
 def _run_test(made: Harness, program: tuple[str, ...], timeout_s: float, cluster: Cluster) -> str:
-    """Return "" if the program passes; otherwise how it has ended, and its output."""
+    """Run the test `program`; return "" if it passes, else the reason and its output."""
     clock, taken = SystemClock(), threading.Lock()
     deadline = clock.monotonic() + timeout_s
 
@@ -90,7 +90,7 @@ def _run_test(made: Harness, program: tuple[str, ...], timeout_s: float, cluster
 
 
 def _replay_line(program: tuple[str, ...], fault: object) -> str:
-    """Return this command with `--fault`, and without the flags for a whole sweep."""
+    """Return the `wherry sweep` command line that replays only the run with `fault`."""
     context, words = click.get_current_context(), ["wherry", "sweep"]
     for option in context.command.params:
         value = context.params[option.name or ""]

@@ -18,7 +18,7 @@ from wherry.testing.command.harness import Setup, harness, run_command
 
 @contextmanager
 def _fork(template: Cluster, forbidden: set[str]) -> Iterator[Cluster]:
-    """Fork, and note at the end which 403s the operators have got."""
+    """Yield a fork of `template`; afterwards add its operators' 403 messages to `forbidden`."""
     with template.fork() as cluster:
         yield cluster
         with suppress(WherryError):  # its process was killed

@@ -41,7 +41,7 @@ _GC: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """The API server's flags, and those that `wherry envtest` puts before them."""
+    """The flags of `wherry apiserver`, plus the `--wherry-*` flags that `wherry envtest` adds."""
 
     apiserver: wherry_apiserver.Flags
     wherry_controllers: Literal["none", "gc", "all"] = "none"
@@ -107,7 +107,10 @@ def _registry_config(flags: wherry_apiserver.Flags) -> RegistryConfig:
 
 
 def _usable(tokens: TokenConfig) -> TokenConfig:
-    """Replace the RSA key of an older envtest: Wherry signs with EC P-256."""
+    """Return `tokens`, with a new signing key if Wherry cannot use the given one.
+
+    Older envtest versions pass an RSA key, while Wherry signs ServiceAccount tokens with EC P-256.
+    """
     try:
         TokenIssuer(tokens)
     except ConfigError as error:
@@ -117,7 +120,7 @@ def _usable(tokens: TokenConfig) -> TokenConfig:
 
 
 def main() -> None:
-    """Run `command` with envtest's arguments."""
+    """Translate the kube-apiserver flags that envtest passed, and run Wherry's API server."""
     options = (o for each in command.params for o in each.opts if o not in _NOT_HERE)
     try:
         arguments = translate(sys.argv[1:], {option.lstrip("-") for option in options})

@@ -17,7 +17,9 @@ _ALWAYS: Final = {"allow-privileged": ("true", ""), "authorization-mode": ("RBAC
 
 
 def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
-    """Return Wherry's flags, with kube-apiserver's defaults where the two differ.
+    """Translate kube-apiserver's `arguments` into flags of `wherry apiserver`.
+
+    Where the two programs' defaults differ, flags are added that select kube-apiserver's.
 
     Args:
         arguments: `--NAME=VALUE` or `--NAME`, as envtest writes them, or `--NAME VALUE`.
@@ -51,7 +53,7 @@ def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
 
 
 def _joined(arguments: Sequence[str]) -> list[str]:
-    """Write `--NAME VALUE` as one word; kube-apiserver takes no arguments but flags."""
+    """Join each `--NAME VALUE` into `--NAME=VALUE`; kube-apiserver has no positional arguments."""
     words: list[str] = []
     for word in arguments:
         is_flag = word.startswith("-") and word.lstrip("-")[:1].isalpha()

@@ -16,7 +16,7 @@ _NO_ETCD = b"HTTP/1.0 501 Not Implemented\r\n\r\nWherry keeps the objects in its
 
 
 def main(arguments: list[str]) -> None:
-    """Serve until SIGTERM, or until the parent is gone."""
+    """Answer `/health` at `--listen-client-urls` until SIGTERM or the parent process exits."""
     parent = os.getppid()
     words = [part for each in arguments for part in each.split("=", 1)]
     urls = [value for flag, value in pairwise(words) if flag == _FLAG]

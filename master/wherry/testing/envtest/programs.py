@@ -1,4 +1,4 @@
-"""Writes the two scripts, and says which variables lead envtest to them."""
+"""Writes the `etcd` and `kube-apiserver` scripts for envtest, and the variables that name them."""
 
 import hashlib
 import os
@@ -54,7 +54,7 @@ def _script(program: str, arguments: Sequence[str]) -> bytes:
 
 
 def variables(directory: Path, environment: Mapping[str, str]) -> dict[str, str]:
-    """Return what to add to `environment`.
+    """Return the variables to add to `environment` so that envtest runs the scripts in `directory`.
 
     `TEST_ASSET_*` wins over the `KUBEBUILDER_ASSETS` that Makefiles set. Some suites refuse to run
     without the latter, and envtest looks there for kubectl.

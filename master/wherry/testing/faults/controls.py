@@ -1,4 +1,4 @@
-"""`cluster.faults`: what a test calls to make the API fail for one user."""
+"""`cluster.faults`: the methods with which a test injects faults into a user's API requests."""
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -10,20 +10,20 @@ from wherry.testing.faults.fault import SWEEP_ONLY, Effect, Fault
 
 
 class Channel(Protocol):
-    """A cluster of the kit."""
+    """The part of `Cluster` that the fault controls need: calls into the cluster's process."""
 
     def call(self, call: str, /, **arguments: Any) -> Any:
-        """Call the cluster's process."""
+        """Run the method `call` of `Inside` in the cluster's process, and return its result."""
         ...
 
 
 def ask(cluster: Channel, operation: str, **arguments: Any) -> Any:
-    """Perform an operation of `injector.py`."""
+    """Run `Injector.do_<operation>` in the cluster's process, and return its result."""
     return cluster.call("faults", message={"do": operation, **arguments})["result"]
 
 
 class Injection:
-    """A fault that waits for its requests."""
+    """A handle on a fault from `Faults.inject`, to count its hits, wait for them or cancel it."""
 
     def __init__(self, cluster: Channel, user: str, fault: Fault, times: int) -> None:
         self._cluster = cluster
@@ -37,7 +37,7 @@ class Injection:
         return int(ask(self._cluster, "given", number=self.number))
 
     def wait(self, timeout: float = 60) -> None:
-        """Wait until the fault has happened as often as it was asked for.
+        """Wait until the fault has hit as many requests as `times` asked for in `inject`.
 
         Raises:
             AssertionError: it has not within `timeout` seconds.
@@ -50,12 +50,12 @@ class Injection:
             )
 
     def cancel(self) -> None:
-        """Let further requests pass."""
+        """Stop injecting the fault, so that further matching requests are served normally."""
         ask(self._cluster, "cancel", number=self.number)
 
 
 class Faults:
-    """Faults for one user; without a user, for every operator that `cluster.run` starts.
+    """Injects API faults for one user, or by default for every operator that `cluster.run` starts.
 
     A `resource` is named as for kubectl (`deploy`, `apps.example.com`), and "" means all. Every
     method raises `ConfigError` for a resource that the cluster does not serve.
@@ -66,7 +66,7 @@ class Faults:
         self._user = user
 
     def of(self, user: str) -> "Faults":
-        """Return the faults for a user with this name."""
+        """Return a `Faults` whose methods affect only the requests of `user`."""
         return Faults(self._cluster, user)
 
     def inject(
@@ -89,7 +89,7 @@ class Faults:
             resource: A subresource must be named: `deployments/status`.
             name: Of the object.
             namespace: Of the object.
-            nth: The fault waits until one less than so many matching requests have succeeded.
+            nth: The fault begins after `nth` - 1 matching requests have succeeded.
             times: How many requests get the fault.
         """
         if fault not in tuple(Effect):
@@ -116,7 +116,10 @@ class Faults:
     def hold_watches(
         self, resource: str = "", *, expire: bool = False
     ) -> AbstractContextManager[None]:
-        """Deliver no events during the block; afterwards all of them, or with `expire` a 410."""
+        """Withhold watch events during the `with` block, and deliver them all afterwards.
+
+        With `expire`, the watches end with 410 Expired instead of getting the events.
+        """
         return self._hold(resource, expires=expire)
 
     def revision(self) -> int:

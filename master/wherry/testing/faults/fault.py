@@ -1,4 +1,4 @@
-"""Faults, the requests that they hit, and the text that names both. Pure.
+"""Describes injected faults and the API requests that they hit, also as text. Pure.
 
     crash at create secrets default/web
     conflict at update apps.example.com/status default/web #2
@@ -32,7 +32,10 @@ _TEXT: Final = re.compile(
 
 
 class Effect(StrEnum):
-    """What happens at a request; docs/faults.md says when Kubernetes does the same."""
+    """The kinds of API fault that can be injected.
+
+    docs/faults.md says when each occurs in Kubernetes.
+    """
 
     CRASH = "crash"
     CONFLICT = "conflict"
@@ -71,7 +74,7 @@ _VERBS: Final = {
 
 
 class Change(StrEnum):
-    """What a write has done to its object."""
+    """The effect that an API write had on its object, such as none, created or deleted."""
 
     NONE = "none"
     CREATED = "created"
@@ -83,7 +86,7 @@ class Change(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One request.
+    """An API request, as faults are matched against it and as a sweep records it.
 
     Attributes:
         verb: As RBAC names it.
@@ -106,7 +109,7 @@ class Call:
     replaced: str = ""
 
     def __str__(self) -> str:
-        """Return `update deployments.apps/scale default/web`."""
+        """Format the request like `update deployments.apps/scale default/web`."""
         return f"{self.verb} {self.resource} {self._place}".strip()
 
     @property
@@ -115,7 +118,7 @@ class Call:
 
     @property
     def key(self) -> str:
-        """The object as end states name it: `deployments.apps default/web`."""
+        """The object's key in a sweep's end state, such as `deployments.apps default/web`."""
         return f"{self.whole} {self._place}"
 
     @property
@@ -125,7 +128,7 @@ class Call:
 
     @property
     def is_work(self) -> bool:
-        """Whether it is a write that the sweep tries faults at: no Event, no renewal of a Lease."""
+        """Whether a sweep tries faults at this request: any write but Events and Lease updates."""
         if self.whole == LEASES:
             return self.verb in ("create", "delete")
         return self.verb in WRITES and self.whole not in BACKGROUND
@@ -133,7 +136,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """An effect at the `nth` request that matches.
+    """A fault to inject: an `Effect`, and the API request (the `nth` that matches) to hit.
 
     An empty field and the name `*` match everything, with two exceptions: no verb means every
     write, and no resource means all but the `BACKGROUND`.
@@ -148,7 +151,7 @@ class Fault:
     by_test: bool = False
 
     def __post_init__(self) -> None:
-        """Refuse a fault that no request could get."""
+        """Raise ConfigError if the effect, verb and `nth` could never apply to any request."""
         if self.by_test and self.effect not in _AT_THE_TEST:
             raise ConfigError(f"the fault {self.effect} cannot hit a write of the test")
         if self.effect in _ONLY_AT_THE_TEST and not self.by_test:
@@ -165,7 +168,7 @@ class Fault:
             raise ConfigError(f"requests are counted from 1, so nth cannot be {self.nth}")
 
     def matches(self, call: Call) -> bool:
-        """Tell whether a request counts towards `nth`."""
+        """Tell whether `call` has this fault's verb, resource and object, ignoring `nth`."""
         return (
             call.by_test == self.by_test
             and self.effect not in AFTERWARDS
@@ -176,12 +179,12 @@ class Fault:
         )
 
     def hits(self, call: Call, succeeded: int) -> bool:
-        """Tell whether a request gets the fault, after so many matching requests have succeeded."""
+        """Tell whether `call` gets the fault, after `succeeded` matching requests succeeded."""
         possible = call.conditional or self.effect is not Effect.CONFLICT
         return possible and succeeded + 1 >= self.nth and self.matches(call)
 
     def __str__(self) -> str:
-        """Return the text that `parse_fault` reads."""
+        """Format the fault like `crash at create secrets default/web #2`, for `parse_fault`."""
         if self.effect in AFTERWARDS:
             return self.effect
         place = f"{self.namespace}/{self.name or '*'}" if self.namespace else self.name
@@ -191,7 +194,7 @@ class Fault:
 
 
 def parse_effect(text: str) -> Effect:
-    """Read the name of an effect.
+    """Parse the name of a fault's effect, such as `lost-reply`.
 
     Raises:
         ConfigError: there is no such effect.

@@ -1,4 +1,4 @@
-"""What a test can ask of the faults, in the cluster's process.
+"""The fault injector: runs in the cluster's process, and performs a test's fault operations.
 
 Waiting is counted in ticks during which the cluster's clock skips nothing. The operator lives in
 real time, and a machine that pauses makes a tick longer instead of using up the wait.
@@ -42,7 +42,10 @@ _BUSIEST: Final = 3
 
 
 class Injector:
-    """Answers the messages of `controls.py` and `runs.py`; each `do_X` is the operation X."""
+    """Injects faults in the cluster's process, as `controls.py` and `runs.py` request.
+
+    The method `do_X` performs the operation `X`.
+    """
 
     _verbs: FaultyVerbs
 
@@ -68,12 +71,14 @@ class Injector:
         self.operators.forget()
 
     def wrap(self, verbs: Verbs) -> Verbs:
-        """Return the verbs for the API server's clients; call this once, before `control`."""
+        """Wrap the API server's `verbs` so that they can fail; call this once, before `control`."""
         self._verbs = FaultyVerbs(verbs, self._schedule, self)
         return self._verbs
 
     async def control(self, message: Message) -> Message:
-        """Perform `{"do": OPERATION, ARGUMENT: VALUE, ...}`.
+        """Run the `do_*` method that `message["do"]` names, and return `{"result": ...}`.
+
+        The other keys of `message` are the method's arguments.
 
         Raises:
             ConfigError: the test has asked for something impossible.
@@ -105,11 +110,11 @@ class Injector:
         return self._host.registry.feed.revision
 
     def hold_until_quiet(self, hold: Hold) -> None:
-        """Begin a hold that ends when nothing happens any more."""
+        """Withhold the watch events that `hold` covers until the cluster has become idle."""
         self.when_quiet(partial(self._catch_up, self._hold(hold)))
 
     def delay_collector(self) -> None:
-        """Let the garbage collector delete nothing until nothing else happens any more."""
+        """Pause the garbage collector's deletions until the cluster has become idle."""
 
         async def resume() -> None:
             self._host.collecting.set()
@@ -118,7 +123,10 @@ class Injector:
         self.when_quiet(resume)
 
     def when_quiet(self, end: Callable[[], Awaitable[object]]) -> None:
-        """End a fault when nothing happens any more."""
+        """In the background, wait until the cluster is idle, then call `end` to end a fault.
+
+        The wait is bounded, and operators that a fault has killed are started again first.
+        """
         self._ending += 1
 
         async def wait() -> None:
@@ -131,7 +139,7 @@ class Injector:
         self._host.spawn(wait())
 
     async def _catch_up(self, number: int) -> None:
-        """End a hold, and give the watches that expire time to come back."""
+        """Release the watch hold `number`, and give the watches that this ends time to reopen."""
         before = list(self._verbs.watches)
         self.do_release(number)
         ended = {(watch.user, watch.resource) for watch in before if watch.ended}
@@ -144,7 +152,7 @@ class Injector:
     # -- single faults ----------------------------------------------------------------------
 
     def do_resolve(self, resource: str) -> str:
-        """Return `deployments.apps/scale` for `deploy/scale`, `Deployment/scale` and so on."""
+        """Resolve a kubectl-style resource name: `deploy/scale` gives `deployments.apps/scale`."""
         name, slash, part = resource.lower().partition("/")
         for row in self._host.registry.catalogue.rows:
             kind = row.kind
@@ -156,7 +164,10 @@ class Injector:
         raise ConfigError(f'the server doesn\'t have a resource type "{name}"')
 
     def do_inject(self, user: str, fault: list[Any], times: int) -> int:
-        """Add a rule and return its number."""
+        """Schedule a fault for `times` requests of `user`, and return the new rule's number.
+
+        `fault` lists the fields of a `Fault`, in order.
+        """
         rule = Rule(user, Fault(Effect(fault[0]), *fault[1:]), times)
         if rule.fault.effect is Effect.CRASH and user and not self._pid_of(user):
             raise ConfigError(f"the user {user!r} has no process to crash: use cluster.run first")
@@ -164,13 +175,13 @@ class Injector:
         return len(self._schedule.rules) - 1
 
     async def do_given(self, number: int, least: int = 0, timeout_s: float = 0) -> int:
-        """Return how often a rule has hit, once that is `least` or the time is over."""
+        """Return how many requests rule `number` has hit, waiting up to `timeout_s` for `least`."""
         rule = self._schedule.rules[number]
         await self._until(lambda: rule.given >= least, timeout_s)
         return rule.given
 
     def do_cancel(self, number: int) -> None:
-        """Let a rule hit no more requests."""
+        """Disable the fault rule `number`, so that it hits no more requests."""
         self._schedule.rules[number].times = 0
 
     async def do_revision(self) -> int:
@@ -179,7 +190,7 @@ class Injector:
         return self.revision()
 
     def do_hold(self, **fields: Any) -> int:
-        """Begin a `Hold` and return its number."""
+        """Start withholding watch events as `Hold(**fields)` says; return the hold's number."""
         hold = Hold(**fields)
         if hold.revision > self.revision():
             raise ConfigError(f"the cluster has not reached the resourceVersion {hold.revision}")
@@ -191,7 +202,7 @@ class Injector:
         return number
 
     def do_release(self, number: int) -> None:
-        """End a hold."""
+        """Stop withholding events for the hold `number`; end its watches if the hold says so."""
         hold = self._schedule.holds.pop(number)
         if hold.expires or hold.cuts:
             self.do_end_watches(hold.user, hold.resource, expired=hold.expires)
@@ -212,9 +223,10 @@ class Injector:
     # -- quiet ------------------------------------------------------------------------------
 
     async def do_rest(self, quiet_s: float, timeout_s: float) -> Message:
-        """Wait until faults have ended, operators are at work and all is quiet.
+        """Wait until faults have ended, operators have started and the cluster is idle.
 
-        Return whether that was reached, and if not, what the operators kept writing.
+        Return `{"rests": bool, "busy": [...]}`: whether `quiet_s` seconds passed without activity,
+        and if not, the writes that the operators repeated most.
         """
         record = self._schedule.record
         await self._until(lambda: not self._ending, timeout_s)
@@ -233,12 +245,16 @@ class Injector:
         return {"rests": False, "busy": [f"{call} ({count} times)" for call, count in busiest]}
 
     def do_writes(self) -> list[tuple[Any, ...]]:
-        """Return the operators' successful writes."""
+        """Return the operators' successful API writes, each as the tuple of a `Call`'s fields."""
         calls = self._schedule.record.calls
         return [astuple(call) for call in calls if call.is_work and not call.by_test]
 
     async def _quiet(self, quiet_s: float, timeout_s: float, *, at_work: bool = False) -> bool:
-        """Wait until no object has changed, and no operator has asked anything new, for a while."""
+        """Wait for `quiet_s` seconds without an object change or a new kind of operator request.
+
+        Return False if no such period begins within `timeout_s`. With `at_work`, a running fault or
+        a starting operator also counts as activity.
+        """
         last, ticks = self._activity(), 0.0
 
         def is_quiet() -> bool:
@@ -260,7 +276,7 @@ class Injector:
         return last == ended and is_quiet()
 
     def _activity(self) -> tuple[int, int]:
-        """Return two numbers, of which one grows with each change and each new kind of request."""
+        """Return two counters that show activity: of object changes, and of distinct requests."""
         caches = [cache for cache in self._compared() if cache.changed > self._looked_at]
         if any(map(self._has_changed, caches)):
             self._changes += 1
@@ -282,7 +298,10 @@ class Injector:
     def do_record(
         self, settle_s: float, ignored: list[str], finite: list[str], *, restarts: bool
     ) -> None:
-        """Begin a run of a sweep; with `restarts`, one that has a fault."""
+        """Start recording one run of a fault sweep.
+
+        `restarts` is set for a run with a fault: operators that exit are then started again.
+        """
         self._schedule.record = Record(sweeping=True)
         self._settle_s, self.ignored, self._began = settle_s, ignored, self.revision()
         self.operators.restarts, self.operators.finite = restarts, finite
@@ -290,7 +309,7 @@ class Injector:
             self._host.spawn(self.operators.restart_exited())
 
     async def do_settle(self, timeout_s: float) -> Message:
-        """Wait as `do_rest`, and return the run."""
+        """Wait as `do_rest` does, then return the run's final objects and recorded requests."""
         quiet_s = self._settle_s * (1 if self.restarts else _WARY)
         rest, record = await self.do_rest(quiet_s, timeout_s), self._schedule.record
         custom = self._host.registry.caches.custom.values()
@@ -328,7 +347,10 @@ class Injector:
         return self._verbs.stale_reads > before
 
     async def do_remove(self, objects: list[list[str]], *, restart: bool) -> bool:
-        """Delete objects; with `restart`, while the operators are down. Return whether any was."""
+        """Delete `objects` (resource, namespace, name) as another client; True if any was deleted.
+
+        With `restart`, the operators are killed first and started again afterwards.
+        """
         if restart:
             self.operators.kill()
         deleted = False

@@ -1,4 +1,4 @@
-"""Random values that must agree with each other. Pure.
+"""Checks that random values which several objects share still agree after a fault. Pure.
 
 A password differs from run to run, so no run says what it should be. But if the server's Secret and
 the client's URL hold the same one in every run without a fault, they must do so after a fault too.
@@ -19,7 +19,11 @@ second."""
 
 
 def broken_links(clean: Sequence[Values], actual: Values) -> list[str]:
-    """Return a line for each field that lacks a random value which it has in all clean runs."""
+    """Report fields that contain another field's random value in every `clean` run, but not now.
+
+    `clean` are the runs without a fault, and `actual` is the run with one. The result has a line of
+    text for each such pair of fields.
+    """
     places = sorted(place for place in actual if all(place in run for run in clean))
     varying = [place for place in places if len({run[place] for run in clean}) > 1]
     lines = []

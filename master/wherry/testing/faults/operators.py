@@ -1,4 +1,4 @@
-"""The operators' processes as the faults see them: killed, started again, and at work or not yet.
+"""Kills and restarts operators for fault injection, and tells whether they have finished starting.
 
 Nothing tells when a program has started, so that is concluded from its requests:
 
@@ -37,7 +37,7 @@ _MARKS: Final = 1000
 
 
 class Host(Protocol):
-    """The cluster's process."""
+    """The parts of the test cluster's process (`Inside`) that fault injection uses."""
 
     @property
     def loop(self) -> ClusterLoop:
@@ -56,17 +56,19 @@ class Host(Protocol):
 
     @property
     def collecting(self) -> asyncio.Event:
-        """The garbage collector deletes only while this is set."""
+        """The event that gates the garbage collector, which deletes only while it is set."""
         ...
 
     def spawn(self, main: Coroutine[Any, Any, None], /) -> object:
-        """Run a task beside the components."""
+        """Run the coroutine `main` as a task in the same task group as the cluster's components."""
         ...
 
 
 @dataclass(slots=True)
 class _Start:
-    """One start of an operator; times are real, and 0 is "not yet".
+    """The start-up progress of an operator's process: when it first sent a request and a watch.
+
+    Times are on the real monotonic clock, and 0 means "not yet".
 
     Attributes:
         since: When it began, or the first of the failed starts before it.
@@ -97,12 +99,12 @@ class _Start:
 
 
 class Operators:
-    """Kills and restarts the operators' processes, and tells whether they are at work yet.
+    """Kills and restarts the operators' processes, and tells whether they have finished starting.
 
     Attributes:
         restarts: An operator that exits is started again, as by a kubelet.
         finite: The names of processes that are done when they end with 0, such as a migration.
-        exits: How often that has happened.
+        exits: How often an operator has exited and was started again.
         marks: The cluster's date and a line for the report, for each fault and restart.
         leases: User, namespace and name of each Lease that an operator has written.
     """
@@ -118,7 +120,7 @@ class Operators:
         self.leases: set[tuple[str, str, str]] = set()
 
     def forget(self) -> None:
-        """Forget all processes; they have ended."""
+        """Clear the recorded starts, report lines and Leases, after all operators have ended."""
         self._starts.clear()
         self.marks.clear()
         self.leases.clear()
@@ -128,7 +130,7 @@ class Operators:
         return max((p.pid for p in self._host.processes.values() if p.user == user), default=0)
 
     def mark(self, text: str) -> None:
-        """Put a line into the report, and into the output of each operator."""
+        """Add the line `text` to the failure report's timeline and to each operator's output."""
         self.marks.append((self._host.loop.now(), text))
         for process in self._host.processes.values():
             process.note(f"[wherry] {text}")
@@ -136,7 +138,7 @@ class Operators:
     # -- killing and starting ---------------------------------------------------------------
 
     def kill(self, user: str = "") -> None:
-        """Kill the processes of a user, or all, until `revive`."""
+        """Kill the operators that run as `user` (all if ""), and keep them down until `revive`."""
         for name, process in self._wanted().items():
             if user in ("", process.user):
                 self._start_of(process)
@@ -146,14 +148,14 @@ class Operators:
                 self.mark(f"{name} was killed")
 
     def revive(self) -> None:
-        """Start what `kill` has killed."""
+        """Start the operator processes again that `kill` has killed."""
         for name, process in self._wanted().items():
             if process in self._down:
                 self._start(name, process)
         self._down.clear()
 
     def restart(self, user: str = "") -> None:
-        """Kill the processes of a user, or all, and start them again."""
+        """Kill the operators that run as `user` (all if ""), and start them again."""
         self.kill(user)
         self.revive()
 
@@ -184,7 +186,7 @@ class Operators:
     # -- who is at work ---------------------------------------------------------------------
 
     def saw(self, user: str, verb: str) -> None:
-        """Note when an operator makes its first request and its first watch."""
+        """Record when the operator that runs as `user` sends its first request and watch."""
         for process in self._host.processes.values():
             if process.user == user:
                 start, now = self._start_of(process), REAL.monotonic()
@@ -199,7 +201,7 @@ class Operators:
         return start
 
     def are_starting(self) -> bool:
-        """Tell whether an operator is not at work yet, or not again."""
+        """Tell whether any operator is still starting up, for the first time or after a restart."""
         return any(map(self._is_starting, self._wanted().values()))
 
     def are_awaited(self) -> bool:
@@ -233,11 +235,14 @@ class Operators:
     # -- for webhooks -----------------------------------------------------------------------
 
     def pids(self) -> set[int]:
-        """Return the ids of the operators that run."""
+        """Return the pids of the operators that are running."""
         return {each.pid for each in self._wanted().values() if each.returncode is None}
 
     def may_listen_soon(self) -> bool:
-        """Tell whether an operator has only just started; one that a fault keeps down starts now."""
+        """Tell whether an operator started so recently that its webhook server may yet come up.
+
+        Operators that a fault keeps down are started first.
+        """
         self.revive()
         return any(
             REAL.monotonic() < self._start_of(process).since + _LONGEST_START_S

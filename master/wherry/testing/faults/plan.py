@@ -1,4 +1,4 @@
-"""Which faults a sweep tries. Pure."""
+"""Plans a fault sweep: which faults to try at which requests of a run without faults. Pure."""
 
 import shlex
 from collections.abc import Collection, Iterator, Sequence
@@ -22,11 +22,11 @@ and no work repeated."""
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """One run of a test.
+    """The recorded result of one run of a test in a fault sweep: final objects and API requests.
 
     Attributes:
         state: The end state.
-        values: Its texts without placeholders.
+        values: The end state's strings, with random parts not replaced by placeholders.
         calls: The successful requests of the operator and writes of the test, in order.
         custom: The custom resources of the cluster.
         reads_cache: The operator sent a read that allows old data, such as `resourceVersion=0`.
@@ -52,7 +52,7 @@ class Outcome:
 
     @property
     def writes(self) -> list[Call]:
-        """The operator's writes."""
+        """The operator's successful API writes in this run, without Events and Lease updates."""
         return [call for call in self.calls if call.is_work and not call.by_test]
 
     @property
@@ -62,7 +62,9 @@ class Outcome:
 
 
 def plan(clean: Sequence[Outcome], effects: Collection[Effect]) -> list[Fault]:
-    """Return each of the effects at each request of the first run at which it is possible.
+    """Return the faults to try: each of `effects` at each request of `clean[0]` that it can hit.
+
+    `clean` are the runs without a fault.
 
     A namespace or name that the other runs did not use is random, and matches any other.
     """
@@ -88,7 +90,7 @@ def plan(clean: Sequence[Outcome], effects: Collection[Effect]) -> list[Fault]:
 
 
 def _points(run: Outcome) -> Iterator[tuple[int, list[Effect]]]:
-    """Yield the index of each request that gets faults, with those that are possible there.
+    """Yield the index in `run.calls` of each request to try faults at, and the possible effects.
 
     An operator repeats its reads often, so a read fails only the first time after each write of
     the test. A write that has changed nothing gets no fault.
@@ -141,7 +143,10 @@ def _returns(deletion: Call, later: Sequence[Call]) -> bool:
 
 
 def untried(run: Outcome, effects: Collection[Effect]) -> list[str]:
-    """Return a line for each fault that this operator cannot meet at all."""
+    """Return a "not tried" line for each of `effects` that cannot affect this operator.
+
+    Watch faults need an operator that watches, and stale reads one that sends resourceVersion=0.
+    """
     reasons = {}
     if not run.watched:
         reasons = dict.fromkeys(AT_WATCHES, "watches nothing")
@@ -151,7 +156,10 @@ def untried(run: Outcome, effects: Collection[Effect]) -> list[str]:
 
 
 def created(run: Outcome) -> dict[str, Call]:
-    """Return the objects of the end state that the operator has created, and the test left alone."""
+    """Return the create request, by object key, of each surviving object that the operator made.
+
+    Objects that the test itself has written are left out.
+    """
     tests = {call.key for call in run.calls if call.by_test}
     return {
         call.key: call
@@ -161,7 +169,10 @@ def created(run: Outcome) -> dict[str, Call]:
 
 
 def rebuilt(run: Outcome) -> list[tuple[str, str, str]]:
-    """Return resource, namespace and name of the objects that `rebuild` deletes."""
+    """Return (resource, namespace, name) of each object that the fault `rebuild` deletes.
+
+    These are owned objects that the operator created and can create again from the owner's spec.
+    """
     return [
         (call.whole, call.namespace, call.name)
         for key, call in created(run).items()
@@ -171,14 +182,17 @@ def rebuilt(run: Outcome) -> list[tuple[str, str, str]]:
 
 
 def owners(run: Outcome) -> dict[str, Call]:
-    """Return the custom objects that the test has created, with its last write of each."""
+    """Return the test's last write to each custom object that the test created, by object key."""
     mine = [call for call in run.calls if call.by_test and call.whole in run.custom]
     keys = {call.key for call in mine if call.change == Change.CREATED and call.name != "*"}
     return {call.key: call for call in mine if call.key in keys}
 
 
 def deleted_last(run: Outcome) -> list[tuple[str, str, str]]:
-    """Return resource, namespace and name of the objects that `teardown` deletes."""
+    """Return (resource, namespace, name) of each object that the fault `teardown` deletes.
+
+    These are the custom objects that the test created, newest first.
+    """
     return [(call.whole, call.namespace, call.name) for call in reversed(owners(run).values())]
 
 

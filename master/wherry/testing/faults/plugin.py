@@ -1,10 +1,13 @@
-"""pytest's options for the sweep. Every pytest run imports this, so it imports nothing of ours."""
+"""The pytest options of the fault sweep.
+
+Every pytest run imports this module, so it imports nothing else of Wherry.
+"""
 
 import pytest
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Declare the options."""
+    """Declare `--wherry-sweep`, the related options and the `wherry_sweep_*` ini settings."""
     group = parser.getgroup("wherry")
     group.addoption(
         "--wherry-sweep",
@@ -37,7 +40,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Load the sweep if an option asks for it."""
+    """Register the `Sweep` plugin if a `--wherry-sweep*` or `--wherry-fault` is given."""
     option = config.option
     if option.wherry_sweep or (option.wherry_sweep_only, option.wherry_fault) != (None, None):
         from wherry.testing.faults.sweep import Sweep

@@ -1,4 +1,4 @@
-"""Another client of the cluster, whose real writes are part of some faults."""
+"""A second API client that changes objects behind the operator's back, as part of some faults."""
 
 import re
 from collections.abc import Iterable
@@ -23,7 +23,10 @@ _PROCESS_IDENTITY: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One object. A change returns False if the object is gone, or a webhook forbids it."""
+    """An API object that a fault reads or changes as another user, `wherry:faults`.
+
+    The methods that write return False if the object is gone or a webhook forbids the change.
+    """
 
     verbs: Verbs
     resource: Resource
@@ -34,7 +37,7 @@ class Target:
         return ApiRequest(verb, self.resource, self.namespace, self.name, user=_RIVAL)
 
     async def read(self) -> dict[str, Any] | None:
-        """Return the object, or None."""
+        """Get the object from the API; return None if that fails or it has no definite name."""
         with suppress(StatusError):
             if self.name not in ("", "*"):
                 found: dict[str, Any] = orjson.loads(await self.verbs.get(self._request("get")))
@@ -42,14 +45,14 @@ class Target:
         return None
 
     async def patch(self, **patch: object) -> bool:
-        """Send a merge patch."""
+        """Send the keyword arguments as a JSON merge patch; return whether that succeeded."""
         with suppress(StatusError):
             await self.verbs.patch(self._request("patch"), patch, PatchType.MERGE)
             return True
         return False
 
     async def delete(self) -> bool:
-        """Delete it as kubectl does."""
+        """Delete the object with background propagation; return whether that succeeded."""
         with suppress(StatusError):
             await self.verbs.delete(
                 self._request("delete"), DeleteOptions(propagation="Background")
@@ -58,16 +61,16 @@ class Target:
         return False
 
     async def touch(self) -> bool:
-        """Give it a new resourceVersion, and leave it as it was."""
+        """Bump the object's resourceVersion by adding and removing a label; False on failure."""
         labelled = await self.patch(metadata={"labels": {_LABEL: "true"}})
         return labelled and await self.patch(metadata={"labels": {_LABEL: None}})
 
     async def annotate(self, *, present: bool) -> bool:
-        """Add or remove the annotation `EDIT`."""
+        """Add or remove the annotation `wherry.io/concurrent-edit`; return False on failure."""
         return await self.patch(metadata={"annotations": {EDIT: "true" if present else None}})
 
     async def finalize(self, *, present: bool) -> bool:
-        """Add or remove the finalizer `FINALIZER`."""
+        """Add or remove the finalizer `wherry.io/slow-delete`; return False on failure."""
         while (obj := await self.read()) is not None:
             meta = obj["metadata"]
             names = [name for name in meta.get("finalizers", ()) if name != FINALIZER]
@@ -85,7 +88,10 @@ class Target:
 
 
 def find(registry: Registry, resource: str, namespace: str, name: str) -> Target | None:
-    """Return an object of `deployments.apps`, or None if no such resource is served."""
+    """Return a `Target` for the named object, or None if `resource` is not served.
+
+    `resource` is a plural with its group, such as `deployments.apps`.
+    """
     rows = (row for row in registry.catalogue.rows if row.kind.qualified == resource)
     return next((Target(registry, row, namespace, name) for row in rows), None)
 

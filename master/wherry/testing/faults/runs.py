@@ -1,4 +1,6 @@
-"""The runs of one sweep, and its verdict. `sweep` does it all; pytest's plugin drives a `Series`.
+"""Performs the runs of a fault sweep, and judges them.
+
+`sweep` does everything by itself; the pytest plugin drives a `Series` step by step.
 
 Two runs without a fault say which faults are possible and what the end state should be. Each fault
 then gets a run. A last run without one shows more of what differs by itself.
@@ -31,7 +33,10 @@ _KNOWN_S: Final = 3.0
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What a user can choose; see docs/faults.md."""
+    """The user's options for a fault sweep: faults to try, timeouts and ignored fields.
+
+    docs/faults.md describes them.
+    """
 
     effects: tuple[Effect, ...] = tuple(Effect)
     replay: Fault | None = None
@@ -48,7 +53,7 @@ class Settings:
         timeout_s: float | str = TIMEOUT_S,
         ignored: Sequence[str] = (),
     ) -> Self:
-        """Read the options.
+        """Build the sweep's settings from command-line or ini values.
 
         Raises:
             ConfigError: one of them is wrong.
@@ -78,7 +83,9 @@ def _seconds(name: str, given: float | str) -> float:
 
 @dataclass(slots=True)
 class Run:
-    """One run. `outcome` stays None, and `failure` says why, if the test itself has failed.
+    """One run of the test in a sweep, with one `fault` or none.
+
+    If the test itself has failed, `outcome` stays None and `failure` says why.
 
     Attributes:
         report: The file with the report of a run that went wrong.
@@ -93,7 +100,7 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """`failure` is "" if the operator has passed; `summary` says what was tried."""
+    """The result of a fault sweep: `failure` is "" on a pass, and `summary` says what was tried."""
 
     failure: str
     summary: str
@@ -101,7 +108,9 @@ class Verdict:
 
 @dataclass(slots=True)
 class Series:
-    """The runs of one test. For each: `arm`, the test, `finish` if it has passed, and `add`.
+    """All runs of one test in a fault sweep.
+
+    For each run the caller calls `arm`, runs the test, calls `finish` if it passed, and then `add`.
 
     Attributes:
         obstacle: Why no fault is tried: something is wrong even without one.
@@ -121,7 +130,7 @@ class Series:
         return [replay] if replay else plan(self.clean, self.settings.effects)
 
     def arm(self, cluster: Channel, run: Run) -> None:
-        """Prepare a new cluster, before the operator starts."""
+        """Start recording on a new cluster and inject `run.fault`, before operators start."""
         ask(
             cluster,
             "record",
@@ -134,7 +143,11 @@ class Series:
             run.injection = Injection(cluster, "", run.fault, 1)
 
     def finish(self, cluster: Channel, run: Run) -> None:
-        """Wait, while the operator still runs, for the expected end state or the timeout."""
+        """After the test, wait for the expected end state or the timeout, and set `run.outcome`.
+
+        The operator is still running. Faults that follow the test, such as `rebuild`, are given
+        here.
+        """
         timeout_s = self.settings.timeout_s
         before = ask(cluster, "settle", timeout_s=timeout_s)
         outcome = self._outcome(before)
@@ -184,7 +197,7 @@ class Series:
         )
 
     def add(self, run: Run) -> None:
-        """Take a run that has ended."""
+        """Record a finished run; a failed or never-idle run without a fault sets `obstacle`."""
         if run.fault is not None:
             self.faulty.append(run)
         elif run.outcome is None or run.failure:
@@ -212,17 +225,17 @@ class Series:
         return lines
 
     def failed_line(self, run: Run) -> str:
-        """Return a line of progress for a run that went wrong, or ""."""
+        """Return the `FAILED` progress line for a run that went wrong, or "" if it passed."""
         lines = self.wrong(run)
         return f"  FAILED {run.fault}: {lines[0]}" if lines else ""
 
     def so_far(self, replay_line: Callable[[Fault], str]) -> str:
-        """Say what a sweep that was interrupted has found."""
+        """Return a message with the failures found so far, for a sweep that was interrupted."""
         failure = self.verdict(replay_line).failure if self.faulty else ""
         return f"interrupted; {failure or f'none of {len(self.faulty)} runs with a fault failed'}"
 
     def verdict(self, replay_line: Callable[[Fault], str]) -> Verdict:
-        """Judge all runs. `replay_line` returns the command that repeats one."""
+        """Return the sweep's verdict on all runs; `replay_line` gives a fault's replay command."""
         if self.obstacle and not self.faulty:
             return Verdict(self.obstacle, "no fault was tried")
         failures, missed = [], []
@@ -267,7 +280,9 @@ def sweep(
     interrupted: Callable[[str], object] = lambda _: None,
     jobs: int = 1,
 ) -> Verdict:
-    """Sweep a test without pytest.
+    """Run `test` without faults, then once per possible fault, and return the verdict.
+
+    This is the fault sweep for callers other than pytest.
 
     Args:
         template: Each run gets a fork of it.

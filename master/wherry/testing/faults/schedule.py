@@ -1,4 +1,4 @@
-"""The faults that a test has asked for, and which request gets which. Pure."""
+"""Keeps the faults that a test has injected, and decides which API request gets which. Pure."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -8,7 +8,7 @@ from wherry.testing.faults.fault import BACKGROUND, Call, Fault
 
 @dataclass(slots=True, eq=False)
 class Rule:
-    """A fault for one user ("" is every operator), to be given `times` times.
+    """An injected fault with its counters: it hits `times` requests of `user` ("": any operator).
 
     Attributes:
         succeeded: Matching requests that have succeeded.
@@ -28,7 +28,7 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """A user's watches on a resource ("" is all) deliver nothing for a while.
+    """A fault that withholds the events of `user`'s watches on `resource` ("": all) for a while.
 
     Attributes:
         expires: At the end the watches get 410, and not their events.
@@ -62,7 +62,7 @@ class Record:
 
 
 class Schedule:
-    """The rules and holds of one cluster.
+    """The injected faults (`Rule`) and withheld watches (`Hold`) of one test cluster.
 
     Args:
         pid_of: Returns the id of the process that the test has started as a user, or 0.
@@ -76,18 +76,18 @@ class Schedule:
         self._last_hold = 0
 
     def is_victim(self, chosen: str, user: str) -> bool:
-        """Tell whether a fault for the user `chosen` concerns a request of `user`."""
+        """Tell whether a fault aimed at the user `chosen` ("": any operator) applies to `user`."""
         return user == chosen if chosen else bool(self._pid_of(user))
 
     def is_test(self, user: str) -> bool:
-        """Tell whether a sweep takes the requests of a user for the test's."""
+        """Tell whether a sweep counts `user` as the test, which is any user but an operator."""
         return self.record.sweeping and not self._pid_of(user)
 
     def _concerns(self, rule: Rule, user: str) -> bool:
         return rule.fault.by_test or self.is_victim(rule.user, user)
 
     def take(self, user: str, call: Call) -> Rule | None:
-        """Return the first rule that hits a request, and count the request as one of its times."""
+        """Return the first fault rule that hits `call`, and use up one of its `times`; or None."""
         if self._pid_of(user) and call.whole not in BACKGROUND:
             self.record.distinct.add((self._pid_of(user), call))
         if call == self.record.refused:
@@ -100,7 +100,7 @@ class Schedule:
         return None
 
     def succeed(self, user: str, call: Call) -> None:
-        """Count a request that the registry has performed."""
+        """Count a successful request towards matching rules' `nth`; record it if relevant."""
         for rule in self.rules:
             if self._concerns(rule, user) and rule.fault.matches(call):
                 rule.succeeded += 1
@@ -113,21 +113,21 @@ class Schedule:
             self.record.calls.append(call)
 
     def hold(self, hold: Hold) -> int:
-        """Begin a hold and return its number."""
+        """Register a `Hold` on watch events, and return the number under which it is kept."""
         self._last_hold += 1
         self.holds[self._last_hold] = hold
         return self._last_hold
 
     def covers(self, hold: Hold, user: str, resource: str) -> bool:
-        """Tell whether a hold concerns the reads of a user on a resource."""
+        """Tell whether `hold` applies to the reads and watches of `user` on `resource`."""
         return self.is_victim(hold.user, user) and hold.resource in ("", resource)
 
     def is_held(self, user: str, resource: str) -> bool:
-        """Tell whether a watch must keep its events back."""
+        """Tell whether a hold is withholding the events of `user`'s watches on `resource`."""
         return any(self.covers(hold, user, resource) for hold in self.holds.values())
 
     def stale_revision(self, user: str, resource: str, not_older_than: str) -> int:
-        """Return the past revision that answers a read, or 0 for the present.
+        """Return the past revision at which to serve a read, or 0 to serve current data.
 
         `not_older_than` is the read's resourceVersion. Without one the read is consistent; with
         one it must not see an older revision (Kubernetes' "API concepts", "Resource versions").
@@ -141,5 +141,5 @@ class Schedule:
 
 
 def number_of(revision: str) -> int:
-    """Return a request's resourceVersion, or -1 if it has none or a malformed one."""
+    """Parse a request's resourceVersion as a number; return -1 if it is empty or malformed."""
     return int(revision) if revision.isascii() and revision.isdigit() and len(revision) < 19 else -1

@@ -1,6 +1,6 @@
 """The end state of a test, and how it differs from that of runs without a fault. Pure.
 
-Two right runs never leave the same bytes. Three steps remove what may differ:
+Two correct runs never leave the same bytes. Three steps remove what may differ:
 
 1. `end_state` leaves out what Kubernetes makes or counts by itself (the pods of a Deployment,
    `generation`, a cluster IP), and replaces uids, dates and generated names by placeholders.
@@ -73,14 +73,14 @@ _SHOWN_CHARACTERS: Final = 60
 
 
 def key_of(resource: str, obj: Object) -> str:
-    """Return `configmaps default/web`."""
+    """Return an object's key in an end state, such as `configmaps default/web`."""
     meta = obj["metadata"]
     namespace = meta.get("namespace")
     return f"{resource} {namespace}/{meta['name']}" if namespace else f"{resource} {meta['name']}"
 
 
 def end_state(objects: Iterable[tuple[str, Object]], ignored: Sequence[str] = ()) -> State:
-    """Return what is compared of objects, each given with its resource.
+    """Reduce (resource, object) pairs to the fields that a sweep compares, by object key.
 
     `ignored` has more patterns `RESOURCE PATH`, in which `*` stands for any text. The path `*`
     leaves out the objects altogether.
@@ -115,7 +115,10 @@ def _text(obj: Object) -> str:
 
 @lru_cache(maxsize=2048)  # most objects are the template's, and the same in each run
 def _fields(resource: str, text: str, ignored: tuple[str, ...]) -> tuple[str, Fields] | None:
-    """Return an object's key and its fields that are not ignored; None if all of it is."""
+    """Flatten the object in the JSON `text` to its key and the fields not matching `ignored`.
+
+    Return None if a pattern ignores the whole object.
+    """
     patterns = (each.split(maxsplit=1) for each in ignored)
     paths = [path for pattern, path in patterns if fnmatchcase(resource, pattern)]
     if "*" in paths:
@@ -126,7 +129,10 @@ def _fields(resource: str, text: str, ignored: tuple[str, ...]) -> tuple[str, Fi
 
 
 def change(resource: str, old: Object | None, new: Object | None, ignored: Sequence[str]) -> Change:
-    """Return what has become of an object. A new date is a change, unless the field is `ignored`."""
+    """Classify the step from `old` to `new` (None: absent) as a `Change`, such as `CREATED`.
+
+    A new timestamp counts as a change, unless its field matches `ignored`.
+    """
     patterns = (*_NO_CHANGE, *ignored)
     before, after = (obj and _fields(resource, _text(obj), patterns) for obj in (old, new))
     if before == after:
@@ -140,7 +146,10 @@ def change(resource: str, old: Object | None, new: Object | None, ignored: Seque
 
 
 def replaced_keys(old: Object, new: Object) -> list[str]:
-    """Return the keys of a Secret that have another value; certificates and keys are renewed."""
+    """Return the `data` keys of a Secret whose value differs between `old` and `new`.
+
+    PEM values are left out, because renewing a certificate or key is normal.
+    """
     before, after = old.get("data") or {}, new.get("data") or {}
     return [
         key
@@ -150,9 +159,12 @@ def replaced_keys(old: Object, new: Object) -> list[str]:
 
 
 def raw_values(objects: Iterable[tuple[str, Object]], state: State, since: int) -> dict[str, str]:
-    """Return `links.Values` of the compared objects that were written after the revision `since`.
+    """Return the string fields of objects written after revision `since`, with their real values.
 
-    Objects and fields that only a placeholder names twice cannot be told apart, and are left out.
+    Only fields that are in `state` count. Keys look like `secrets default/db: data.password`.
+
+    Objects and fields that share a key once random parts are replaced cannot be told apart, and are
+    left out.
     """
     kept = [(resource, obj) for resource, obj in objects if not _is_derived(resource, obj)]
     generated, found = _generated(kept), []
@@ -203,7 +215,10 @@ def _leaves(path: Path, value: Any) -> Iterator[tuple[Path, str]]:
 
 
 def _by_key(items: list[Any]) -> dict[str, Any]:
-    """Key containers by name, conditions by type, taints by key: their order may depend on timing."""
+    """Turn a list into a dict keyed by its items' `name`, `type` or `key`, else by index.
+
+    The order of containers, conditions and taints may depend on timing, and must not be compared.
+    """
     for field in ("name", "type", "key"):
         keyed = {
             str(item[field]): item for item in items if isinstance(item, dict) and field in item
@@ -214,7 +229,7 @@ def _by_key(items: list[Any]) -> dict[str, Any]:
 
 
 def differences(clean: Sequence[State], actual: State) -> list[str]:
-    """Return a line for each way in which `actual` is unlike all the clean runs."""
+    """Return a line for each difference between `actual` and the end states of fault-free runs."""
     stable = [key for key in clean[0] if all(key in state for state in clean)]
     found = []
     for key in sorted(stable):
@@ -239,7 +254,7 @@ def _resource(key: str) -> str:
 
 
 def changes(clean: Sequence[Fields], actual: Fields, contrast: str = "expected") -> Iterator[str]:
-    """Yield a line for each field of one object that is unlike it is in all the clean runs."""
+    """Yield a line for each field in which the object `actual` differs from fault-free runs."""
     if all(fields == actual for fields in clean):
         return
     known = {path for fields in clean for path in fields}
@@ -266,7 +281,7 @@ def destroyed(
     writes: Sequence[Call],
     ignored: Sequence[str] = (),
 ) -> list[str]:
-    """Return the objects that `writes` have deleted, even if others now have their names.
+    """Return the keys of objects in `before` that `writes` deleted, even if recreated in `after`.
 
     A new PersistentVolumeClaim looks like the old one, and has none of its data.
     """
@@ -284,7 +299,7 @@ def destroyed(
 
 
 def varying(clean: Sequence[State]) -> list[str]:
-    """Return the objects and fields that differ between the clean runs, and are not compared."""
+    """Return the objects and fields that vary among fault-free runs, and so are not compared."""
     found = []
     for key, fields in sorted(clean[0].items()):
         if any(key not in state for state in clean):

@@ -1,4 +1,4 @@
-"""The sweep as a pytest plugin: the runs of one test, and its verdict.
+"""The pytest plugin of the fault sweep, which runs each test again for every fault.
 
 pytest sees one run of each test. The others are rehearsals before it, each with fresh fixtures:
 
@@ -58,7 +58,7 @@ class Sweep:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
-        """Rehearse a test before pytest runs it."""
+        """Run a `wherry_cluster` test unreported, with and without faults, before its real run."""
         if _FIXTURE not in getattr(item, "fixturenames", ()):
             return (yield)
         self._test = test = _Test(Series(self._settings))
@@ -92,7 +92,7 @@ class Sweep:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, Any]:
-        """Arm the fault before any other fixture can start the operator."""
+        """Inject the run's fault into a new `wherry_cluster`, before any operator starts."""
         cluster = yield
         test = self._test
         # Of fixtures that override each other, the innermost has the cluster itself.
@@ -124,7 +124,7 @@ class Sweep:
     def pytest_runtest_makereport(
         self, item: pytest.Item
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Keep the report of a rehearsal that went wrong, while its cluster still exists."""
+        """Save the cluster's report if an unreported run failed, while the cluster exists."""
         report = yield
         if (test := self._test) is None:
             return report
@@ -143,13 +143,13 @@ class Sweep:
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Collect the summaries, which reach xdist's controller inside the reports."""
+        """Collect each test's sweep summary from `user_properties`, also under xdist."""
         if report.when == "call":
             texts = (text for name, text in report.user_properties if name == _SUMMARY)
             self._summaries += [f"{report.nodeid}: {text}" for text in texts]
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Say what was tried: a sweep that tried nothing passes too."""
+        """Print what the sweep tried for each test, since a sweep that tried nothing passes too."""
         terminalreporter.section("wherry sweep")
         for line in self._summaries or [f"no test that uses {_FIXTURE} ran to its end"]:
             terminalreporter.write_line(line)
@@ -161,7 +161,7 @@ def _replayer(item: pytest.Item) -> Callable[[Fault], str]:
 
 
 def _rehearse(item: pytest.Item, test: _Test, fault: Fault | None) -> None:
-    """Run the test without reporting it, and tear down only its own fixtures."""
+    """Run the test once with `fault`, unreported, and tear down only its own fixtures."""
     test.run, test.cluster = Run(fault), None
     properties = list(item.user_properties)
     runtestprotocol(item, log=False, nextitem=item.parent)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""The API server's verbs with faults in front of them.
+"""Wraps the API server's verbs (get, list, watch and the writes) to inject faults into requests.
 
 A request arrives here authenticated, authorized and decoded, in whatever encoding it was sent.
 
@@ -60,7 +60,7 @@ T = TypeVar("T")
 
 
 class Surroundings(Protocol):
-    """What a fault needs from the rest of the cluster."""
+    """The services of the `Injector` that `FaultyVerbs` needs to carry out a fault."""
 
     operators: Operators
     ignored: Sequence[str]
@@ -70,23 +70,25 @@ class Surroundings(Protocol):
         ...
 
     def hold_until_quiet(self, hold: Hold) -> None:
-        """Begin a hold that ends when nothing happens any more."""
+        """Withhold the watch events that `hold` covers until the cluster has become idle."""
         ...
 
     def delay_collector(self) -> None:
-        """Let the garbage collector delete nothing until nothing else happens any more."""
+        """Pause the garbage collector's deletions until the cluster has become idle."""
         ...
 
     def when_quiet(self, end: Callable[[], Awaitable[object]]) -> None:
-        """End a fault when nothing happens any more."""
+        """Call `end` in the background once the cluster has become idle, to end a fault."""
         ...
 
 
 class FaultyVerbs:
-    """Implements `Verbs`; a request that no rule or hold concerns passes unchanged.
+    """A wrapper of the API server's `Verbs` that injects the faults of a `Schedule`.
+
+    Requests that no fault concerns pass through unchanged.
 
     Attributes:
-        watches: Those that are open.
+        watches: The open watches.
         stale_reads: How many reads were answered from the past.
     """
 
@@ -102,19 +104,22 @@ class FaultyVerbs:
         """By user and resource, the oldest revision at which a watch may begin after a 410."""
 
     def end(self, watch: Watch, *, expired: bool) -> None:
-        """End a watch. If it expires, so does the history that its user could resume from."""
+        """Close `watch`; if `expired`, with a 410, which resuming without a list also gets."""
         watch.end(expired=expired)
         if expired:
             self._oldest[watch.user, watch.resource] = self._surroundings.revision() + 1
 
     def _listed(self, request: ApiRequest, revision: int) -> None:
-        """Let a watch follow a list, which on an idle cluster has no newer revision to offer."""
+        """Let the user watch from a list's `revision`, despite an earlier injected 410.
+
+        On an idle cluster the list has no newer resourceVersion than the one that expired.
+        """
         key = request.user.name, request.resource.kind.qualified
         if key in self._oldest:
             self._oldest[key] = min(self._oldest[key], revision)
 
     def apply_holds(self) -> None:
-        """Make every open watch follow the schedule's holds."""
+        """Pause or resume event delivery on each open watch, according to the current holds."""
         for watch in self.watches:
             watch.hold(held=self._schedule.is_held(watch.user, watch.resource))
 
@@ -150,7 +155,10 @@ class FaultyVerbs:
         return page
 
     async def _past(self, request: ApiRequest, options: ListOptions) -> Page | None:
-        """Return a list from the past if a hold asks for it, and the client allows it."""
+        """Return the list at a past revision if a stale-read fault applies to it; otherwise None.
+
+        The fault applies only if the request's resourceVersion allows old data.
+        """
         resource = request.resource.kind.qualified
         if revision := self._schedule.stale_revision(request.user.name, resource, options.revision):
             exact = replace(options, revision=str(revision), revision_match="Exact")
@@ -269,7 +277,7 @@ class FaultyVerbs:
         return result
 
     async def _before(self, rule: Rule, user: str, call: Call, target: Target) -> bool:
-        """Do what precedes a request; return False if this one cannot have the fault."""
+        """Perform the part of a fault that precedes the request; False if `call` cannot get it."""
         surroundings, victim = self._surroundings, "" if call.by_test else user
         match rule.fault.effect:
             case Effect.CONFLICT | Effect.CONCURRENT_EDIT | Effect.SLOW_DELETE:
@@ -297,7 +305,10 @@ class FaultyVerbs:
         return True
 
     async def _interfere(self, effect: Effect, call: Call, target: Target) -> bool:
-        """Let another client change the object; return whether it could."""
+        """Change `target` as another client, for a conflict, concurrent edit or slow delete.
+
+        Return False if the change was not possible.
+        """
         if effect is Effect.CONFLICT and await target.touch():
             self._schedule.record.refused = call
         elif effect is Effect.CONCURRENT_EDIT and await target.annotate(present=True):
@@ -310,7 +321,7 @@ class FaultyVerbs:
         return True
 
     def _after(self, rule: Rule, user: str, call: Call) -> None:
-        """Do what follows a successful request."""
+        """Perform the part of a fault that follows a request: lose the reply, or kill."""
         operators = self._surroundings.operators
         if rule.fault.effect is Effect.LOST_REPLY:
             raise self._refusal(rule, call)
@@ -334,7 +345,10 @@ class FaultyVerbs:
         return TimeoutStatusError(OUT_OF_TIME)
 
     async def _examine(self, call: Call, target: Target, old: Object | None) -> Call:
-        """Return a successful write with what it has changed, and note what it has harmed."""
+        """Return `call` with `change` and `replaced` filled in, by comparing the object with `old`.
+
+        Also record it as a harm if the operator removed another client's finalizer or annotation.
+        """
         if call.name in ("", "*"):
             return replace(call, change=Change.CREATED) if call.verb == "create" else call
         new = await target.read()
@@ -368,7 +382,7 @@ def _metadata(body: Any) -> dict[str, Any]:
 
 
 def _states_revision(body: Any) -> bool:
-    """Tell whether an object or a patch, which nobody has validated yet, has a resourceVersion."""
+    """Tell whether a request body, an unvalidated object or patch, states a resourceVersion."""
     if isinstance(body, list):
         paths = (step.get("path") for step in body if isinstance(step, dict))
         return "/metadata/resourceVersion" in paths

@@ -2,7 +2,7 @@
 
 Most bugs leave other objects behind than the clean runs do (`state.py`, `links.py`). Some leave the
 same, and have destroyed something on the way: a claim that was deleted and created again is empty,
-and a replaced password locks its users out. What a right operator may also do, such as creating a
+and a replaced password locks its users out. What a correct operator may also do, such as creating a
 pod too many and deleting it again, is only a remark.
 """
 
@@ -42,13 +42,13 @@ def complaints(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> list[s
 
 
 def restlessness(run: Outcome) -> str:
-    """Say why a run has not come to rest."""
+    """Return the message for a run whose operator kept writing, or kept failing to run."""
     why = f"it keeps writing: {', '.join(run.busy)}" if run.busy else "it fails to start or to stay"
     return f"the operator does not come to rest: {why}"
 
 
 def remarks(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> list[str]:
-    """Return what may be a bug, or the operator's design."""
+    """Return notes that do not fail a run with a fault: possible bugs, or maybe by design."""
     if effect is Effect.REBUILD:
         return [f"{key} was not created again" for key in _rebuilt(clean) if key not in run.state]
     if effect is Effect.TEARDOWN:
@@ -73,8 +73,8 @@ def _deleted_too_often(clean: Sequence[Outcome], run: Outcome, effect: Effect) -
     Objects that the clean runs keep always count; those that they delete too count only if the
     fault gave the operator no old data.
 
-    The second kind is work that was done twice, such as a Job. With old data, a right operator may
-    create an object once more for an owner that is gone, and delete it again.
+    The second kind is work that was done twice, such as a Job. With old data, a correct operator
+    may create an object once more for an owner that is gone, and delete it again.
     """
     counts = [
         Counter(call.key for call in each.writes if call.change in _DELETIONS)
@@ -95,7 +95,7 @@ def _times(count: int) -> str:
 
 
 def _replaced(clean: Sequence[Outcome], run: Outcome) -> Iterator[str]:
-    """Yield the random values in Secrets that this run replaced and no clean run does."""
+    """Yield a line for each random Secret value that `run` overwrote but no fault-free run did."""
     places = [
         {f"{call.key}: data.{name}" for call in each.writes for name in call.replaced.split()}
         for each in (run, *clean)
@@ -124,7 +124,10 @@ def _rebuilt_differently(clean: Sequence[Outcome], run: Outcome) -> Iterator[str
 
 
 def _changeable(fields: Fields) -> Fields:
-    """Leave out what cannot be updated, and dates, such as that of a rollout's restart."""
+    """Drop `spec.volumeClaimTemplates`, which is immutable, and timestamps from an object's fields.
+
+    A timestamp, such as that of a rollout restart, rightly differs in a recreated object.
+    """
     return {
         path: value
         for path, value in fields.items()
@@ -133,7 +136,9 @@ def _changeable(fields: Fields) -> Fields:
 
 
 def _left_behind(run: Outcome) -> Iterator[tuple[str, str]]:
-    """Yield resource and a line for each object that is named or labelled after a deleted one.
+    """Yield (resource, message) for each object that outlived the custom object it was made for.
+
+    An object belongs to a deleted custom object if it has that object's name in its name or labels.
 
     What the operator has created only after the deletion, such as a last backup, is meant to stay.
     """

@@ -27,14 +27,14 @@ class Watch:
         self.ended = self._expired = False
 
     def hold(self, *, held: bool) -> None:
-        """Hold events back, or deliver them."""
+        """Pause the delivery of this watch's events if `held`; otherwise resume it."""
         if held:
             self._flowing.clear()
         else:
             self._flowing.set()
 
     def end(self, *, expired: bool) -> None:
-        """End the stream before its next event, with 410 or without a word."""
+        """End the watch before its next event: with 410 if `expired`, else without an error."""
         if self.ended:
             return
         self.ended, self._expired = True, expired
@@ -42,7 +42,7 @@ class Watch:
             self._waiting.reschedule(0)
 
     async def batches(self, source: Batches) -> AsyncGenerator[Sequence[WatchEvent], None]:
-        """Yield the batches of `source`.
+        """Yield the event batches of `source`, pausing while the watch is held, until it ends.
 
         Raises:
             ExpiredError: the watch was expired.
@@ -69,7 +69,10 @@ class Watch:
 
 
 def initial_events(kind: Kind, page: Page, *, mark_end: bool) -> list[WatchEvent]:
-    """Return a list as the first events of a watch, like `WatchCache.watch_state`."""
+    """Convert a list `page` into the initial ADDED events of a watch, like `watch_state`.
+
+    With `mark_end`, a BOOKMARK with the annotation `k8s.io/initial-events-end` follows.
+    """
     events = [
         WatchEvent(EventType.ADDED, raw, int(orjson.loads(raw)["metadata"]["resourceVersion"]))
         for raw in page.items

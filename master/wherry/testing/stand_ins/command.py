@@ -18,7 +18,10 @@ _POLL_S: Final = 0.005
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One exec. `wanted` names the client's streams; with `resize` it has asked for a terminal."""
+    """One exec request into a hollow pod, served by a local program.
+
+    `wanted` names the streams that the client asked for; `resize` among them means a terminal.
+    """
 
     argv: Sequence[str]
     env: Mapping[str, str]
@@ -27,7 +30,7 @@ class Command:
     directory: Path
 
     async def serve(self, session: Session) -> None:
-        """Run the program to its end, and report its exit code."""
+        """Run the program on the session's streams, and send the client its exit status."""
         streams: dict[str, Stream] = {}
         while len(streams) < len(self.wanted) and (stream := await session.opened.get()):
             if stream.kind in self.wanted:

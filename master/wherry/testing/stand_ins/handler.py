@@ -1,6 +1,7 @@
-"""Stands before the hollow agents' server, and answers what that refuses for lack of processes.
+"""Serves exec, port-forward and proxy requests that hollow nodes refuse with 501.
 
-The agent has checked the client, the pod and the container by then, so those refusals are its own.
+The handler wraps the node agent's, which runs first and checks the client, the pod and the
+container. All its other refusals are passed on unchanged.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -58,7 +59,7 @@ class StandIns:
         self._directory = directory
 
     async def __call__(self, request: Request) -> Reply:
-        """Answer a request of the API server."""
+        """Pass a request to the hollow node's handler; on a 501, serve it by a stand-in."""
         reply = await self._inner(request)
         if not (isinstance(reply, Response) and reply.status == 501):
             return reply
@@ -135,7 +136,10 @@ def _is_websocket(asked: Asked) -> bool:
 
 
 def _agree(asked: Asked, header: str, spoken: Iterable[str]) -> str:
-    """Return the subprotocol; "" for a client that offers none."""
+    """Return the first subprotocol in `spoken` that the request's `header` offers.
+
+    Return "" if the client offers none; raise BadRequestError if it offers only others.
+    """
     lines = (value for name, value in asked.whole.header_lines if name == header)
     offered = [each.strip() for line in lines for each in line.split(",")]
     agreed = next((each for each in spoken if each in offered), "")

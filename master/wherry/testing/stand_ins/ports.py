@@ -32,7 +32,10 @@ async def _serve(data: Stream, error: Stream, local: int | None) -> None:
 
 
 async def _join(data: Stream, port: int) -> str:
-    """Copy both ways until the server ends the connection; return why there was none, or ""."""
+    """Relay a port-forward's `data` stream to `port` on loopback until that server closes.
+
+    Return the error message if the connection failed, and otherwise "".
+    """
     try:
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
     except OSError as error:

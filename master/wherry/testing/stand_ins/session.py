@@ -1,4 +1,4 @@
-"""An upgraded connection as a set of streams, whichever protocol carries them."""
+"""An exec or port-forward connection as a set of streams, over either SPDY or WebSocket."""
 
 import asyncio
 from abc import ABC, abstractmethod
@@ -18,7 +18,7 @@ _GOODBYE_S: Final = 5.0
 
 @dataclass(slots=True)
 class Stream:
-    """One of a connection's streams.
+    """One stream of an exec or port-forward connection, such as stdin or a port's data.
 
     Attributes:
         kind: stdin, stdout, stderr, error or resize; of a port-forward, data or error.
@@ -37,16 +37,16 @@ class Stream:
     _closed: bool = False
 
     async def deliver(self, data: bytes) -> None:
-        """Take the client's bytes, or b"" as their end; waits while the reader is behind."""
+        """Queue bytes from the client for `read` (b"" means EOF); waits while the queue is full."""
         if self.kind in ("stdin", "data") and not self._closed:
             await self._received.put(data)
 
     async def read(self) -> bytes:
-        """Return the client's next bytes; b"" at their end."""
+        """Return the next bytes that the client sent on this stream; b"" means EOF."""
         return await self._received.get()
 
     async def close(self) -> None:
-        """Finish, and drop what the client still sends."""
+        """Signal EOF to the client, and discard any further input on this stream."""
         self._closed = True
         while not self._received.empty():
             self._received.get_nowait()
@@ -54,7 +54,7 @@ class Stream:
 
 
 class Session(ABC):
-    """The server's side of a connection; a subclass speaks the protocol.
+    """The server's side of an exec or port-forward connection; subclasses speak SPDY or WebSocket.
 
     Attributes:
         protocol: The subprotocol that was agreed on.
@@ -90,7 +90,7 @@ class Session(ABC):
 
     @abstractmethod
     async def _greet(self) -> None:
-        """Send what the protocol needs before the first stream."""
+        """Send the 101 response, and whatever else must precede the first stream."""
 
     @abstractmethod
     async def _receive(self) -> None:
@@ -102,7 +102,7 @@ class Session(ABC):
 
 
 async def copy_in(stream: Stream, writer: asyncio.StreamWriter) -> None:
-    """Copy the client's bytes and their end; if nobody reads them any more, drop them."""
+    """Copy the client's `stream` to `writer`, then send EOF; drop data if `writer` closes."""
     while data := await stream.read():
         if not writer.is_closing():
             with suppress(OSError):
@@ -114,7 +114,7 @@ async def copy_in(stream: Stream, writer: asyncio.StreamWriter) -> None:
 
 
 async def copy_out(reader: asyncio.StreamReader, stream: Stream) -> None:
-    """Copy to the client until either side ends."""
+    """Copy `reader` to the client's `stream` until EOF or a connection error."""
     with suppress(OSError):
         while data := await reader.read(CHUNK):
             await stream.write(data)
