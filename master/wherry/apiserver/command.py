@@ -69,7 +69,7 @@ def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) ->
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """The flags, under kube-apiserver's names."""
+    """The flags of `wherry apiserver`, named as kube-apiserver's."""
 
     advertise_address: Annotated[str, "Where others reach us.", Flag(metavar="IP")]
     bind_address: Annotated[str, "Address of the REST and gRPC listeners.", Flag(metavar="IP")] = (
@@ -193,7 +193,7 @@ class Flags:
 
     @property
     def keeps_history(self) -> bool:
-        """Whether changes are recorded."""
+        """Whether the flags turn on the recording of the objects' change history."""
         return bool(self.history_dir) and self.history.enabled
 
 
@@ -217,11 +217,11 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
 
 def _siblings(count: int, rng: Random) -> Supervisor:
-    """Return the component that runs the workers, which have this process's command line.
+    """Return a supervisor for `count` more API server processes with this command line.
 
-    All of them listen on the same ports (SO_REUSEPORT), and the kernel gives each new connection to
-    one of them. As masters, they share only the store: each has its own caches, and a read waits
-    until its cache has the writes of the others.
+    All workers listen on the same ports (SO_REUSEPORT), and the kernel gives each new connection to
+    one of them. Like separate masters, they share only the store: each has its own caches, and a
+    read waits until its cache has the other workers' writes.
     """
     argv = [sys.executable, "-m", "wherry.cli", *sys.argv[1:], "--sibling", "--health-port", "0"]
     return Supervisor(
@@ -246,7 +246,7 @@ def _tls(flags: Flags) -> TlsFiles:
 
 
 def bootstrap_config(flags: Flags, config: RegistryConfig) -> BootstrapConfig:
-    """Return what the flags say about the first objects."""
+    """Return the configuration of the objects created at start-up, such as Service `kubernetes`."""
     return BootstrapConfig(
         advertise_address=_address(flags.advertise_address, "--advertise-address"),
         secure_port=flags.secure_port,
@@ -270,7 +270,10 @@ async def assembled(
     *,
     dialer: Dialer | None = None,
 ) -> AsyncIterator[ApiServer]:
-    """Open the store, and yield the API server for the caller to run; its helpers run meanwhile."""
+    """Open the store and yield a wired `ApiServer` for the caller to run.
+
+    Background tasks, such as the gate's and the disk space monitor, run until the block ends.
+    """
     tls = _tls(flags)
     if config.tokens.signing_key is None and not flags.sibling:
         log.warning(_NO_TOKENS)
@@ -347,9 +350,10 @@ async def assembled(
 
 
 async def _settle(registry: Registry) -> None:
-    """Keep the garbage collector from walking through tables, schemas and caches again and again.
+    """Once the caches have synced, call `gc.freeze()`, so that Python's GC skips start-up objects.
 
-    A walk through all of them took 40 ms and more, in which every client waited (ADR 14).
+    A collection that walked all tables, schemas and caches took 40 ms and more, during which every
+    client waited (ADR 14).
     """
     await registry.synced.wait()
     gc.collect()
@@ -361,7 +365,7 @@ def _check(server: ApiServer, name: str) -> str | None:
 
 
 def registry_config(flags: Flags) -> RegistryConfig:
-    """Return the registry's part of the flags.
+    """Build the `RegistryConfig` from the API server's flags.
 
     Raises:
         ConfigError: a range cannot be read.

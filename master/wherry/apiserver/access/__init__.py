@@ -1,1 +1,1 @@
-"""Authentication and authorization: who sends a request, and what they may do."""
+"""Authentication and authorization of API requests: who the user is, and what the user may do."""

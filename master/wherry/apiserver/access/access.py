@@ -1,4 +1,4 @@
-"""`Gate`: authenticates and authorizes the requests of REST and gRPC."""
+"""`Access`, the `Gate` that authenticates and authorizes REST and gRPC requests."""
 
 import asyncio
 import logging
@@ -18,12 +18,13 @@ _PENDING: Final = Decision(allowed=False, reason="the roles are not loaded yet",
 
 
 class Access:
-    """Implements `wherry.apiserver.access.gate.Gate`.
+    """The API server's `Gate`: authenticates and authorizes requests.
 
     Args:
-        authenticator: Finds the user.
-        authorizer: Decides.
-        ready: Tells whether the caches hold the roles. Until then only administrators are served.
+        authenticator: Finds the user of a client certificate or bearer token.
+        authorizer: Decides whether a user may make a request.
+        ready: Tells whether the watch caches hold the RBAC roles. Until then only the group
+            system:masters is served.
         tasks: The background tasks that `run()` starts.
     """
 
@@ -50,7 +51,10 @@ class Access:
         return {"poststarthook/rbac/bootstrap-roles": "" if self._ready() else "not finished"}
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
-        """Return the request's user. Why credentials are refused is logged, and not sent."""
+        """Return the user of a client certificate or bearer token, or raise `UnauthorizedError`.
+
+        The reason for a refusal is logged, and not sent to the client.
+        """
         try:
             return await self._authenticator.authenticate(certificate, token)
         except UnauthorizedError as error:

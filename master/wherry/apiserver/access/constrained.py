@@ -1,4 +1,4 @@
-"""Constrained impersonation: the right to act as somebody else for certain requests only. Pure.
+"""Constrained impersonation: the right to act as another user for certain requests only. Pure.
 
 In the place of `impersonate`, a client needs two kinds of permission:
 
@@ -30,13 +30,14 @@ _STREAMS: Final = ("attach", "exec", "portforward")
 def ways(
     client: User, wanted: User, identity: Sequence[Attributes], asked: Attributes
 ) -> Iterator[tuple[User, list[Attributes]]]:
-    """Yield the user that each fitting mode gives, and the permissions that the mode needs.
+    """Yield (impersonated user, required permissions) for each impersonation mode that applies.
 
     Args:
         client: The authenticated user.
-        wanted: Whom the headers name.
-        identity: What unconstrained impersonation needs: for the name, then for each other header.
-        asked: The request.
+        wanted: The user that the Impersonate-* headers name.
+        identity: The permissions that unconstrained impersonation needs: first for the user name,
+            then for each other header.
+        asked: The request that the client makes as `wanted`.
     """
     name, *more = identity
     node = wanted.name.removeprefix(NODE_PREFIX) if wanted.name.startswith(NODE_PREFIX) else ""
@@ -54,7 +55,7 @@ def ways(
 
 
 def _is_proper(header: Attributes) -> bool:
-    """Refuse an empty value, and an extra field without a domain."""
+    """Tell whether an Impersonate-* header is valid: not empty, and an extra key has a domain."""
     return bool(header.name) and (header.resource != "userextras" or "/" in header.subresource)
 
 

@@ -1,6 +1,6 @@
 """The interface of authentication and authorization, bearer tokens, and impersonation.
 
-The values made for every request are structs: a frozen dataclass costs ten times as much to make.
+Per-request values are msgspec structs: a frozen dataclass costs ten times as much to create.
 
 `kubectl --as=USER --as-group=GROUP` impersonates another user, by request headers:
 
@@ -61,8 +61,8 @@ class Gate(Protocol):
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
         """Return the user of a client certificate (verified by TLS) or bearer token.
 
-        The certificate counts first, while it is valid. It is PEM, and what was sent along with it
-        follows, or DER.
+        A valid certificate takes precedence over the token. `certificate` is PEM, followed by the
+        intermediates that the client sent, or DER.
 
         Raises:
             UnauthorizedError: neither the certificate nor the token names a user.
@@ -70,7 +70,7 @@ class Gate(Protocol):
         ...
 
     def certified(self, certificate: bytes) -> Certified | None:
-        """Return the user of a certificate, and how long it may be cached; None: no user.
+        """Return a client certificate's user and cache deadline; None if it names no user.
 
         Raises:
             UnauthorizedError: the certificate has expired, or its authority is not trusted.
@@ -78,7 +78,9 @@ class Gate(Protocol):
         ...
 
     async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
-        """Return the user of a token under review, and which of the audiences (none: ours) it is for.
+        """Answer a TokenReview: return the token's user and the `audiences` it is valid for.
+
+        Empty `audiences` stand for the audiences of this cluster's API servers.
 
         Raises:
             UnauthorizedError: the token is invalid or for other audiences; the message says why.
@@ -106,7 +108,7 @@ def authorize(gate: Gate, user: User, attributes: Attributes) -> None:
     """Raise unless `user` may make the request.
 
     Raises:
-        ForbiddenError: in kube-apiserver's words.
+        ForbiddenError: the request is not allowed; the message is kube-apiserver's.
         ServiceUnavailableError: the roles are not loaded yet; clients retry or ask another server.
     """
     decision = gate.decide(user, attributes)
@@ -118,10 +120,11 @@ def authorize(gate: Gate, user: User, attributes: Attributes) -> None:
 
 
 def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]], asked: Attributes) -> User:
-    """Return the user that the headers impersonate, and `user` itself if they ask for none.
+    """Return the user that the Impersonate-* headers name, or `user` if there are none.
 
     Raises:
-        BadRequestError, ForbiddenError: the headers make no sense, or `user` may not use them.
+        BadRequestError: the headers name groups, a uid or extra fields, but no user.
+        ForbiddenError: `user` may not impersonate that identity.
     """
     wanted = impersonation(headers)
     if wanted is None:
@@ -138,10 +141,11 @@ def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]], asked: At
 
 
 def selected(attributes: Attributes, fields: str) -> Attributes:
-    """Add a field selector to the attributes of a request for a collection; others ignore selectors.
+    """Add the field selector `fields` to the attributes of a list, watch or deletecollection.
 
-    A list with `metadata.name=web` is about the object `web`, so `resourceNames` can allow it. A watch
-    with a name in its path is served without the selector, which must then allow nothing.
+    Other requests ignore selectors. A list with `metadata.name=web` is authorized as a request for
+    the object `web`, so `resourceNames` can allow it. A watch with a name in its path is served
+    without the selector, so there the selector must not grant access.
     """
     if (
         not fields
@@ -189,19 +193,19 @@ def forbidden(user: User, attributes: Attributes, reason: str = "") -> Forbidden
 def bearer(header: str) -> str:
     """Return the token of an Authorization header, "" where there is none.
 
-    Words are parted by one blank each, and what stands after the token does not count; another
-    scheme, and a token after two blanks, is as good as no header.
-    Source: apiserver `request/bearertoken`.
+    The header is split at single spaces, and text after the token is ignored. A scheme other than
+    Bearer, or two spaces before the token, also give "". Source: apiserver `request/bearertoken`.
     """
     scheme, token, *_ = [*header.strip().split(" ", 2), ""]
     return token if scheme.lower() == "bearer" else ""
 
 
 def websocket_bearer(protocols: str) -> str:
-    """Return the token among a Sec-WebSocket-Protocol header's subprotocols, "" where there is none.
+    """Return the bearer token in a Sec-WebSocket-Protocol header, "" if there is none.
 
-    A browser can send no other header with a WebSocket. The token does not count where nothing
-    else is offered: there would be no subprotocol to choose.
+    A browser can send no other header with a WebSocket. The token is ignored if it is the only
+    subprotocol offered, since the server would have none to select.
+
     Source: apiserver `request/websocket`.
     """
     offered = [each.strip() for each in protocols.split(",")]
@@ -260,7 +264,7 @@ def _last(asked: Sequence[tuple[str, str]], what: str) -> str:
 
 
 def _account(name: str) -> tuple[str, str] | None:
-    """Return (namespace, name) of a ServiceAccount's user name."""
+    """Parse `system:serviceaccount:NAMESPACE:NAME` into (namespace, name); None for other users."""
     namespace, colon, account = name.removeprefix(_ACCOUNT).partition(":")
     if name.startswith(_ACCOUNT) and namespace and colon and account and ":" not in account:
         return namespace, account

@@ -22,7 +22,7 @@ AUTHORIZATION = "authorization.k8s.io"
 
 
 class Reviews:
-    """Fills in `.status` of a review."""
+    """Fills in `.status` of TokenReviews, SubjectAccessReviews and the other review kinds."""
 
     def __init__(self, gate: Gate, clock: Clock) -> None:
         self._gate = gate
@@ -31,17 +31,17 @@ class Reviews:
     async def answer(
         self, kind: str, obj: dict[str, Any], user: User, namespace: str = ""
     ) -> dict[str, Any]:
-        """Return the review with its status.
+        """Return the review object with its `status` filled in.
 
         Args:
-            kind: The kind of the review.
-            obj: The question; it has passed the schema.
+            kind: The kind of the review, such as `SelfSubjectAccessReview`.
+            obj: The review as the client sent it, after schema validation.
             user: The sender of the review.
-            namespace: That of a local one's path.
+            namespace: The namespace in the URL of a LocalSubjectAccessReview.
 
         Raises:
-            BadRequestError: the review cannot be read.
-            InvalidError: the review has no valid question.
+            BadRequestError: `kind` is not a review, or a TokenReview has no token.
+            InvalidError: the `spec` of an access review is invalid.
         """
         spec = obj.get("spec") or {}
         match kind:
@@ -110,7 +110,10 @@ def _attributes(spec: dict[str, Any]) -> Attributes:
 
 
 def _field_selector(selector: dict[str, Any]) -> str:
-    """Return a review's selector as text; only required values can matter to an authorizer."""
+    """Return an access review's `fieldSelector` as a selector string.
+
+    Only requirements of one exact value are kept, since no others matter to an authorizer.
+    """
     terms = [
         "=".join(re.sub(r"[\\,=]", r"\\\g<0>", text) for text in (each.get("key", ""), *values))
         for each in selector.get("requirements", ())
@@ -120,7 +123,10 @@ def _field_selector(selector: dict[str, Any]) -> str:
 
 
 def _check_attributes(spec: dict[str, Any]) -> list[Cause]:
-    """Check the attributes of a review, with upstream's messages, down to the `"null"`."""
+    """Return errors unless `spec` has exactly one of resourceAttributes and nonResourceAttributes.
+
+    The messages are kube-apiserver's, including the quoted `"null"`.
+    """
     if _RESOURCE in spec and _PATH in spec:
         why = f"cannot be specified in combination with {_RESOURCE}"
         return [fields.invalid(f"spec.{_PATH}", spec[_PATH], why)]

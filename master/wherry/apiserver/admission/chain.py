@@ -32,7 +32,10 @@ _CONFIGURATION_GROUP: Final = "admissionregistration.k8s.io"
 
 
 class Operation(StrEnum):
-    """A binding, an eviction and a token are a CREATE of that subresource; exec is a CONNECT."""
+    """The operation of a request, as admission names it.
+
+    A binding, an eviction and a token request are a CREATE of the subresource; exec is a CONNECT.
+    """
 
     CREATE = "CREATE"
     UPDATE = "UPDATE"
@@ -81,11 +84,18 @@ class Attempt(msgspec.Struct):
         return refusal.forbidden(self.request.resource, self.request.name, why)
 
     def may_reinvoke(self, mutator: Hashable) -> None:
-        """Note that a webhook or policy with `reinvocationPolicy: IfNeeded` has just run."""
+        """Record the object as `mutator` left it, for `reinvocationPolicy: IfNeeded`.
+
+        `mutator` identifies the webhook or policy that has just run.
+        """
         self._outputs[mutator] = copy_json(self.object)
 
     def is_due(self, mutator: Hashable) -> bool:
-        """Tell whether a webhook or policy runs: in round 1 only if others have changed its result."""
+        """Tell whether the webhook or policy `mutator` runs in the current round.
+
+        All run in round 0. During reinvocation, one runs only if it called `may_reinvoke` and the
+        object has changed since.
+        """
         return not self.round or self._outputs.get(mutator, self.object) != self.object
 
 
@@ -93,28 +103,34 @@ class Plugin:
     """One admission rule. A subclass overrides `handles`, and `mutate`, `validate` or both."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Tell whether such requests concern the plugin. The chain remembers the answer."""
+        """Tell whether the plugin applies to this operation, kind and subresource.
+
+        The chain caches the answer.
+        """
         raise NotImplementedError
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Change `attempt.object`, raise a `StatusError`, or add guards. This may run twice."""
+        """Change `attempt.object`, raise a `StatusError`, or add guards; may be called twice."""
 
     async def validate(self, attempt: Attempt, view: View) -> None:
         """Raise a `StatusError` to refuse the request, or add guards."""
 
 
 class DynamicPlugin(Plugin):
-    """Webhooks or policies. The chain skips the plugin while `configured_by` has no objects."""
+    """The base of the webhook and policy plugins, which API objects configure.
+
+    The chain skips the plugin while no object of the resource `configured_by` exists.
+    """
 
     configured_by: ClassVar[Resource]
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Exempt webhooks and policies themselves, so that a broken one can always be removed."""
+        """Apply to all but admissionregistration.k8s.io, so a broken webhook can be removed."""
         return kind.group != _CONFIGURATION_GROUP
 
 
 class Chain:
-    """The plugins of this server, in order."""
+    """The enabled admission plugins, in the order in which they run."""
 
     def __init__(self, plugins: Sequence[Plugin]) -> None:
         self._plugins = tuple(plugins)
@@ -143,12 +159,12 @@ class Chain:
             await plugin.validate(attempt, view)
 
     async def admit(self, attempt: Attempt, view: View) -> None:
-        """Run both phases for a request that has no validation between them."""
+        """Run the mutating, then the validating plugins, with no object validation in between."""
         await self.mutate(attempt, view)
         await self.validate(attempt, view)
 
     def _active(self, phase: str, attempt: Attempt, view: View) -> list[Plugin]:
-        """Return the plugins that have work in this phase of this request."""
+        """Return the plugins that apply to the request in `phase`, "mutate" or "validate"."""
         request = attempt.request
         plugins = self._handling(
             phase, attempt.operation, request.resource.kind, request.subresource

@@ -16,7 +16,7 @@ _NAMES: Final = Flag(metavar="NAME[,NAME...]")
 
 @dataclass(frozen=True, slots=True)
 class AdmissionConfig:
-    """How the plugins differ from the default ones; `configurations` are by a plugin's name."""
+    """The admission plugins to enable and disable, and the plugins' configurations by name."""
 
     enable: frozenset[str] = frozenset()
     disable: frozenset[str] = frozenset()
@@ -38,7 +38,7 @@ class AdmissionFlags:
     ] = None
 
     def config(self) -> AdmissionConfig:
-        """Return what the flags and their file say.
+        """Return the `AdmissionConfig` from the flags and the AdmissionConfiguration file.
 
         Raises:
             ConfigError: the file cannot be used.

@@ -1,4 +1,4 @@
-"""The object that admission sees of exec, attach, port-forward and proxy: the request's options."""
+"""Builds the options object that admission sees for exec, attach, port-forward and proxy."""
 
 from urllib.parse import unquote
 
@@ -9,7 +9,7 @@ from wherry.http.message import Query
 
 
 def connect_options(request: ApiRequest, target: str) -> Object:
-    """Return the PodExecOptions, or their like, that a request's path and query stand for."""
+    """Return the PodExecOptions, PodProxyOptions or similar for `target`, a URL path with query."""
     path, _, raw = target.partition("?")
     query, kind = Query(raw), request.resource.kind
     options: Object

@@ -31,10 +31,10 @@ class Expressions:
         return Compiler(self._spec)
 
     def evaluate(self, text: str, purpose: Purpose, activation: Activation, budget: Budget) -> Any:
-        """Return the value of an expression.
+        """Return the value of the CEL expression `text`.
 
         Raises:
-            ExpressionError: it has none, or it does not compile (an earlier release stored it).
+            ExpressionError: the expression fails, or does not compile (an old release stored it).
         """
         try:
             if (text, purpose) not in self._programs:
@@ -48,10 +48,10 @@ class Expressions:
             raise ExpressionError(f"expression '{text}' resulted in error: {error}") from error
 
     def matches(self, activation: Activation) -> bool:
-        """Tell whether all match conditions hold.
+        """Tell whether all `matchConditions` are true.
 
         Raises:
-            ExpressionError: none is false, and one has no value.
+            ExpressionError: a condition fails to evaluate, and no other condition is false.
         """
         budget, errors = Budget(PER_MATCH), []
         for condition in self._spec.get("matchConditions", ()):
@@ -67,7 +67,7 @@ class Expressions:
 
 
 def expressions_of(spec: Object) -> Expressions:
-    """Return the expressions of a spec; those of an equal spec are not compiled again."""
+    """Return the `Expressions` of a policy or webhook spec, cached so that CEL compiles once."""
     return _remembered(orjson.dumps(spec))
 
 
@@ -77,7 +77,10 @@ def _remembered(spec: bytes) -> Expressions:
 
 
 def activation_of(asked: Object, attempt: Attempt, view: View, **more: Object | None) -> Activation:
-    """Return the variables for an AdmissionRequest; `more` are `params` and `namespaceObject`."""
+    """Return the CEL variables for the AdmissionRequest `asked`.
+
+    `more` holds the variables `params` and `namespaceObject`.
+    """
     rest = dict(asked)
     objects = {name: rest.pop(name) for name in ("object", "oldObject")}
     values = encode_json({"request": rest, "namespaceObject": None, **objects, **more})
@@ -117,7 +120,7 @@ def _decide(user: User, view: View, check: Check, verb: str) -> tuple[bool, str]
 def match_conditions(
     conditions: Sequence[Object], asked: Object, attempt: Attempt, view: View
 ) -> bool:
-    """Tell whether a webhook's conditions hold; raises as `Expressions.matches` does."""
+    """Tell whether a webhook's `matchConditions` are all true; may raise `ExpressionError`."""
     if not conditions:
         return True
     expressions = expressions_of({"matchConditions": conditions})

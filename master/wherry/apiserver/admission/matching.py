@@ -21,11 +21,11 @@ _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
 
 
 class Matcher:
-    """The rules and selectors of a webhook, or a `MatchResources`.
+    """Matches requests against the rules and selectors of a webhook or a `MatchResources`.
 
     Args:
         spec: Has the selectors, `matchPolicy` and `excludeResourceRules`.
-        rules: One of them must match; None matches every resource.
+        rules: The resource rules, of which one must match; None matches every resource.
     """
 
     def __init__(self, spec: Object, rules: Sequence[Object] | None) -> None:
@@ -37,7 +37,7 @@ class Matcher:
         self._wrong = [c for each in selectors.items() for c in validate_label_selector(*each)]
 
     async def match(self, attempt: Attempt, view: View) -> Resource | None:
-        """Return the version in which the request matches, None if it does not.
+        """Return the resource in the API version in which the request matches; None if no match.
 
         Raises:
             InternalError: the rules match, and a selector is invalid (an old release stored it).
@@ -73,7 +73,10 @@ class Matcher:
 
 
 def _covers(rule: Object, attempt: Attempt) -> bool:
-    """Match the parts that all versions share: operation, scope, resource and name."""
+    """Tell whether a rule matches the request's operation, scope, resource and object name.
+
+    The API group and version are not compared.
+    """
     kind, part = attempt.request.resource.kind, attempt.request.subresource
     resources = (text.partition("/") for text in rule.get("resources", ()))
     return (
@@ -94,7 +97,10 @@ def _among(value: str, listed: Sequence[str]) -> bool:
 
 
 async def _namespace_labels(attempt: Attempt, view: View) -> Mapping[str, str] | None:
-    """Return the labels that a namespaceSelector looks at, None for other cluster-scoped kinds."""
+    """Return the labels to match a `namespaceSelector` against.
+
+    For a Namespace these are its own labels. For other cluster-scoped kinds the result is None.
+    """
     request = attempt.request
     if request.resource is _NAMESPACE:
         itself = attempt.object if attempt.object and not request.subresource else attempt.old

@@ -46,7 +46,10 @@ class Setup:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """An admission plugin and its default. One that is `always` on cannot be switched off."""
+    """A row of the admission plugin table: name, factory, and whether it is on by default.
+
+    A plugin whose `default` is "always" cannot be disabled.
+    """
 
     name: str
     make: Callable[[Setup], Plugin]
@@ -100,7 +103,7 @@ ROWS: Final = (
 
 
 def build_chain(config: AdmissionConfig, clock: Clock, rng: Random, outbound: Outbound) -> Chain:
-    """Return the plugins that run.
+    """Return the chain of the admission plugins that `config` leaves enabled.
 
     Raises:
         ConfigError: a name is unknown or in both flags, or a plugin refuses its configuration.

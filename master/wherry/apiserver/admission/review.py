@@ -1,4 +1,4 @@
-"""The AdmissionRequest that webhooks and policies see, and how their changes reach the request."""
+"""Builds the AdmissionRequest for webhooks and policies, and takes over their mutated object."""
 
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError
@@ -9,7 +9,7 @@ from wherry.kinds.resource import Resource
 
 
 def name_of(attempt: Attempt) -> str:
-    """Return the name of the object, also where it was generated."""
+    """Return the name of the request's object, including a name made from `generateName`."""
     if attempt.operation is Operation.CREATE and not attempt.request.subresource:
         return str(attempt.object["metadata"].get("name", ""))
     return attempt.request.name
@@ -47,7 +47,7 @@ async def admission_request(attempt: Attempt, version: Resource, view: View) -> 
 
 
 async def replace_object(attempt: Attempt, obj: Object, version: Resource, view: View) -> bool:
-    """Continue with a mutated object, after schema and defaults; tell whether it differs.
+    """Default and validate the mutated `obj`, put it in `attempt`, and tell whether it changed.
 
     Fields that the server owns (uid, generation, managedFields) keep their values.
 
@@ -113,5 +113,5 @@ def _options(attempt: Attempt) -> Object | None:
 
 
 def _set(**fields: object) -> Object:
-    """Leave out empty fields, as Go's `omitempty` does."""
+    """Return the keyword arguments whose values are not empty, as Go's `omitempty` does."""
     return {name: value for name, value in fields.items() if value}

@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class View(Lookup, Protocol):
-    """The cluster as plugins see it, mostly from the watch caches."""
+    """Read access to the cluster's objects for admission plugins, mostly from the watch caches."""
 
     @property
     def catalogue(self) -> Catalogue:
@@ -27,15 +27,18 @@ class View(Lookup, Protocol):
         ...
 
     def known(self, resource: Resource) -> Sequence[Entry]:
-        """Return all objects of a kind, as the cache has them: perhaps not the newest."""
+        """Return all objects of a resource from the watch cache, which may be behind the store."""
         ...
 
     def parsed(self, resource: Resource, parse: Callable[[Object], T]) -> Sequence[T]:
-        """Return `parse` of each known object, by name; computed once for each change of the kind."""
+        """Return `parse(obj)` for each cached object of a resource, in the order of their names.
+
+        The result is computed again only after an object of the resource has changed.
+        """
         ...
 
     def cached(self, resource: Resource, namespace: str, name: str) -> Entry | None:
-        """Return an object if the cache has it."""
+        """Return an object from the watch cache, None if the cache does not have it."""
         ...
 
     def within(self, resource: Resource, namespace: str) -> Sequence[Entry]:

@@ -1,9 +1,11 @@
-"""Custom and external metrics over gRPC, for the autoscaler: a List that is forwarded to an adapter.
+"""Forwards the autoscaler's gRPC Lists of custom and external metrics to a metrics adapter.
 
-plural   what follows the namespace in the REST path: `pods/*/packets`, `queue_length`
+The fields of such a List request mean:
+
+plural   the REST path after the namespace: `pods/*/packets`, `queue_length`
 labels   labelSelector
 fields   metricLabelSelector, of a custom metric
-version  is not looked at: the adapter's preferred one is used
+version  ignored: the adapter's preferred version is used
 """
 
 from contextlib import suppress
@@ -33,7 +35,11 @@ class _Answer(msgspec.Struct):
 
 
 def adapter_request(group: str, plural: str, namespace: str) -> ApiRequest | None:
-    """Return a List of a metric with the attributes that its REST path has; None for other groups."""
+    """Return the `ApiRequest` for a gRPC List of a custom or external metric.
+
+    The request has the authorization attributes of the metric's REST path. Return None if `group`
+    is not one of these two metrics APIs.
+    """
     if group not in (CUSTOM_GROUP, EXTERNAL_GROUP):
         return None
     resource, name, metric = (*plural.split("/", 2), "", "")[:3]
@@ -42,11 +48,12 @@ def adapter_request(group: str, plural: str, namespace: str) -> ApiRequest | Non
 
 
 async def list_metric(aggregator: Aggregator, request: ApiRequest, options: ListOptions) -> Page:
-    """Return the values of a metric.
+    """Fetch the values of a custom or external metric from the metrics adapter.
 
     Raises:
         NotFoundError: no adapter is registered.
-        UnclassifiedError: the adapter fails. Its status code would make the client doubt this API server.
+        UnclassifiedError: the adapter fails. Its own status code is not passed on, since the client
+        would blame this API server.
     """
     kind = request.resource.kind
     segments = [request.namespace, kind.plural, request.name, request.subresource]

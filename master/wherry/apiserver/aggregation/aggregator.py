@@ -99,11 +99,11 @@ class Aggregator(Collector):
         return now, lost
 
     def discovered(self) -> tuple[Discovered, ...]:
-        """Return the APIs that discovery adds to the built-in and custom APIs, the preferred ones first."""
+        """Return the aggregated APIs to add to discovery, in the order of their priority."""
         return tuple(api.found for api in self._remote if not self._is_local(api.found))
 
     def find(self, group: str, version: str) -> Api | None:
-        """Return the API to which requests for a group and version go."""
+        """Return the APIService to which a group and version are forwarded, or None."""
         for api in self._remote:
             if (api.found.group, api.found.version) == (group, version):
                 replaces = (group, version) == _METRICS and api.found.resources is not None
@@ -111,9 +111,10 @@ class Aggregator(Collector):
         return None
 
     def resource(self, group: str, version: str, plural: str) -> Resource | None:
-        """Return the row of a resource that the catalogue lacks, if `forwarder` answers for it.
+        """Return a `Resource` for an aggregated API's resource, which `Forwarder` serves.
 
-        An API that is not available may have any resource: a client would take a 404 for a deletion.
+        Return None if no APIService serves the resource. While an APIService is unavailable, every
+        `plural` is assumed to exist, because a client would take a 404 for a deletion.
         """
         own = AGGREGATED_API
         if (group, version, plural) == (own.group, own.version, own.plural):
@@ -129,14 +130,17 @@ class Aggregator(Collector):
         return None
 
     async def offered(self) -> list[AggregatedApi]:
-        """Return the APIs of all APIServices, read linearizably; one that is not checked yet is unavailable."""
+        """Return the APIs of all non-local APIServices, from a linearizable read.
+
+        An APIService that has not been checked yet is reported as unavailable.
+        """
         request = ApiRequest("list", _API_SERVICE, user=API_SERVER)
         page = await self._registry.list(request, ListOptions())
         apis = [api for raw in page.items if "service" in (api := _api(orjson.loads(raw))).spec]
         return [self._offered(api) for api in _by_priority(apis) if not self._is_local(api.found)]
 
     def _offered(self, api: Api) -> AggregatedApi:
-        """Leave out subresources, and kinds that another version of the group serves locally."""
+        """Return an APIService's resources, except subresources and kinds served locally."""
         group, version = api.found.group, api.found.version
         checked, resources = self.find(group, version), None
         if checked is not None and checked.found.resources is not None:
@@ -184,7 +188,11 @@ class Aggregator(Collector):
         return answer
 
     async def get(self, api: Api, target: str, user: User, timeout_s: float) -> tuple[int, bytes]:
-        """Read JSON as a user; return status and body, or raise `UnavailableError`."""
+        """GET `target` as JSON from an aggregated server, as `user`; return (status, body).
+
+        Raises:
+            UnavailableError: the server cannot be reached, or does not answer in time.
+        """
         return await self.fetch(api, "GET", target, user, [("Accept", JSON)], timeout_s=timeout_s)
 
     async def fetch(
@@ -204,7 +212,11 @@ class Aggregator(Collector):
         return await outbound.fetch(backend, method, target, headers, body, timeout_s=timeout_s)
 
     async def open(self, api: Api, target: str, user: User, headers: Headers) -> Answer:
-        """Begin a long GET as a user, on a connection of its own; or raise `UnavailableError`."""
+        """Start a streaming GET to an aggregated server as `user`, on a new connection.
+
+        Raises:
+            UnavailableError: the server cannot be reached.
+        """
         backend = self._backend(api)
         headers = [("Host", backend.authority), *headers, *user_headers(user)]
         connection = await self._registry.outbound.connect(backend)
@@ -220,7 +232,10 @@ class Aggregator(Collector):
     # -- checking ---------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Keep a task for each APIService until cancelled; a new spec gets a new one."""
+        """Run an availability check task for each APIService, until cancelled.
+
+        A task is restarted when its APIService's spec changes.
+        """
         await self._registry.synced.wait()
         cache, seen = self._registry.caches[_API_SERVICE], -1
         running: dict[str, tuple[Api, asyncio.Task[None]]] = {}
@@ -289,7 +304,10 @@ class Aggregator(Collector):
         return availability.service_problem(reference, service, own)
 
     async def _discover(self, api: Api) -> Availability:
-        """Fetch the server's discovery document; each attempt may reach another of its endpoints."""
+        """Fetch an aggregated server's discovery document, and return its availability.
+
+        Each of the three attempts may reach another endpoint of the Service.
+        """
         path, why = quote(api.found.path), ""
         for _ in range(_ATTEMPTS):
             try:

@@ -28,7 +28,7 @@ SHADOWED: Final = Availability(
 def service_problem(
     reference: Object, service: Service | None, slices: Sequence[EndpointSlice]
 ) -> Availability | None:
-    """Return why the Service of an APIService leads nowhere, None if it has a ready endpoint."""
+    """Return why an APIService's Service is unusable, None if it has a ready endpoint."""
     namespace, number = reference.get("namespace", ""), reference.get("port", 443)
     named = f'service/{reference.get("name", "")} in "{namespace}"'
     if service is None:
@@ -47,7 +47,7 @@ def service_problem(
 
 
 def with_condition(api_service: Object, found: Availability, now: float) -> Object:
-    """Return the APIService with that condition; other conditions stay."""
+    """Return the APIService with its condition Available set to `found`; others are kept."""
     conditions = list(api_service.get("status", {}).get("conditions", ()))
     types = [each.get("type") for each in conditions]
     old = conditions.pop(types.index("Available")) if "Available" in types else {}

@@ -21,7 +21,7 @@ Object = dict[str, Any]
 
 
 class ApiResource(msgspec.Struct, frozen=True, rename="camel"):
-    """An entry of a server's APIResourceList."""
+    """One resource in an aggregated server's APIResourceList."""
 
     name: str
     singular_name: str = ""
@@ -42,7 +42,10 @@ class ApiResourceList(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Discovered:
-    """What an aggregated API offers; `resources` is None while its server is not available."""
+    """The group, version and resources of an aggregated API, as its last check found them.
+
+    `resources` is None while the aggregated server is not available.
+    """
 
     group: str
     version: str
@@ -60,30 +63,30 @@ Apis = Callable[[], tuple[Discovered, ...]]
 
 
 class MergedDiscovery(Discovery):
-    """The catalogue's groups, followed by the aggregated ones."""
+    """Discovery documents with the built-in and custom API groups, then the aggregated groups."""
 
     def __init__(self, catalogue: Catalogue, apis: Apis) -> None:
         super().__init__(catalogue)
         self._apis = apis
 
     def groups(self) -> Document:
-        """Return legacy `/apis`."""
+        """Return the APIGroupList of `/apis` (legacy discovery), with aggregated groups."""
         return _merged(super().groups(), self._apis(), _add_legacy)
 
     def group(self, name: str) -> Document | None:
-        """Return `/apis/G`, or None where there is no such group."""
+        """Return the APIGroup document of `/apis/<name>`, None if there is no such group."""
         if all(api.group != name for api in self._apis()):
             return super().group(name)
         (group,) = (g for g in orjson.loads(self.groups().body)["groups"] if g["name"] == name)
         return Document(orjson.dumps({"kind": "APIGroup", "apiVersion": "v1", **group}))
 
     def paths(self) -> list[str]:
-        """Return the paths of all legacy documents."""
+        """Return the URL paths of all legacy discovery documents, aggregated APIs included."""
         more = (path for api in self._apis() for path in (f"/apis/{api.group}", f"/{api.path}"))
         return list(dict.fromkeys([*super().paths(), *more]))
 
     def aggregated(self, version: str, *, core: bool) -> Document:
-        """Return aggregated `/api` (core) or `/apis`."""
+        """Return the APIGroupDiscoveryList of `/api` if `core`, else that of `/apis`."""
         own = super().aggregated(version, core=core)
         return own if core else _merged(own, self._apis(), _add_aggregated)
 
@@ -139,7 +142,10 @@ def _add_openapi(content: Object, api: Discovered) -> None:
 
 
 def _nested(api: Discovered) -> Sequence[Object]:
-    """Put subresources under their resources; a metrics adapter lists `pods/METRIC` without `pods`."""
+    """Return an API's resources for aggregated discovery, with subresources nested under them.
+
+    A missing parent is made up: a metrics adapter lists `pods/METRIC` without `pods`.
+    """
     found: dict[str, Object] = {}
     for each in api.resources or ():
         name, _, part = each.name.partition("/")

@@ -4,7 +4,8 @@ The garbage collector and the namespace controller get, list, watch, patch and d
 Each call becomes a REST request in the name of its user, and the answer is cut down to apiVersion,
 kind and metadata, as by client-go's metadata client.
 
-An aggregated server is a stranger's program, so its failures must not be taken for something else:
+An aggregated server is a third-party program, so its failures are mapped to keep clients from
+misreading them:
 
     no answer, 401, 503      500, because the client would doubt this API server or its own certificate
     404 that names nothing   500, because the client would conclude that the object is gone
@@ -94,7 +95,7 @@ class _Status(msgspec.Struct):
 
 
 class Forwarder:
-    """Implements `Verbs`; requests for other resources than `Aggregator.resource`'s go to `verbs`."""
+    """`Verbs` that forward requests for aggregated resources, and pass all others to `verbs`."""
 
     def __init__(self, verbs: Verbs, aggregator: Aggregator) -> None:
         self._verbs = verbs
@@ -266,7 +267,10 @@ def _number(revision: str) -> int:
 
 
 def _metadata(kind: Kind, item: _Item) -> bytes:
-    """Return an object without its content. The metadata is checked here, so that informers can read it."""
+    """Return an aggregated object as JSON with only apiVersion, kind and metadata.
+
+    The metadata is validated here, so that informers can decode it.
+    """
     metadata = {k: v for k, v in item.metadata.items() if v is not None and k != "managedFields"}
     msgspec.convert(metadata, ObjectMeta)
     return msgspec.json.encode(

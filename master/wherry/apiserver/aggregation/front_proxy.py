@@ -1,8 +1,9 @@
-"""The API server as a front proxy: it names the user in headers, and proves itself by a certificate.
+"""The API server as the front proxy of aggregated servers.
 
+It names the user in X-Remote-* headers, and authenticates itself with a client certificate.
 Aggregated servers learn from the ConfigMap kube-system/extension-apiserver-authentication which
-certificates may do that. Each API server adds its own authorities to those that are there, so the
-masters need not share one.
+certificates to trust for this. Each API server adds its own CAs to those in the ConfigMap, so the
+masters need not share a CA.
 """
 
 import re
@@ -50,7 +51,7 @@ class FrontProxyFlags:
     ] = ""
 
     def identity(self) -> tuple[Path, Path] | None:
-        """Return the certificate and its key, None without these flags.
+        """Return the paths of the proxy client certificate and key; None if no flag is set.
 
         Raises:
             ConfigError: a flag is missing, or a file cannot be used.
@@ -67,7 +68,7 @@ class FrontProxyFlags:
         return cert, key
 
     def published(self, client_ca: str) -> dict[str, str]:
-        """Return this server's share of the ConfigMap's data.
+        """Return this server's entries for the ConfigMap extension-apiserver-authentication.
 
         Raises:
             ConfigError: the authority cannot be read, or would let every user pose as any other.
@@ -96,7 +97,10 @@ class FrontProxyFlags:
 
 
 def merged(there: Mapping[str, str], own: Mapping[str, str], now_s: float) -> dict[str, str]:
-    """Return the ConfigMap's data with this server's share, and without expired certificates."""
+    """Merge this server's entries `own` into `there`, the authentication ConfigMap's data.
+
+    Expired CA certificates are dropped.
+    """
     data = dict(there)
     for key, value in own.items():
         before = there.get(key, "")
@@ -123,10 +127,10 @@ def _listed(text: str) -> list[str]:
 
 
 def user_headers(user: User) -> list[tuple[str, str]]:
-    """Return the headers that name a user, as UTF-8.
+    """Return the X-Remote-* headers that identify `user` to an aggregated server, in UTF-8.
 
     Raises:
-        BadRequestError: a name would not arrive as it is.
+        BadRequestError: a value has control characters, or a space at its start or end.
     """
     headers = [(_USER, user.name), *((_GROUP, group) for group in user.groups)]
     if user.uid:

@@ -1,4 +1,4 @@
-"""Keeps this API server's share in the ConfigMap kube-system/extension-apiserver-authentication."""
+"""Publishes this API server's CAs and header names in `extension-apiserver-authentication`."""
 
 import asyncio
 import logging

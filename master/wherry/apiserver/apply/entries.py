@@ -25,7 +25,10 @@ Entry = dict[str, Any]
 
 
 class Manager(msgspec.Struct, frozen=True):
-    """A field manager; one that applies is the same in every API version."""
+    """A field manager: name, operation (Apply or Update), API version and subresource.
+
+    An Apply manager has the same identity in every API version.
+    """
 
     name: str
     operation: str
@@ -34,13 +37,16 @@ class Manager(msgspec.Struct, frozen=True):
 
     @property
     def identity(self) -> tuple[str, str, str, str]:
-        """Return what tells two managers apart."""
+        """Return the manager's key: (name, operation, API version or "", subresource).
+
+        The API version is "" for the operation Apply.
+        """
         version = "" if self.operation == APPLY else self.api_version
         return (self.name, self.operation, version, self.subresource)
 
 
 class Owned(msgspec.Struct, frozen=True):
-    """The fields of a manager, and their time (RFC 3339, "" if unknown)."""
+    """A `managedFields` entry: a manager, its fields, and its time (RFC 3339, "" if unknown)."""
 
     manager: Manager
     fields: FieldSet
@@ -51,7 +57,7 @@ Managed = dict[tuple[str, str, str, str], Owned]
 
 
 def decode(entries: Any) -> Managed | None:
-    """Read `managedFields`; None if they cannot be read."""
+    """Parse `managedFields` into entries by manager identity; None if it is malformed."""
     if not isinstance(entries, list):
         return None
     out: Managed = {}
@@ -79,18 +85,21 @@ def _read(entry: Any) -> Owned | None:
 
 
 def valid(entries: Any) -> bool:
-    """Tell whether what a client sent as `managedFields` can be worked with."""
+    """Tell whether the `managedFields` that a client sent are well-formed and not empty."""
     found = decode(entries)
     return bool(found) and all(is_valid(owned.fields) for owned in (found or {}).values())
 
 
 def is_reset(entries: Any) -> bool:
-    """Tell whether a client asks to forget all managers: one empty entry."""
+    """Tell whether `managedFields` is `[{}]`, by which a client clears all managers."""
     return bool(entries == [{}])
 
 
 def encode(managed: Managed) -> list[Entry]:
-    """Encode `managedFields`: Apply first, then by time and name; without managers of no fields."""
+    """Encode `managedFields`: Apply entries first, then ordered by time and name.
+
+    Managers that own no fields are left out.
+    """
     ordered = sorted(
         (owned for owned in managed.values() if owned.fields),
         key=lambda o: (o.manager.operation, o.time, o.manager.identity),
@@ -116,7 +125,10 @@ def _entry(owned: Owned) -> Entry:
 
 
 def cap(managed: Managed) -> Managed:
-    """Merge the oldest updaters of each API version until there are few enough."""
+    """Merge the oldest Update managers into `ancient-changes` until `MAX_UPDATERS` remain.
+
+    Only managers of the same API version are merged.
+    """
     updaters = [o for o in managed.values() if o.manager.operation == UPDATE and o.fields]
     surplus = len(updaters) - MAX_UPDATERS
     if surplus <= 0:
@@ -149,7 +161,7 @@ MAX_CONFLICTS = 100
 
 
 def conflict(conflicts: Sequence[Owned]) -> ConflictError:
-    """Return the refusal of an apply: which of its fields others own."""
+    """Return the 409 for a server-side apply, listing the fields that other managers own."""
     found = sorted(
         (_shown(owned.manager), format_path(path))
         for owned in conflicts

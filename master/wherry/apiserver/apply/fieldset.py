@@ -1,4 +1,4 @@
-"""Sets of field paths in the form FieldsV1, as nested dicts; nothing here changes its arguments.
+"""Sets of field paths in the FieldsV1 format, as nested dicts; no function mutates them.
 
 A node is a member of the set if it is empty or has the child ".":
 
@@ -28,7 +28,7 @@ def is_member(node: Node) -> bool:
 
 
 def union(one: FieldSet, other: FieldSet) -> FieldSet:
-    """Return the paths of both."""
+    """Return the union of two FieldsV1 sets."""
     if not one or one is other:
         return other
     if not other:
@@ -69,7 +69,7 @@ def difference(one: FieldSet, other: FieldSet) -> FieldSet:
 
 
 def _subtract(mine: Node, theirs: Node) -> Node | None:
-    """Return the node without the other's members, None if nothing is left of it."""
+    """Return the FieldsV1 node `mine` without the paths in `theirs`; None if none is left."""
     member = is_member(mine) and not is_member(theirs)
     if not mine:
         return mine if member else None
@@ -83,7 +83,7 @@ def _subtract(mine: Node, theirs: Node) -> Node | None:
 
 
 def without_trees(fields: FieldSet, roots: FieldSet) -> FieldSet:
-    """Return a set without the leaves of `roots`, and without all paths below these."""
+    """Return `fields` without each leaf path of `roots` and all paths below that leaf."""
     out = dict(fields)
     for step, below in roots.items():
         if out.get(step) == LEAF and below:
@@ -95,7 +95,7 @@ def without_trees(fields: FieldSet, roots: FieldSet) -> FieldSet:
 
 
 def intersection(one: FieldSet, other: FieldSet) -> FieldSet:
-    """Return the paths that are in both."""
+    """Return the intersection of two FieldsV1 sets."""
     out: FieldSet = {}
     small, large = (one, other) if len(one) <= len(other) else (other, one)
     for step, node in small.items():
@@ -117,7 +117,7 @@ def _common(one: Node, other: Node) -> Node | None:
 
 
 def paths(fields: FieldSet) -> Iterator[tuple[str, ...]]:
-    """Yield every path of the set, as its steps, in order."""
+    """Yield every path of a FieldsV1 set as a tuple of keys such as `f:spec`, sorted."""
     for step in sorted(fields):
         node = fields[step]
         if step == SELF:
@@ -148,7 +148,7 @@ def _shown(value: Any) -> str:
 
 
 def is_valid(fields: Any) -> bool:
-    """Tell whether a value that a client sent is a field set."""
+    """Tell whether a value that a client sent is a well-formed `fieldsV1`."""
     return isinstance(fields, dict) and all(
         isinstance(node, dict) and (not node if step == SELF else _is_step(step) and is_valid(node))
         for step, node in fields.items()

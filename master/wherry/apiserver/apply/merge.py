@@ -26,7 +26,7 @@ from wherry.apiserver.apply.walk import fields_of, index_list, is_granular, step
 
 
 def merge(live: Any, config: Any, typ: Type) -> Any:
-    """Return `live` with the fields of `config`."""
+    """Return the value `live` with the applied configuration `config` merged into it."""
     if not live or not is_granular(live, typ):
         return config
     if config is None:
@@ -43,10 +43,12 @@ def merge(live: Any, config: Any, typ: Type) -> Any:
 
 
 def _merge_lists(live: list[Any], config: list[Any], typ: Type) -> list[Any]:
-    """Put the configuration's elements in its order, and the others where they were.
+    """Merge an applied associative list or set, `config`, into the list `live`.
 
-    An element of both lists is placed when the walk along `live` meets it, if it is the next shared one
-    of the configuration; else it waits. So `a b c` and `c d a` give `b c d a`: a waits, b stays, c is next.
+    The elements of `config` come in its order; elements that only `live` has keep their place. An
+    element of both lists is placed when the walk along `live` meets it, if it is the next shared
+    element of `config`; else it is deferred. So `a b c` and `c d a` give `b c d a`: a is deferred,
+    b stays, c is next.
     """
     had, wanted = index_list(live, typ), index_list(config, typ)
     shared = deque(step for step in wanted if step in had)
@@ -71,16 +73,17 @@ def _merge_lists(live: list[Any], config: list[Any], typ: Type) -> list[Any]:
 
 
 def prune(merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: Type) -> dict[str, Any]:
-    """Return the object without what only `last` had.
+    """Return `merged` without the fields that the applier gave up and no other manager owns.
 
-    A manager that owns anything in a struct's field holds that field. So a probe whose port was given up
-    goes as a whole, with the defaults in it that nobody owns; it stays if another manager owns its `periodSeconds`.
-    Elements of lists and keys of maps belong only to who owns them as such.
+    A manager that owns anything inside a struct field keeps the whole field alive. So a probe whose
+    port was given up is removed as a whole, with its unowned defaults; it stays if another manager
+    owns its `periodSeconds`. List elements and map keys are kept only by a manager that owns the
+    element or key itself.
 
     Args:
-        merged: The object with the new configuration in it.
-        last: What the applier owned before.
-        owned: What anybody owns now, the applier included.
+        merged: The object with the new configuration merged in.
+        last: The fields that the applier owned before.
+        owned: The fields that any manager owns now, the applier included.
         typ: The type of the object.
     """
     if not difference(last, owned):

@@ -9,8 +9,8 @@ A manager's time changes only when the manager changed something. An object with
 older than tracking, or a client asked for that with `managedFields: [{}]`) has none until the first
 apply, which ascribes the existing fields to `before-first-apply`.
 
-Objects come and go in their stored version. A manager's paths are those of the version that it used,
-so a change is worked out in each version that has a manager:
+Objects are passed in and returned in their storage version. A manager's paths are those of the
+version that it used, so a change is worked out in each version that has a manager:
 
     a applies in autoscaling/v1    owns .spec.targetCPUUtilizationPercentage
     b applies in autoscaling/v2    changes .spec.metrics, which in v1 changes a's field: a conflict
@@ -46,16 +46,16 @@ class Applied:
 
 
 class Tracker(msgspec.Struct, frozen=True):
-    """Follows the writes of one request.
+    """Computes `managedFields` for the create, update or apply of one request.
 
     Attributes:
-        gvk: The kind in the version of the request.
-        manager: The writer's name.
-        now: A metav1.Time.
-        subresource: That of the request.
-        custom: The schema of a custom kind.
-        conversion: Between the two versions of a kind that has two.
-        unowned: Paths that the writer never owns, nor any below them.
+        gvk: The kind, in the API version of the request.
+        manager: The name of the request's field manager.
+        now: The time for the manager's entry, in RFC 3339.
+        subresource: The subresource of the request.
+        custom: The schema, if the kind is a custom resource.
+        conversion: The conversion between the API versions of a kind that has two.
+        unowned: Paths that the manager never owns, nor any path below them.
     """
 
     gvk: GVK
@@ -85,12 +85,13 @@ class Tracker(msgspec.Struct, frozen=True):
         return entries.encode({(): Owned(self._manager(UPDATE), fields, self.now)})  # type: ignore[dict-item]
 
     def updated(self, old: Object, new: Object, sent: Any) -> list[entries.Entry]:
-        """Return the managers after an update.
+        """Return the `managedFields` of an object after an update.
 
         Args:
-            old: The object as it is, managers included.
-            new: The object as it will be.
-            sent: The managers that the client sent (on the object itself a client may change them).
+            old: The stored object, with its `managedFields`.
+            new: The object after the update.
+            sent: The `managedFields` that the client sent. If valid they replace the stored ones,
+                except in a request to a subresource.
         """
         had = old["metadata"].get("managedFields") or []
         if not self.subresource and sent is not None and sent != had:
@@ -113,10 +114,13 @@ class Tracker(msgspec.Struct, frozen=True):
         return entries.encode(entries.cap(managed))
 
     def apply(self, live: Object, config: Object, *, force: bool) -> Applied:
-        """Apply a configuration without problems to an object (`{"metadata": {}}` where there is none yet).
+        """Server-side apply `config` to the object `live`.
+
+        `config` must have passed `problems`. `live` is `{"metadata": {}}` if the object does not
+        exist yet.
 
         Raises:
-            ConflictError: others own what it changes, and it is not forced.
+            ConflictError: other managers own fields that `config` changes, and `force` is false.
         """
         typ = self._type
         managed = self._managed(live)
@@ -187,21 +191,27 @@ class Tracker(msgspec.Struct, frozen=True):
     # -- versions ---------------------------------------------------------------------------
 
     def _changes(self, old: Object, new: Object, version: str) -> Changes:
-        """Compare two stored objects in an API version."""
+        """Return the fields that differ between two stored objects, as seen in `version`."""
         if self.conversion is not None:
             old, new = self._shown(old, version), self._shown(new, version)
         diff = changes(old, new, self._type_in(version), exact=self.custom is not None)
         return self._ownable(diff)
 
     def _in_other_version(self, managed: Managed, old: Object, new: Object) -> dict[str, Changes]:
-        """Return the change in the kind's other version, by its name, if a manager has used that."""
+        """Return the changed fields in each other API version that a manager has used.
+
+        The result is keyed by apiVersion, and is empty for a kind with only one version.
+        """
         if self.conversion is None:
             return {}
         versions = {owned.manager.api_version for owned in managed.values()} - {self._version}
         return {version: self._changes(old, new, version) for version in versions}
 
     def _converted(self, owned: Owned, live: Object) -> FieldSet:
-        """Convert a manager's field set to the request's API version, by diffing with it removed."""
+        """Convert a manager's field set to the request's API version.
+
+        The fields are removed from `live`, and the result is compared with `live` in that version.
+        """
         version = owned.manager.api_version
         if self.conversion is None or version == self._version:
             return owned.fields
@@ -229,7 +239,10 @@ class Tracker(msgspec.Struct, frozen=True):
 
 
 def _without(managed: Managed, diff: Changes, elsewhere: dict[str, Changes]) -> Managed:
-    """Return the managers without the fields of a change; those that own nothing are dropped."""
+    """Return the managers without the changed and removed fields; empty managers are dropped.
+
+    `elsewhere` has the same change in other API versions, for the managers that used those.
+    """
     out: Managed = {}
     fields = union(diff.changed, diff.removed)
     for identity, owned in managed.items():

@@ -1,8 +1,8 @@
-"""Finds values in a configuration that do not fit its schema. Pure.
+"""Finds the values in a server-side apply configuration that do not fit the schema. Pure.
 
-A configuration is held to the schema before it is merged, however fields are validated: upstream cannot make a typed
-object of it otherwise. Messages are those of structured-merge-diff, which shows values as Go prints its own wrapper
-of them.
+A configuration is checked before it is merged, whatever `fieldValidation` says, because upstream
+needs a typed object to merge. The messages are those of structured-merge-diff, which prints values
+as Go prints its wrapper type.
 """
 
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ _MAX_PROBLEMS = 100
 
 
 def problems(config: Any, gvk: GVK, custom: CustomVersion | None = None) -> list[str]:
-    """Return what is wrong with a configuration of a kind, as `path: why`."""
+    """Return the schema errors of an applied configuration as `path: why`, at most 100."""
     schema = custom.published if custom else {"$ref": get_schema().definitions.name(gvk)}
     found = _Walk().struct(config, schema, type_of(gvk, custom), "")
     return [text for _, text in zip(range(_MAX_PROBLEMS), found, strict=False)]
@@ -34,7 +34,7 @@ class _Walk:
         self._definitions = get_schema().definitions
 
     def struct(self, value: Any, schema: dict[str, Any], typ: Type, path: str) -> Iterator[str]:
-        """Walk a value of any schema."""
+        """Yield the type errors of `value`, which is at `path`, against a schema of any type."""
         if value is None:
             return
         if schema.get("$ref") in SCALARS:
@@ -98,7 +98,7 @@ def _keyless(item: Any, typ: Type) -> str:
 
 
 def _mismatch(value: Any, kind: str) -> str:
-    """Say why a value is no scalar of this kind, "" where it is one."""
+    """Return the error if `value` is not of the OpenAPI scalar type `kind`, else ""."""
     number = isinstance(value, int | float) and not isinstance(value, bool)
     match kind:
         case "string" if not isinstance(value, str):

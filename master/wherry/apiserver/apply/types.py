@@ -50,7 +50,10 @@ class Shape(Enum):
 
 @dataclass(slots=True, eq=False)
 class Type:
-    """One type; `field` compiles what a struct has at the first use."""
+    """The server-side apply type of a value: its shape, element type and list keys.
+
+    The types of a struct's fields are compiled from the schema at first use.
+    """
 
     shape: Shape
     element: "Type | None" = None
@@ -75,7 +78,7 @@ class Type:
         return found or self.element
 
     def declares(self, name: str) -> bool:
-        """Tell a field of a struct from a key of a map."""
+        """Tell whether `name` is a field that the struct's schema declares, and not a map key."""
         return name in self._properties
 
 
@@ -124,7 +127,7 @@ class _Compiler:
         return LEAF if kind else DEDUCED
 
     def _object(self, schema: dict[str, Any]) -> Type:
-        """Compile a map, or a struct of a custom kind, which has no name."""
+        """Compile an inline object schema: a map, or an unnamed struct of a custom resource."""
         values, properties = schema.get("additionalProperties"), schema.get("properties")
         if not properties:
             return Type(Shape.MAP, self.type_of(values)) if isinstance(values, dict) else DEDUCED
@@ -150,7 +153,7 @@ class _Compiler:
         return Type(Shape.SET, LEAF) if listed == "set" else LEAF
 
     def _defaults(self, items: dict[str, Any]) -> dict[str, Any]:
-        """Return the values of the keys that an element of a list leaves out."""
+        """Return the default values for the key fields that an associative list's element omits."""
         properties, name = self._definitions.resolve(items).get("properties", {}), items.get("$ref")
         if name is None:
             return {key: each.get("default") for key, each in properties.items()}
@@ -174,7 +177,7 @@ _CUSTOM: WeakKeyDictionary[CustomVersion, Type] = WeakKeyDictionary()
 
 
 def type_of(gvk: GVK, custom: CustomVersion | None = None) -> Type:
-    """Return the type of a kind; one that has no definition is deduced from its objects."""
+    """Return the server-side apply type of a kind; `DEDUCED` if the kind has no schema."""
     if custom is None:
         return _built_in(gvk)
     if custom not in _CUSTOM:  # an object is never atomic as a whole: it has metadata

@@ -20,13 +20,13 @@ MAX_ANNOTATIONS_BYTES = 256 * 1024
 
 
 def last_applied(obj: dict[str, Any]) -> str:
-    """Return what client-side apply left in the object, "" if nothing."""
+    """Return the object's `last-applied-configuration` annotation, "" if it has none."""
     text = ((obj.get("metadata") or {}).get("annotations") or {}).get(ANNOTATION)
     return text if isinstance(text, str) else ""
 
 
 def unchanged_since(obj: dict[str, Any], typ: Type) -> FieldSet:
-    """Return the fields of the last client-side configuration that still have its values."""
+    """Return the fields of the last-applied annotation whose values `obj` still has."""
     try:
         config = orjson.loads(last_applied(obj))
     except orjson.JSONDecodeError:
@@ -39,7 +39,10 @@ def unchanged_since(obj: dict[str, Any], typ: Type) -> FieldSet:
 
 
 def with_last_applied(obj: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:
-    """Return the object with its annotation brought up to date, so that client-side apply works on."""
+    """Return `obj` with `config` in its last-applied annotation, for later client-side applies.
+
+    The annotation is removed if the annotations would exceed their size limit.
+    """
     metadata = obj["metadata"]
     annotations = {**metadata["annotations"], ANNOTATION: _written(config)}
     if sum(len(k) + len(v) for k, v in annotations.items()) > MAX_ANNOTATIONS_BYTES:

@@ -1,11 +1,11 @@
 """Converts values to field sets: the fields of a configuration, and those that a write changed.
 
-Two rules for containers that are easily confused (both upstream's): a *configuration* owns the leaves, the
-nulls, the empty maps, the keys of maps and the elements of lists that it names; a *write* owns also each container that it
-added, which shows as "." in it.
+Ownership of maps and lists follows two rules of upstream's that are easily confused. An applied
+*configuration* owns the leaves, nulls, empty maps, map keys and list elements that it names. Any
+other *write* also owns each map or list that it added, which FieldsV1 shows as ".".
 
-Tracking runs on every write, so the walk leaves what is equal to Python's own comparison. To Python `true`
-equals 1, which matters only in custom kinds: their walk is `exact`.
+Tracking runs on every write, so the walk skips values that Python's `==` finds equal. To Python
+`true` equals 1, which matters only in custom resources: their walk is `exact`.
 """
 
 from collections.abc import Callable
@@ -39,7 +39,7 @@ _ABSENT: Any = object()
 
 
 class Changes(msgspec.Struct, frozen=True):
-    """What a write did: paths that have a new value, and paths that are gone."""
+    """The field paths that a write set to a new value (`changed`), and those it `removed`."""
 
     changed: FieldSet
     removed: FieldSet
@@ -68,10 +68,10 @@ def step_of(item: Any, typ: Type) -> str | None:
 
 
 def index_list(items: list[Any], typ: Type) -> dict[str, Any]:
-    """Return the elements by their step.
+    """Return the elements of an associative list or set by their FieldsV1 key (`k:` or `v:`).
 
-    Elements with the same step, such as two `env` entries of one name, stand in a tuple. They are one
-    value, and their fields have no owners.
+    Elements with the same key, such as two `env` entries of one name, are grouped in a tuple. Such
+    a group is one value, and its fields have no owners.
     """
     found: dict[str, Any] = {}
     for item in items:
@@ -93,7 +93,7 @@ def _is_elements(value: Any, typ: Type) -> bool:
 
 
 def is_granular(value: Any, typ: Type) -> bool:
-    """Tell whether the parts of a value have owners of their own."""
+    """Tell whether a value's fields or elements can have separate managers (it is not atomic)."""
     return _is_struct(value, typ) or _is_elements(value, typ)
 
 
@@ -101,12 +101,12 @@ def is_granular(value: Any, typ: Type) -> bool:
 
 
 def configured(config: dict[str, Any], typ: Type) -> FieldSet:
-    """Return the paths that a configuration sets, without those that nobody owns."""
+    """Return the fields that an applied configuration sets, without unowned ones like `kind`."""
     return _strip(fields_of(config, typ))
 
 
 def fields_of(obj: dict[str, Any], typ: Type) -> FieldSet:
-    """Return all paths that an object would set as a configuration."""
+    """Return the field set that applying `obj` would claim, including `kind` and `metadata`."""
     return _said(obj, typ) or {}
 
 
@@ -155,7 +155,10 @@ def _strip(fields: FieldSet) -> FieldSet:
 
 
 def changes(old: dict[str, Any], new: dict[str, Any], typ: Type, *, exact: bool = False) -> Changes:
-    """Return what differs between two versions of an object, without what nobody owns."""
+    """Return the fields changed and removed from `old` to `new`, except unowned metadata.
+
+    With `exact`, `true` and 1 count as different.
+    """
     changed: Node = {}
     removed: Node = {}
     walk = _Comparison(_differs if exact else ne)
@@ -175,7 +178,7 @@ def _owned_part(obj: dict[str, Any]) -> dict[str, Any]:
 
 
 class _Comparison:
-    """A walk along two versions; it adds to the nodes `changed` and `removed`."""
+    """Compares an old and a new value, adding the paths to the sets `changed` and `removed`."""
 
     def __init__(self, differs: Callable[[Any, Any], bool]) -> None:
         self._differs = differs
@@ -208,7 +211,7 @@ class _Comparison:
     def _note(
         self, step: str, before: Any, value: Any, typ: Type, changed: Node, removed: Node
     ) -> None:
-        """Add one difference to the two sets."""
+        """Add the difference between `before` and `value` to `changed` and `removed`, at `step`."""
         if before is _ABSENT:
             changed[step] = _added(value, typ)
             return
@@ -254,8 +257,8 @@ class _Comparison:
 def _added(value: Any, typ: Type) -> Node:
     """Return the field set of a newly added value: the value and everything below it.
 
-    The most travelled function here: objects have passed the schema, so that only containers
-    need their types.
+    This is the hot path of field tracking. Objects have passed the schema, so types are looked up
+    only for maps and lists.
     """
     if not value or not isinstance(value, _CONTAINERS) or typ.shape is Shape.LEAF:
         return LEAF

@@ -26,7 +26,7 @@ log."""
 
 
 class Record(msgspec.Struct):
-    """The facts about a request so far; `code` is 0 until there is an answer."""
+    """The data about a request for its audit events; `code` is 0 until there is a response."""
 
     asked: Attributes
     user: User = _NOT_AUTHENTICATED
@@ -63,7 +63,7 @@ _named = msgspec.json.Decoder(_Named).decode
 
 
 def render(policy: Policy, record: Record, stage: Stage, *, now: float) -> bytes:
-    """Return the line for one stage of a request, b"" if the policy wants none."""
+    """Return the audit event of a request's stage as a JSON line; b"" if the policy omits it."""
     asked = record.asked
     rule = policy.rule(record.user, asked, stage)
     if rule is None:
@@ -111,14 +111,18 @@ def _line(event: dict[str, Any]) -> bytes:
 
 
 def _shortened(value: Any) -> Any:
-    """Cut long texts: with names of megabytes, a client could rotate the whole log away."""
+    """Truncate an audit event's long strings, so that huge names cannot rotate the log away."""
     if isinstance(value, dict):
         return {key: _shortened(item) for key, item in value.items()}
     return value[:_LONGEST_TEXT] if isinstance(value, str) else value
 
 
 def _status(record: Record, rule: Rule) -> dict[str, Any]:
-    """Return the Status. Messages of validation quote the object, which may be a Secret."""
+    """Return an audit event's `responseStatus`.
+
+    The message is included only at the level RequestResponse or for 401, 403, 404 and 429, since
+    validation messages quote the object, which may be a Secret.
+    """
     if record.status is None:
         return {"metadata": {}, "code": record.code}
     told = rule.level == "RequestResponse" or record.code in (401, 403, 404, 429)
@@ -155,7 +159,10 @@ def _reference(record: Record) -> dict[str, str]:
 
 
 def _created(record: Record) -> str:
-    """Return the name of a new object: from the answer, which has generated names, or the body."""
+    """Return a created object's name from the response, else from the request body, else "".
+
+    The response comes first because it has the name made from `generateName`.
+    """
     try:
         return _named(bytes(record.answer)).metadata.name
     except (msgspec.MsgspecError, ValueError):
@@ -165,7 +172,7 @@ def _created(record: Record) -> str:
 
 
 def _sent(record: Record) -> Any:
-    """Return the decoded body. That of a request which was not authorized is never decoded."""
+    """Return the decoded request body; None if it is empty, unreadable or was not authorized."""
     if not record.body or record.annotations.get(DECISION) != "allow":
         return None
     _, patch, syntax = record.content_type.partition("-patch+")

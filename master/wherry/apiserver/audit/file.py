@@ -1,8 +1,8 @@
 """A log file that several processes append to and rotate.
 
-Whole lines go in one write to a file opened with O_APPEND, so those of workers do not mix. From time
-to time a writer looks at the path: if the file is full it renames it, under a lock; if another
-process has renamed it, it opens the new one.
+Whole lines go in one write to a file opened with O_APPEND, so those of workers do not mix. From
+time to time each writer checks the path. A full file is renamed, under a lock; if another process
+has renamed the file, the writer opens the new one.
 """
 
 import fcntl
@@ -20,7 +20,7 @@ _STAMPS: Final = "????-??-??T??-??-??.???"
 
 @dataclass(frozen=True, slots=True)
 class Rotation:
-    """When a file is full, and how many old ones are kept for how long; 0 is no limit."""
+    """Audit log rotation: the file size, and the number and age of old files; 0 is no limit."""
 
     size_bytes: int
     backups: int
@@ -28,7 +28,10 @@ class Rotation:
 
 
 class RotatedFile:
-    """`audit.log`, and old ones as `audit-2026-01-31T12-00-00.000.log`. Methods raise OSError."""
+    """An append-only log file that is rotated to names like `audit-2026-01-31T12-00-00.000.log`.
+
+    Methods raise OSError.
+    """
 
     def __init__(self, path: Path, rotation: Rotation) -> None:
         self._path = path
@@ -39,7 +42,10 @@ class RotatedFile:
         self._torn = False
 
     def write(self, lines: bytes, now: float) -> None:
-        """Append lines; if rotation fails, to the file that is open."""
+        """Append `lines`, rotating the file first if it is full.
+
+        If the rotation fails, the lines still go to the file that is open.
+        """
         try:
             if self._unseen_bytes >= _LOOK_BYTES or abs(now - self._looked_at) >= _LOOK_S:
                 self._looked_at, self._unseen_bytes = now, 0

@@ -57,10 +57,11 @@ class AuditFlags:
 
 
 class AuditLog(Collector):
-    """Writes events, at once or in batches. A full disk fails no request.
+    """Writes audit events, at once or in batches. A full disk fails no request.
 
-    An event that is encoded between two requests costs four times as much as one of many in a
-    loop. So a `batch` keeps the records of ended requests, which no longer change, and not lines.
+    Encoding an event between two requests costs four times as much as encoding it in a loop with
+    many others. So with `batch` the log queues the records of finished requests, and encodes them
+    when it flushes.
     """
 
     def __init__(
@@ -95,7 +96,7 @@ class AuditLog(Collector):
             self._timer = asyncio.get_running_loop().call_later(_BATCH_S, self.flush)
 
     def flush(self) -> None:
-        """Write the events that wait."""
+        """Encode and write the queued audit events."""
         if self._timer is not None:
             self._timer.cancel()
         pending, self._pending, self._timer = self._pending, [], None
@@ -121,7 +122,7 @@ class AuditLog(Collector):
 
 @contextmanager
 def open_audit_log(flags: AuditFlags, *, clock: Clock, rng: Random) -> Iterator[AuditLog | None]:
-    """Open the log, if the flags ask for one.
+    """Open the audit log and yield it; yield None without `--audit-log-path`.
 
     Raises:
         ConfigError: a flag or a file cannot work.

@@ -1,4 +1,4 @@
-"""`Policy` of audit.k8s.io/v1: the first rule that matches a request says what is logged. Pure.
+"""`Policy` of audit.k8s.io/v1: the first rule that matches a request sets its audit level. Pure.
 
 Source: apiserver `audit/policy`, `apis/audit/validation`.
 """
@@ -13,11 +13,14 @@ Stage = Literal["RequestReceived", "ResponseStarted", "ResponseComplete", "Panic
 
 
 class _Strict(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """A misspelled field would make its rule match more requests, so it is an error."""
+    """The base of audit Policy structs, which reject unknown fields.
+
+    A misspelled field would otherwise make its rule match more requests.
+    """
 
 
 class GroupResources(_Strict, frozen=True):
-    """Resources of one API group; none means all."""
+    """The resources of one API group in an audit rule; empty `resources` means all of them."""
 
     group: str = ""
     resources: frozenset[str] = frozenset()
@@ -30,7 +33,7 @@ class GroupResources(_Strict, frozen=True):
             raise ValueError("using resourceNames requires at least one resource")
 
     def matches(self, asked: Attributes) -> bool:
-        """Tell whether a request is about one of them."""
+        """Tell whether the request's group, resource and object name match this entry."""
         if self.group not in (asked.group, "*"):
             return False
         if self.resource_names and asked.name not in self.resource_names:
@@ -41,7 +44,7 @@ class GroupResources(_Strict, frozen=True):
 
 
 class Rule(_Strict, frozen=True):
-    """A level for some requests; an empty list matches all."""
+    """An audit policy rule: the level for the requests it matches; an empty list matches all."""
 
     level: Literal["None", "Metadata", "Request", "RequestResponse"]
     users: frozenset[str] = frozenset()
@@ -63,7 +66,7 @@ class Rule(_Strict, frozen=True):
                 raise ValueError("non-resource URL wildcards '*' must be the final character")
 
     def matches(self, user: User, asked: Attributes) -> bool:
-        """Tell whether the rule is about a request."""
+        """Tell whether the request's user, verb, and resource or URL match the audit rule."""
         if (
             (self.users and user.name not in self.users)
             or (self.user_groups and self.user_groups.isdisjoint(user.groups))
@@ -83,7 +86,7 @@ class Rule(_Strict, frozen=True):
 
 
 class Policy(_Strict, frozen=True):
-    """The file of `--audit-policy-file`."""
+    """An audit Policy, as read from `--audit-policy-file`."""
 
     api_version: Literal["audit.k8s.io/v1"]
     kind: Literal["Policy"]
@@ -93,7 +96,7 @@ class Policy(_Strict, frozen=True):
     metadata: Any = None
 
     def rule(self, user: User, asked: Attributes, stage: Stage) -> Rule | None:
-        """Return the rule by which this stage of a request is logged, None if it is not."""
+        """Return the audit rule that logs this stage of a request; None if it is not logged."""
         if stage not in self.omit_stages:
             for rule in self.rules:
                 if rule.matches(user, asked):

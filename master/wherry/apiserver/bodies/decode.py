@@ -29,22 +29,23 @@ PROTOBUF_TYPE = "application/vnd.kubernetes.protobuf"
 def decode_body(
     data: bytes, content_type: str, *, strict: bool, duplicates: bool = True
 ) -> tuple[Any, list[str]]:
-    """Decode a body.
+    """Decode a JSON, YAML or protobuf request body.
 
     Args:
         data: The body.
-        content_type: The header's value; "" (many clients send none) is JSON.
+        content_type: The Content-Type header; "" (many clients send none) means JSON.
         strict: Refuse duplicate fields; otherwise they become warnings and the last one counts.
-        duplicates: False skips looking for them (fieldValidation=Ignore): half the cost.
+        duplicates: False skips the search for duplicate fields (fieldValidation=Ignore), which
+            halves the cost.
 
     Returns:
         The value, and warnings such as `duplicate field "spec.replicas"`.
 
     Raises:
         UnreadableError: The body cannot be read.
-        BadRequestError: It has duplicate fields, and may not.
-        TooLargeError: It is larger than 3 MiB.
-        UnsupportedMediaError: Its media type is not understood.
+        BadRequestError: The body has duplicate fields, and `strict` is set.
+        TooLargeError: The body is larger than 3 MiB.
+        UnsupportedMediaError: The media type is not supported.
     """
     _check_size(data)
     media = _media(content_type)
@@ -84,11 +85,13 @@ _PATCH_SAID = {
 
 
 def decode_patch(data: bytes, form: PatchType) -> tuple[Any, list[str]]:
-    """Decode a patch: JSON, but what is applied is YAML. Returns what `decode_body` does.
+    """Decode a patch body; return the value and warnings about duplicate fields.
+
+    A server-side apply patch is read as YAML, every other type as JSON.
 
     Raises:
-        BadRequestError: It cannot be read.
-        TooLargeError: It is larger than 3 MiB.
+        BadRequestError: The body cannot be read.
+        TooLargeError: The body is larger than 3 MiB.
     """
     _check_size(data)
     try:
@@ -100,7 +103,10 @@ def decode_patch(data: bytes, form: PatchType) -> tuple[Any, list[str]]:
 
 
 def strictly(found: list[str]) -> list[str]:
-    """Return a body's findings as strict decoding errors; those of YAML are joined into one."""
+    """Turn decoding warnings into the errors of `fieldValidation=Strict`.
+
+    Warnings from YAML are joined into one error.
+    """
     lines = [f"  {each}" for each in found if each.startswith("line ")]
     return ["\n".join(["yaml: unmarshal errors:", *lines])] if lines else found
 
@@ -137,10 +143,10 @@ def decode_object(
 
 
 def decode_options(data: bytes, content_type: str) -> dict[str, Any]:
-    """Decode the options that come in a body.
+    """Decode an options object, such as DeleteOptions, from a request body.
 
     Raises:
-        BadRequestError: As `decode_body`, or they are no object.
+        BadRequestError: The body cannot be read, or is not an object.
     """
     try:
         value, _ = decode_body(data, content_type, strict=False, duplicates=False)
@@ -167,7 +173,7 @@ def _typed(value: Any) -> dict[str, Any]:
     """Check that a decoded body is an object with valid apiVersion and kind; null becomes {}.
 
     Raises:
-        UnreadableError: It is none, or its kind cannot be one.
+        UnreadableError: The value is not an object, or its apiVersion or kind is not a string.
     """
     if value is None:
         return {}
@@ -194,7 +200,7 @@ def expect_kind(obj: dict[str, Any], expected: Kind | GVK) -> dict[str, Any]:
     """Return `obj` with apiVersion and kind, which must be the expected ones or absent.
 
     Raises:
-        BadRequestError: They are others.
+        BadRequestError: `obj` has another apiVersion or kind.
     """
     group, version, kind = gvk_of(expected)
     api_version = f"{group}/{version}" if group else version

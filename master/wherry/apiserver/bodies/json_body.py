@@ -23,13 +23,13 @@ _TOO_DEEP = f"json: exceeded max depth of {MAX_DEPTH}"
 
 
 class _Repeating(dict[str, Any]):
-    """An object some of whose fields stood twice."""
+    """A decoded JSON object that had duplicate keys, which `repeated` lists."""
 
     repeated: list[str]
 
 
 def decode(data: bytes, *, duplicates: bool) -> tuple[Any, list[str]]:
-    """Return the value and, if wanted, a `duplicate field "..."` for each repeated field.
+    """Decode JSON; return the value and, with `duplicates`, a warning for each repeated field.
 
     Raises:
         UnreadableError: The text is not JSON, or nested too deep.
@@ -46,7 +46,10 @@ def decode(data: bytes, *, duplicates: bool) -> tuple[Any, list[str]]:
 
 
 def _repaired(data: bytes) -> tuple[bytes, Any]:
-    """Return text and value of a body that orjson refuses, if Go reads it."""
+    """Repair the invalid Unicode in JSON that orjson refused; return the new text and its value.
+
+    Go accepts such JSON. Raises `UnreadableError` if the repaired text is still invalid.
+    """
     text = repaired_json(data)
     try:
         return text, orjson.loads(text)
@@ -56,7 +59,10 @@ def _repaired(data: bytes) -> tuple[bytes, Any]:
 
 
 def _told_apart(data: bytes, value: Any) -> bool:
-    """Rule out duplicate JSON fields cheaply: the text has as many `":` as the value has fields."""
+    """Tell cheaply that JSON text has no duplicate fields; False means that it may have some.
+
+    There are none if `data` has as many `":` as the decoded `value` has fields.
+    """
     return data.count(b'":') == _fields(value) and _LOOSE_COLON.search(data) is None
 
 
@@ -112,7 +118,7 @@ def _described(value: Any, path: str) -> list[str]:
 
 
 def in_order(data: bytes, messages: list[str]) -> list[str]:
-    """Sort messages about unknown and duplicate fields by their place in the text, as Go finds them."""
+    """Sort unknown-field and duplicate-field messages by position in the JSON text, as Go does."""
     waiting, ordered = dict.fromkeys(messages), []
     for message in _possible(json.loads(repaired_json(data), object_pairs_hook=tuple), ""):
         if message in waiting:

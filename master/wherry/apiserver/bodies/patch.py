@@ -78,7 +78,7 @@ def copy_json(value: Any) -> Any:
 
 
 def json_equal(one: Any, other: Any) -> bool:
-    """Compare as JSON does: numbers by value, but true is not 1."""
+    """Tell whether two JSON values are equal: numbers compare by value, but true is not 1."""
     if isinstance(one, dict) and isinstance(other, dict):
         return one.keys() == other.keys() and all(json_equal(v, other[k]) for k, v in one.items())
     if isinstance(one, list) and isinstance(other, list):
@@ -133,7 +133,7 @@ def _undecodable(value: Any, into: str) -> BadRequestError:
 
 
 class _MissingError(Exception):
-    """A pointer leads nowhere."""
+    """A JSON pointer in a patch is malformed, or names a location that does not exist."""
 
 
 def _tokens(pointer: Any) -> list[str]:
@@ -143,7 +143,7 @@ def _tokens(pointer: Any) -> list[str]:
 
 
 def _index(token: str, length: int) -> int:
-    """Read an index into a list of this length; below zero it counts from the end."""
+    """Parse a JSON pointer's index into a list of `length`; negative counts from the end."""
     if not _INDEX.fullmatch(token):
         raise _MissingError
     index = int(token)
@@ -161,7 +161,7 @@ def _child(container: Any, token: str) -> Any:
 
 
 class _Target:
-    """The document while operations change it in place."""
+    """The document that a JSON patch's operations change in place."""
 
     def __init__(self, doc: Any) -> None:
         self.doc = doc
@@ -176,7 +176,7 @@ class _Target:
         }
 
     def apply(self, op: dict[str, Any]) -> None:
-        """Perform one operation."""
+        """Apply one JSON patch operation to the document, or raise `InvalidError`."""
         perform = self._perform.get(op.get("op"))
         if perform is None:
             raise _rejected()

@@ -53,7 +53,10 @@ def strategic_merge_patch(
 
 
 def _fresh(value: Any) -> Any:
-    """Return a patch's value without its directives, for a new field; `_GONE` if it deletes."""
+    """Return a patch value without its `$` directives and nulls, to set as a new field.
+
+    Return `_GONE` if the value has `$patch: delete`.
+    """
     if isinstance(value, list):
         return _fresh_list(item for item in value if not _replaces(item))
     if not isinstance(value, dict):
@@ -75,12 +78,12 @@ def _fresh_list(values: Iterable[Any]) -> list[Any]:
 
 
 def _replaces(item: Any) -> bool:
-    """Tell whether an element is no element, but says that the list is to be replaced."""
+    """Tell whether a list element of a patch is the directive `$patch: replace`."""
     return isinstance(item, dict) and item.get(_PATCH) == "replace"
 
 
 class _Merge:
-    """One application of a patch."""
+    """Applies one strategic merge patch, by the merge keys in the OpenAPI definitions."""
 
     def __init__(self, definitions: Definitions, kind: str) -> None:
         self._definitions = definitions
@@ -89,7 +92,7 @@ class _Merge:
     def maps(
         self, original: dict[str, Any], patch: dict[str, Any], definition: dict[str, Any]
     ) -> dict[str, Any]:
-        """Merge a map of the patch into the one that it is for."""
+        """Return the map `original` with the map `patch` merged in; `definition` is its schema."""
         directive = patch.get(_PATCH)
         if directive == "replace":
             return _fresh(patch)  # type: ignore[no-any-return]  # a map without delete
@@ -153,7 +156,7 @@ class _Merge:
     def _reorder(
         self, out: dict[str, Any], patch: dict[str, Any], definition: dict[str, Any]
     ) -> None:
-        """Apply orders of lists whose elements the patch does not touch."""
+        """Apply `$setElementOrder` to the lists in `out` for which the patch has no elements."""
         for directive, order in patch.items():
             if not directive.startswith(_ORDER):
                 continue
@@ -202,7 +205,7 @@ def _primitive(value: Any) -> Any:
 
 
 def _key(item: Any, by: str) -> Any:
-    """Return the identity of a patch's element: the value of its merge key, or itself."""
+    """Return a patch element's value for the merge key `by`; the element itself if `by` is ""."""
     if by and (not isinstance(item, dict) or item.get(by) is None):
         raise BadRequestError(f"map: {go_value(item)} does not contain declared merge key: {by}")
     return _primitive(item[by] if by else item)
@@ -213,7 +216,10 @@ def _bad_patch_type(directive: Any, item: Any) -> BadRequestError:
 
 
 def _stored_key(item: Any, by: str) -> Any:
-    """Return the identity of a stored element; one without its key is like no other."""
+    """Return a stored list element's value for the merge key `by`, or the primitive itself.
+
+    An element that lacks the key gives None, and so matches no element of a patch.
+    """
     value = item.get(by) if by and isinstance(item, dict) else item
     return str(value) if isinstance(value, dict | list) else value
 
@@ -221,7 +227,10 @@ def _stored_key(item: Any, by: str) -> Any:
 def _apply_directives(
     old: list[Any], new: list[Any], by: str
 ) -> tuple[list[Any] | None, list[Any]]:
-    """Return what stays of the old list (None: it is replaced) and the elements to merge."""
+    """Apply a patch list's `$patch` directives; return (kept old elements, elements to merge).
+
+    The kept elements are None if the patch replaces the list.
+    """
     deleted, named, replace = set(), [], False
     for item in new:
         directive = item.get(_PATCH) if isinstance(item, dict) else None
@@ -239,7 +248,10 @@ def _apply_directives(
 
 
 def _checked_order(named: list[Any], order: Any, by: str) -> list[Any]:
-    """Return the order to follow: the directive's, which must contain the patch's, or the patch's."""
+    """Return the `$setElementOrder` list `order`, or the patch's elements if `order` is None.
+
+    Raises `BadRequestError` unless `order` has the patch's elements `named` in the same order.
+    """
     if order is None:
         return named
     if not isinstance(order, list):
@@ -254,7 +266,10 @@ def _checked_order(named: list[Any], order: Any, by: str) -> list[Any]:
 
 
 def _ordered(merged: list[Any], order: list[Any], server: list[Any], by: str) -> list[Any]:
-    """Sort `merged`: ordered elements as in `order`, the others among them as in `server`."""
+    """Sort a merged list: the elements that `order` names come in that order.
+
+    The remaining elements keep their place among them, as in the stored list `server`.
+    """
     wanted = {_key(item, by): index for index, item in reversed(list(enumerate(order)))}
     position = {_stored_key(item, by): index for index, item in reversed(list(enumerate(server)))}
     named = sorted(

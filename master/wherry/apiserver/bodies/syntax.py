@@ -30,7 +30,10 @@ _SHORT = {"\a": "\\a", "\b": "\\b", "\f": "\\f", "\n": "\\n", "\r": "\\r", "\t":
 
 
 def syntax_error(data: bytes, error: orjson.JSONDecodeError) -> str:
-    """Return what is wrong with `data`, of whose `repaired_json` orjson said `error`."""
+    """Return Go's syntax error message for the invalid JSON `data`.
+
+    `error` is the error that orjson raised for `repaired_json(data)`.
+    """
     text, at, said = error.doc, error.pos, error.msg
     phrase = _SAID.get(said, _VALUE)
     if not text.strip(_BLANK):
@@ -78,7 +81,7 @@ def _in_escape(text: str, at: int) -> tuple[int, str]:
 
 
 def _quote(byte: int) -> str:
-    """Write a byte as Go does: as if it were a character."""
+    """Quote a byte as Go's JSON errors do, reading the byte as a Unicode code point."""
     character = chr(byte)
     if character in "'\\":
         return f"'\\{character}'"

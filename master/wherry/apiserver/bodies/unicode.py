@@ -16,7 +16,10 @@ _ESCAPES = re.compile(
 
 
 def replaced(data: bytes) -> str:
-    """Decode UTF-8 with a replacement for each bad byte; Python would give one for a cut sequence."""
+    """Decode UTF-8 with one U+FFFD for each invalid byte, as Go does.
+
+    Python's own `errors="replace"` gives only one for a whole truncated sequence.
+    """
     return _BAD_BYTE.sub("\ufffd", data.decode(errors="surrogateescape"))
 
 

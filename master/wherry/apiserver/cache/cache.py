@@ -44,15 +44,15 @@ _LEAST_CHANGES = 100
 
 
 class Entries:
-    """Every entry of one resource.
+    """The watch cache's entries of one resource, sorted by key.
 
-    A list walks through neighbours and looks nothing up: in memory as cold as that of a server with
-    thousands of objects, each look-up cost as much as sending 500 bytes (ADR 14). A write
-    finds its place in two plain lists, and moves what lies behind it only if the key is new.
+    A list request takes a slice and does no look-ups: with thousands of objects the CPU caches are
+    cold, and each look-up cost as much as sending 500 bytes (ADR 14). A write finds its place by
+    bisection in two plain lists, and shifts the later entries only if the key is new.
     """
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
-        """Sort; no two may have the same key."""
+        """Sort `entries` by key; the keys must be unique."""
         self._sorted = sorted(entries, key=_key_of)
         self._keys = [entry.key for entry in self._sorted]
         self._by_key = dict(zip(self._keys, self._sorted, strict=True))
@@ -90,7 +90,7 @@ class Entries:
         return old
 
     def between(self, start: bytes, end: bytes, most: int | None = None) -> list[Entry]:
-        """Return the first entries, `most` of them or all, whose key is in [start, end)."""
+        """Return the entries whose key is in [start, end), in order; at most `most` of them."""
         first, behind = self._span(start, end)
         return self._sorted[first : behind if most is None else min(behind, first + most)]
 
@@ -105,7 +105,10 @@ class Entries:
 
 
 class Change:
-    """One object's step from `old` to `new` (None: absent); its events are shared by all watchers."""
+    """One change of an object from `old` to `new`, where None means that it does not exist.
+
+    The watch events for the change are built once, and shared by all watchers.
+    """
 
     __slots__ = ("_added", "_deleted", "_modified", "key", "new", "old", "revision")
 
@@ -119,7 +122,7 @@ class Change:
         self._deleted: WatchEvent | None = None
 
     def event(self, selection: Selection) -> WatchEvent | None:
-        """Return what the change looks like through a selection, None where it cannot be seen."""
+        """Return the watch event that a watcher with `selection` gets; None if it gets none."""
         was = self.old is not None and selection.matches(self.old)
         if self.new is not None and selection.matches(self.new):
             return self._put(self.new, was=was)
@@ -141,7 +144,7 @@ class Change:
 
     @property
     def size(self) -> int:
-        """Return the bytes that only the ring keeps alive."""
+        """Return the size in bytes of the old object, which only the change history keeps alive."""
         return len(self.old.object) if self.old is not None else 0
 
 
@@ -157,9 +160,9 @@ class _Group:
 
 
 class Progress:
-    """The revision that caches have reached: one for all that a feed fills.
+    """The store revision that the watch caches have reached, shared by all caches of a feed.
 
-    Otherwise each write, which concerns one cache, would have to advance sixty others.
+    Without sharing, each write, which concerns one cache, would have to advance sixty others.
     """
 
     __slots__ = ("revision",)
@@ -168,7 +171,7 @@ class Progress:
         self.revision = 0
 
     def reach(self, revision: int) -> None:
-        """Go on to `revision`, never back."""
+        """Advance to `revision`; a lower revision is ignored."""
         if revision > self.revision:
             self.revision = revision
 
@@ -204,7 +207,7 @@ class WatchCache:
     # -- what the feed brings -------------------------------------------------------------
 
     def replace(self, entries: Iterable[Entry], revision: int) -> None:
-        """Begin anew from a list at `revision`; every watch ends, because history was lost."""
+        """Replace all entries by a list at `revision`; every watch ends with 410 Gone."""
         self.end_watches(ExpiredError("the watch cache was rebuilt: list again"))
         self.entries = Entries(entries)
         self._ring.clear()
@@ -232,7 +235,7 @@ class WatchCache:
 
     @property
     def revision(self) -> int:
-        """Return the revision whose state this is."""
+        """Return the store revision that the cache has reached."""
         return self.progress.revision
 
     def _remember(self, change: Change) -> None:
@@ -244,7 +247,7 @@ class WatchCache:
             self._forget_oldest()
 
     def forget(self, compacted: int) -> None:
-        """Drop the changes that the store has compacted, but for the latest hundred, as upstream.
+        """Drop changes up to the store's `compacted` revision; as upstream, keep the last 100.
 
         Otherwise the history of a quiet kind would grow for days before it reached its bounds.
         """
@@ -278,15 +281,18 @@ class WatchCache:
         return self.entries.get(key)
 
     def scan(self, namespace: str = "", start: bytes = b"", most: int | None = None) -> list[Entry]:
-        """Return the objects of a namespace ("": all) in key order, from `start` on, `most` of them."""
+        """Return up to `most` entries of a namespace ("": all), in key order from key `start`."""
         return self.entries.between(*self._range(namespace, start), most)
 
     def count(self, namespace: str = "", start: bytes = b"") -> int:
-        """Return how many objects `scan` finds."""
+        """Return the number of entries of a namespace ("": all) from key `start` on."""
         return self.entries.count(*self._range(namespace, start))
 
     def scan_at(self, revision: int, namespace: str, start: bytes) -> tuple[Iterator[Entry], int]:
-        """Return `scan` and `count` as of a revision not below `floor`, by undoing later changes."""
+        """Return a namespace's entries from key `start`, and their number, as of `revision`.
+
+        Later changes are undone, so `revision` must not be below `floor`.
+        """
         first, end = self._range(namespace, start)
         then: dict[bytes, Entry | None] = {}
         for change in self.changes_after(revision):
@@ -322,7 +328,10 @@ class WatchCache:
         return self._open(selection, [e for e in events if e is not None], bookmarks=bookmarks)
 
     def changes_after(self, revision: int) -> list[Change]:
-        """Return the changes after `revision`, oldest first; all of them if it is not below `floor`."""
+        """Return the retained changes after `revision`, oldest first.
+
+        The list is complete only if `revision` is not below `floor`.
+        """
         changes = list(takewhile(lambda change: change.revision > revision, reversed(self._ring)))
         changes.reverse()
         return changes
@@ -330,7 +339,7 @@ class WatchCache:
     def watch_state(
         self, selection: Selection, *, bookmarks: bool = False, mark_end: bool = False
     ) -> Watcher:
-        """Open a watch that begins with everything there is, as ADDED.
+        """Open a watch that begins with an ADDED event for each selected object.
 
         Oldest change first, so that a client which loses the stream half-way may resume
         from the last revision it saw and misses nothing. `mark_end` adds the bookmark that
@@ -358,7 +367,7 @@ class WatchCache:
         return self._narrow.setdefault(selection.trigger, {})
 
     def close(self, watcher: Watcher) -> None:
-        """Forget a watcher; twice is harmless."""
+        """End a watch and unregister its watcher; calling this twice is harmless."""
         watcher.end()
         groups = self._groups_of(watcher.selection)
         group = groups.get(watcher.selection.key)
@@ -371,7 +380,7 @@ class WatchCache:
             del self._narrow[trigger]
 
     def end_watches(self, error: ExpiredError | None = None) -> None:
-        """End every watch, with an error or as at a shutdown."""
+        """End every watch: with `error` if given, else cleanly, as at a shutdown."""
         for watcher in self.watchers():
             watcher.end(error)
         self._broad.clear()
@@ -395,7 +404,7 @@ class WatchCache:
         return WatchEvent(EventType.BOOKMARK, orjson.dumps(obj), self.revision)
 
     def send_bookmarks(self) -> None:
-        """Send a bookmark to every watcher that asked for them."""
+        """Send a BOOKMARK event to every watcher that set `allowWatchBookmarks`."""
         batch = [self.bookmark()]
         for watcher in self.watchers():
             if watcher.bookmarks and not watcher.push(batch):

@@ -11,12 +11,13 @@ from wherry.apiserver.cache.storage import Entry
 
 
 class Cursor:
-    """Keeps an index up to date by applying a watch cache's changes when it is asked to.
+    """Keeps an index up to date by applying a watch cache's changes on each `advance()`.
 
     Args:
-        cache: What is indexed.
-        apply: Takes the old and the new entry of a change; None where there is none.
-        clear: Empties the index. All objects are then applied as new ones.
+        cache: The watch cache whose objects are indexed.
+        apply: Called with the old and the new entry of each change; the old one is None for a
+            creation, the new one for a deletion.
+        clear: Empties the index. All objects are then applied as creations.
     """
 
     def __init__(
@@ -32,7 +33,7 @@ class Cursor:
         self._revision = 0
 
     def advance(self) -> None:
-        """Apply what has changed since the last call."""
+        """Apply the watch cache's changes since the last call to the index."""
         cache = self._cache
         if self._entries is cache.entries and self._revision == cache.changed:
             return

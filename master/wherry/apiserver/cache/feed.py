@@ -5,9 +5,9 @@ Every write to the store shows up in this one stream, so one number, `revision`,
 as an event takes from the store. (With a watch for each resource, a cache would learn of
 revisions that touch other resources only by progress notes, seconds later: ADR 0010.)
 
-The feed reads everything once, then follows the watch for ever. When the store has
-compacted what it would need next, it reads everything again and all watches end with
-`ExpiredError`; a store that is merely away costs nothing but time.
+The feed reads everything once, then follows the watch for ever. When the store has compacted what
+it would need next, it reads everything again and all watches end with `ExpiredError`; an
+unreachable store only causes delay.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ _ALL = b"\0"
 
 
 class Follower(Protocol):
-    """Receives every change below one prefix."""
+    """Receives from the feed every change of the store's keys below one prefix."""
 
     @property
     def prefix(self) -> bytes:
@@ -48,20 +48,20 @@ class Follower(Protocol):
         ...
 
     def owns(self, key: bytes) -> bool:
-        """Tell whether a key below the prefix is really this follower's."""
+        """Tell whether a key below the prefix is this follower's, and not a nested resource's."""
         ...
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:
-        """Begin anew from the state at `revision`."""
+        """Replace the follower's state by `kvs`, the store's keys at `revision`."""
         ...
 
     def follow(self, events: Sequence[Event], revision: int) -> None:
-        """Apply changes in order; called only when there are some. The state is then at `revision`."""
+        """Apply a non-empty batch of store events in order; the state is then at `revision`."""
         ...
 
 
 class CacheFollower:
-    """Feeds one `WatchCache`."""
+    """A `Follower` that applies the store's changes to one `WatchCache`."""
 
     def __init__(self, cache: WatchCache) -> None:
         self.cache = cache
@@ -71,7 +71,7 @@ class CacheFollower:
         return self.cache.resource.prefix()
 
     def owns(self, key: bytes) -> bool:
-        """Exclude the keys of other resources whose prefix lies below this one's."""
+        """Tell whether a key is of this cache's resource, and not of one with a longer prefix."""
         return self.cache.resource.owns(key)
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:
@@ -87,7 +87,10 @@ class CacheFollower:
         self.cache.apply(changes, revision)
 
     def _entry(self, kv: KeyValue) -> Entry | None:
-        """Decode a value; one that is not an object (written with etcdctl) is treated as absent."""
+        """Decode a stored value into a cache entry; None if it is not an object of the kind.
+
+        Such a value, written with etcdctl for example, is logged and treated as absent.
+        """
         try:
             return self.cache.codec.entry(kv.key, kv.value, kv.mod_revision)
         except InternalError as error:
@@ -96,7 +99,7 @@ class CacheFollower:
 
 
 class Feed:
-    """Keeps every follower at the store's state. `run()` is the only writer."""
+    """Watches the whole store, and passes each change to the follower that owns its key."""
 
     def __init__(self, store: Store, followers: Sequence[Follower], *, rng: random.Random) -> None:
         self._store = store
@@ -119,7 +122,7 @@ class Feed:
         return self._progress.revision
 
     async def run(self) -> None:
-        """Load, follow, and begin anew when the store has compacted; never returns."""
+        """Load all keys, then follow the store's watch forever; reload after a compaction."""
         while True:
             try:
                 if not self._loaded:
@@ -138,7 +141,10 @@ class Feed:
                 await asyncio.sleep(self._backoff.next_s())
 
     async def join(self, follower: CacheFollower) -> None:
-        """Keep one more cache. The others wait while it is read at the revision that they have."""
+        """Start feeding one more cache, loading it at the revision that the other caches have.
+
+        The other caches get no events until the load is done.
+        """
         async with self._moving:
             follower.cache.progress = self._progress
             if self._loaded:
@@ -155,12 +161,15 @@ class Feed:
         self._routes.clear()
 
     def current_at(self, revision: int) -> bool:
-        """Tell whether the caches have reached `revision`; 0 is any state that they have had."""
+        """Tell whether the caches have reached `revision`; for 0, whether they were ever loaded."""
         current = self._loaded and self.revision >= revision
         return self.synced.is_set() and (current or not revision)
 
     async def wait_for(self, revision: int, timeout_s: float | None) -> bool:
-        """Wait until the caches have reached `revision`; False when they did not in time (None: for ever)."""
+        """Wait until the caches have reached `revision`; return False after `timeout_s`.
+
+        With a `timeout_s` of None there is no time limit.
+        """
         if self.current_at(revision):
             return True
         moved: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -189,7 +198,7 @@ class Feed:
         self._wake()
 
     async def _read(self, follower: Follower, revision: int) -> tuple[list[KeyValue], int]:
-        """Read one follower's keys at `revision` (0: the current one, which is returned)."""
+        """Return a follower's keys at `revision` (0: the latest), and the revision read."""
         kvs: list[KeyValue] = []
         start, end = follower.prefix, prefix_end(follower.prefix)
         async for page in pages(self._store.range, start, end, revision):
@@ -207,9 +216,9 @@ class Feed:
         self._wake()
 
     def _route(self, key: bytes) -> list[Follower]:
-        """Return the key's follower; cached by directory, as there are few.
+        """Return the followers that own `key`, cached by the key's part up to the last "/".
 
-        Keys without a directory have nothing in common.
+        There are few such directories. The result for a key without a "/" is not cached.
         """
         directory = key[: key.rfind(b"/") + 1]
         found = self._routes.get(directory)

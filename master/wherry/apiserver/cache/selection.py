@@ -13,14 +13,17 @@ A watcher that pins one of them is asked only about changes that touch its value
 
 
 class Selection:
-    """A compiled selection; two of the same `key` select the same objects."""
+    """The compiled namespace, label selector and field selector of a list or watch.
+
+    Two selections with an equal `key` select the same objects.
+    """
 
     def __init__(self, codec: Codec, namespace: str, labels: str, fields: str) -> None:
         """Compile the selectors of a list or watch.
 
         Args:
-            codec: Of the resource.
-            namespace: "" for all.
+            codec: Reads the selectable fields of the resource.
+            namespace: The namespace to select; "" for all.
             labels: Label selector as text.
             fields: Field selector as text.
 
@@ -74,13 +77,16 @@ class Selection:
         )
 
     def _has_banned(self, labels: Mapping[str, str]) -> bool:
-        """Tell whether a label is excluded; iterates the labels, as exclusions may be thousands."""
+        """Tell whether a `notin`, `!=` or `!key` requirement rejects one of `labels`.
+
+        The loop is over the labels, since a selector may have thousands of such requirements.
+        """
         return any(not r.matches(labels) for key in labels for r in self._banned.get(key, ()))
 
 
 @dataclass(slots=True)
 class _Asked:
-    """All that a field selector requires of one field."""
+    """The `=` and `!=` requirements of a field selector on one field."""
 
     wanted: set[str] | None = None
     """The values that the field must equal; if there are several, nothing matches."""

@@ -69,7 +69,7 @@ class Index(_Struct, frozen=True, gc=False):
 
 
 class Entry(_Struct, frozen=True, gc=False):
-    """One object at one revision; `object` has the resourceVersion in it."""
+    """A cached object: its store key, revision, JSON with resourceVersion, and indexed fields."""
 
     key: bytes
     revision: int
@@ -78,12 +78,14 @@ class Entry(_Struct, frozen=True, gc=False):
 
     @property
     def value(self) -> bytes:
-        """Return the bytes as stored."""
+        """Return the object's JSON as the store has it, without resourceVersion."""
         return without_revision(self.object)
 
 
 def encode(obj: dict[str, Any]) -> bytes:
-    """Return the canonical bytes of an object; its metadata must not be empty.
+    """Return an object's JSON for the store: metadata first, without resourceVersion.
+
+    The metadata must not be empty.
 
     Raises:
         BadRequestError: the object cannot be written as JSON (an integer beyond 64 bits).
@@ -103,7 +105,7 @@ def with_revision(value: bytes, revision: int) -> bytes:
 
 
 def without_revision(obj: bytes) -> bytes:
-    """Undo `with_revision`."""
+    """Return an object's JSON without the resourceVersion that `with_revision` spliced in."""
     return HEAD + obj[obj.index(b",") + 1 :]
 
 
@@ -116,7 +118,7 @@ def decode(value: bytes) -> dict[str, Any]:
     """Parse stored bytes into a fresh dict.
 
     Raises:
-        InternalError: the bytes are not an object of ours; somebody wrote into the store.
+        InternalError: the bytes are not in Wherry's format: another program wrote them.
     """
     if not value.startswith(HEAD):
         raise InternalError("the stored object cannot be read: it is not in Wherry's form")
@@ -143,7 +145,7 @@ class Codec:
         self._decode = msgspec.json.Decoder(index).decode
 
     def entry(self, key: bytes, value: bytes, revision: int) -> Entry:
-        """Decode the index of a stored value.
+        """Return the cache entry for a stored value, with its indexed fields decoded.
 
         Raises:
             InternalError: the value is not an object of this kind.
@@ -164,7 +166,7 @@ class Codec:
         return self.resource.selects(path)
 
     def field(self, path: str) -> Callable[[Index], str]:
-        """Return the reader of a served field."""
+        """Return a function that reads the field-selector field `path` from an entry's index."""
         return self._readers[path]
 
 

@@ -19,7 +19,7 @@ QUEUE_BYTES: Final = 64 << 20
 
 
 class Watcher:
-    """Filled by the cache, emptied by one consumer.
+    """The event queue of one watch, which the watch cache fills and one consumer empties.
 
     A consumer that falls `limit` events or `QUEUE_BYTES` behind gets `ExpiredError`, so that it
     cannot fill the server's memory. It lists again, and so catches up in one step.
@@ -38,7 +38,7 @@ class Watcher:
 
     @property
     def ended(self) -> bool:
-        """Tell whether nothing more will be queued."""
+        """Tell whether the watch has ended, so that no more events will be queued."""
         return self._ended
 
     def start(self, events: Sequence[WatchEvent]) -> None:
@@ -66,15 +66,15 @@ class Watcher:
         return True
 
     def end(self, error: StatusError | None = None) -> None:
-        """Queue nothing more; `error` is raised once the queue is empty."""
+        """End the watch; `next_batch` raises `error`, if given, once the queue is empty."""
         if not self._ended:
             self._ended, self._error = True, error
             self._woken.set()
 
     async def next_batch(self, push: Push | None = None) -> Sequence[WatchEvent]:
-        """Wait for events and take all there are; () at the end of the stream.
+        """Wait for watch events and return all that are queued; () when the watch has ended.
 
-        While this waits, events go to `push`, as long as that accepts them.
+        During the wait, events are passed directly to `push` for as long as it returns True.
 
         Raises:
             ExpiredError: the consumer was too slow, or the history was lost.

@@ -23,7 +23,10 @@ _AGGREGATED = "application/json;g=apidiscovery.k8s.io;v={};as=APIGroupDiscoveryL
 
 
 def aggregated_version(accept: str) -> str | None:
-    """Return the aggregated form that an Accept header prefers: v2, v2beta1, or None for legacy."""
+    """Return the aggregated discovery version (v2, v2beta1) that an Accept header prefers.
+
+    Return None if the header prefers legacy discovery.
+    """
     for part in accept.split(","):
         words = {word.strip() for word in part.split(";")}
         if "application/json" not in words or "g=apidiscovery.k8s.io" not in words:
@@ -37,7 +40,7 @@ def aggregated_version(accept: str) -> str | None:
 
 
 class Discovery:
-    """The documents of a catalogue."""
+    """Builds and caches the discovery documents for the resources of a catalogue."""
 
     def __init__(self, catalogue: Catalogue) -> None:
         self._catalogue = catalogue
@@ -47,7 +50,10 @@ class Discovery:
 
     @property
     def _groups(self) -> dict[str, dict[str, list[Resource]]]:
-        """Return the rows by group and version; what was made before the catalogue changed is dropped."""
+        """Return the served resources by API group and version.
+
+        If the catalogue has changed, they are regrouped and the cached documents are dropped.
+        """
         if self._known != self._catalogue.version:
             self._known, self._grouped = self._catalogue.version, {}
             self._documents.clear()
@@ -70,14 +76,14 @@ class Discovery:
         return self._document(("core", address), body)
 
     def groups(self) -> Document:
-        """Return legacy `/apis`."""
+        """Return the APIGroupList of `/apis` (legacy discovery)."""
         groups = [_group(name, list(versions)) for name, versions in self._groups.items() if name]
         return self._document(
             ("groups",), {"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}
         )
 
     def group(self, name: str) -> Document | None:
-        """Return `/apis/G`, or None where there is no such group."""
+        """Return the APIGroup document of `/apis/<name>`, None if there is no such group."""
         versions = self._groups.get(name)
         if not name or versions is None:
             return None
@@ -85,7 +91,7 @@ class Discovery:
         return self._document(("group", name), head | _group(name, list(versions)))
 
     def paths(self) -> list[str]:
-        """Return the paths of all legacy documents."""
+        """Return the URL paths of all legacy discovery documents."""
         found = ["/api", "/apis"]
         for group, versions in self._groups.items():
             root = f"/apis/{group}" if group else "/api"
@@ -94,7 +100,7 @@ class Discovery:
         return found
 
     def resources(self, group: str, version: str) -> Document | None:
-        """Return `/api/V` (group "") or `/apis/G/V`, or None where there is none."""
+        """Return the APIResourceList of a group ("": core) and version; None if not served."""
         rows = self._groups.get(group, {}).get(version)
         if rows is None:
             return None
@@ -111,7 +117,10 @@ class Discovery:
         return self._document(("resources", group, version), content)
 
     def aggregated(self, version: str, *, core: bool) -> Document:
-        """Return aggregated `/api` (core) or `/apis` as v2 or v2beta1."""
+        """Return the APIGroupDiscoveryList of `/api` if `core`, else that of `/apis`.
+
+        `version` is the version of the discovery format, v2 or v2beta1.
+        """
         items = [
             _aggregated_group(name, versions)
             for name, versions in self._groups.items()

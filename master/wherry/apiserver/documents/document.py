@@ -1,11 +1,11 @@
-"""A document that is computed once and served as bytes. Pure."""
+"""A discovery or OpenAPI document that is computed once and served as bytes. Pure."""
 
 import gzip
 import hashlib
 
 
 class Document:
-    """Body, media type, strong ETag (quoted, as in the header) and a compressed twin."""
+    """A discovery or OpenAPI response: body, media type, quoted strong ETag and gzipped body."""
 
     def __init__(self, body: bytes, content_type: str = "application/json") -> None:
         self.body = body

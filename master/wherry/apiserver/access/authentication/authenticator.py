@@ -65,9 +65,9 @@ _EXTRA = "authentication.kubernetes.io/"
 def read_token_file(text: str) -> dict[bytes, User]:
     """Read a static token file: lines of `token,user,uid,"group1,group2"`.
 
-    Spreadsheets of some languages save semicolons or tabs instead of commas, and commas alone
-    for an empty row. None of the three can be part of a bearer token (RFC 6750, section 2.1), so
-    the first one in the file is what stands between its columns.
+    Spreadsheets of some languages save semicolons or tabs instead of commas, and commas alone for
+    an empty row. None of the three can be part of a bearer token (RFC 6750, section 2.1), so the
+    first comma, semicolon or tab in the file is taken as the column delimiter.
 
     Returns:
         Users by the SHA-256 of their token.
@@ -87,7 +87,7 @@ def read_token_file(text: str) -> dict[bytes, User]:
 
 
 def _rows(text: str) -> Iterator[tuple[int, list[str]]]:
-    """Yield each row's line and cells."""
+    """Yield the line number and the cells of each CSV row of a static token file."""
     found = _DELIMITER.search(text)
     delimiter = found[1] if found else ","
     rows = csv.reader(io.StringIO(text), delimiter=delimiter, skipinitialspace=True)
@@ -99,17 +99,20 @@ def _rows(text: str) -> Iterator[tuple[int, list[str]]]:
 
 
 class Lookup(Protocol):
-    """Finds one object; the registry implements the protocol."""
+    """Finds an API object by resource, namespace and name; implemented by the registry."""
 
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
     ) -> Entry | None:
-        """Return an object from the cache, or with `fresh` (or when it is not there) from the store."""
+        """Return an object from the watch cache, or None if the object does not exist.
+
+        With `fresh`, or on a cache miss, the object is read from the store.
+        """
         ...
 
 
 class Authenticator:
-    """Checks certificates and tokens, and remembers the valid ones for a short time."""
+    """Authenticates client certificates and bearer tokens, and briefly caches the valid ones."""
 
     def __init__(
         self,
@@ -128,7 +131,7 @@ class Authenticator:
             clock: Tells which tokens and certificates are expired.
             tokens: The key of ServiceAccount tokens; without one they are not accepted.
             static: Users by digest, from `read_token_file`.
-            authorities: Of client certificates; None: TLS looks after that.
+            authorities: The CAs of client certificates; None leaves the CA check to TLS.
             oidc: Verifies ID tokens; without it they are not accepted.
         """
         self._lookup = lookup
@@ -161,7 +164,7 @@ class Authenticator:
         return self._certificates.certified(certificate)
 
     def trust(self, authorities: Authorities) -> None:
-        """Replace the authorities for client certificates, also for open connections."""
+        """Replace the CAs that client certificates are verified with, also for open connections."""
         self._certificates.trust(authorities)
 
     def use_static(self, static: Mapping[bytes, User]) -> None:
@@ -169,7 +172,7 @@ class Authenticator:
         self._static = dict(static)
 
     async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
-        """Return whose token this is, and for which of the audiences it was made.
+        """Answer a TokenReview: return the token's user and the `audiences` it is valid for.
 
         Args:
             token: A bearer token.
@@ -208,7 +211,7 @@ class Authenticator:
             raise _refused(str(error)) from error
 
     def _provider(self, token: str) -> Oidc | None:
-        """Return the OpenID Connect provider if the token claims to be from there."""
+        """Return the OpenID Connect verifier if the token's `iss` names its issuer, else None."""
         oidc = self._oidc
         return oidc if oidc is not None and issuer_of(token) == oidc.config.issuer else None
 
@@ -234,7 +237,7 @@ class Authenticator:
             raise _refused(str(error)) from error
 
     async def _still_there(self, who: Identity, token: str) -> None:
-        """Refuse a token whose ServiceAccount or bound object was deleted."""
+        """Raise `UnauthorizedError` if a token's ServiceAccount or bound object was deleted."""
         row = BUILT_IN[kinds.SERVICE_ACCOUNT]
         account = await self._lookup.find(row, who.namespace, who.name)
         if account is None:
@@ -273,7 +276,10 @@ class Authenticator:
     # -- bootstrap --------------------------------------------------------------------------
 
     async def _by_bootstrap_token(self, token_id: str, secret: str) -> User:
-        """Accept a token that a Secret `bootstrap-token-ID` of kube-system describes."""
+        """Return the user of a bootstrap token, or raise `UnauthorizedError`.
+
+        The token is checked against the Secret `bootstrap-token-<token_id>` in kube-system.
+        """
         row = BUILT_IN[kinds.SECRET]
         found = await self._lookup.find(row, "kube-system", f"bootstrap-token-{token_id}")
         data = _bootstrap_data(orjson.loads(found.object)) if found is not None else {}
@@ -310,12 +316,15 @@ def _user_of(who: Identity) -> User:
 
 
 def _refused(why: str) -> UnauthorizedError:
-    """Return the error for an invalid signed token, as upstream's chain of authenticators does."""
+    """Return the 401 error for an invalid JWT, formatted as kube-apiserver formats it."""
     return UnauthorizedError(f"[{_INVALID}, {why}]")
 
 
 def _bootstrap_data(secret: dict[str, Any]) -> dict[str, str]:
-    """Return the fields of a bootstrap token's Secret; {} where it is none, or unreadable."""
+    """Return the decoded `data` of a bootstrap token's Secret.
+
+    Return {} if the Secret has another type, is being deleted, or cannot be decoded.
+    """
     if secret.get("type") != BOOTSTRAP_TYPE or secret["metadata"].get("deletionTimestamp"):
         return {}
     try:
@@ -326,7 +335,7 @@ def _bootstrap_data(secret: dict[str, Any]) -> dict[str, str]:
 
 
 def _expiry(text: str) -> float:
-    """Return a bootstrap token's expiration; one that cannot be read has passed."""
+    """Parse a bootstrap token's `expiration` into Unix seconds; 0 (expired) if it is malformed."""
     try:
         return parse_time(text)
     except ValueError:

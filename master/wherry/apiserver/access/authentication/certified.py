@@ -2,8 +2,8 @@
 
 TLS verifies a certificate only when the connection is made. The connection may outlive the
 certificate, and the authority may be removed from `--client-ca-file` meanwhile. As kube-apiserver
-(`x509.Verify`), the API server therefore checks both with each request. What cannot change is
-cached, so a request costs one comparison of times (see `Certified`).
+(`x509.Verify`), the API server therefore checks both with each request. The result of the
+verification is cached, so a request costs one comparison of times (see `Certified`).
 """
 
 import hashlib
@@ -26,9 +26,10 @@ CREDENTIAL: Final = "authentication.kubernetes.io/credential-id"
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
 class Certified:
-    """The user of a certificate; after `until_s` the certificate must be verified again.
+    """The user of a client certificate, valid until the Unix time `until_s`.
 
-    That is brought forward when the authorities change.
+    After `until_s` the certificate must be verified again. A change of the trusted CAs moves
+    `until_s` into the past.
     """
 
     user: User
@@ -39,8 +40,8 @@ class Certificates:
     """Verifies client certificates, and caches their users.
 
     Args:
-        clock: The time.
-        authorities: Whose certificates count; None: of whomever TLS let in.
+        clock: Tells which certificates are expired.
+        authorities: The trusted CAs; None accepts any issuer that the TLS handshake accepted.
     """
 
     def __init__(self, clock: Clock, authorities: Authorities | None = None) -> None:
@@ -59,7 +60,7 @@ class Certificates:
         """Return the user of a certificate, None if it names no user.
 
         Args:
-            presented: The certificate, PEM, those that were sent along after it; or it alone, DER.
+            presented: The client certificate and its intermediates in PEM, or it alone in DER.
 
         Raises:
             UnauthorizedError: the certificate is not valid now, or its authority is not trusted.

@@ -42,7 +42,7 @@ _MAX_BYTES: Final = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class OidcConfig:
-    """The flags `--oidc-*`; `username_prefix` is the one to use, "" for none."""
+    """The values of the `--oidc-*` flags; `username_prefix` is resolved, "" for no prefix."""
 
     issuer: str
     client_id: str
@@ -72,7 +72,7 @@ class _Registered(msgspec.Struct):
 
 
 def user_of(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
-    """Return the user of claims whose signature is verified.
+    """Return the user that an ID token's claims name; the caller has verified the signature.
 
     Raises:
         InvalidTokenError: the claims are for another client or time, or name no user.
@@ -172,7 +172,10 @@ class Oidc:
 
 
 async def fetch(context: ssl.SSLContext, url: str) -> bytes:
-    """Get a document by HTTPS, without following redirects; with a context it is a `Fetch`."""
+    """Return the body of an HTTPS GET of `url`, without following redirects.
+
+    With `context` bound, the function is a `Fetch` for `Oidc`.
+    """
     parts = urlsplit(url)
     if parts.scheme != "https" or not parts.hostname:
         raise ValueError(f"{url!r} is no https URL")

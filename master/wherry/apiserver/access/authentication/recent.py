@@ -1,4 +1,4 @@
-"""A bounded LRU cache of results about credentials, by digest. Pure."""
+"""A bounded LRU cache of authentication results, keyed by the credential's digest. Pure."""
 
 from collections import OrderedDict
 from collections.abc import Callable
@@ -11,7 +11,7 @@ V = TypeVar("V")
 
 
 class Recent(Generic[V]):
-    """The values used last, by digest: the credentials themselves are not kept in memory."""
+    """An LRU cache keyed by a credential's digest, so that no credential is kept in memory."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
@@ -21,7 +21,7 @@ class Recent(Generic[V]):
         return len(self._values)
 
     def get(self, digest: bytes) -> V | None:
-        """Return the value, None where it is not known or was forgotten."""
+        """Return the value cached for `digest` and mark it as used; None on a cache miss."""
         found = self._values.get(digest)
         if found is None:
             return None
@@ -29,7 +29,7 @@ class Recent(Generic[V]):
         return found[1]
 
     def put(self, digest: bytes, value: V) -> None:
-        """Remember a value; forget those that are idle, or too many."""
+        """Cache a value, and evict entries that are idle for `IDLE_S` or over the size limit."""
         values, now = self._values, self._monotonic()
         values[digest] = now, value
         values.move_to_end(digest)
@@ -37,5 +37,5 @@ class Recent(Generic[V]):
             values.popitem(last=False)
 
     def forget(self, digest: bytes) -> None:
-        """Forget a value, if it is known."""
+        """Remove the cache entry for `digest`, if there is one."""
         self._values.pop(digest, None)

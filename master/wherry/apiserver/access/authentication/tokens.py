@@ -40,7 +40,11 @@ _LEEWAY_S = 10
 
 @dataclass(frozen=True, slots=True)
 class TokenConfig:
-    """`signing_key` holds EC P-256 private keys, PEM; None: no tokens are issued or accepted."""
+    """The signing keys, issuer and audiences of ServiceAccount tokens.
+
+    `signing_key` holds EC P-256 private keys in PEM. If it is None, no tokens are issued or
+    accepted.
+    """
 
     signing_key: bytes | None = field(default=None, repr=False)
     issuer: str = DEFAULT_ISSUER
@@ -58,7 +62,7 @@ class BoundObject:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The identity in a valid token."""
+    """The ServiceAccount, audiences, expiry and bound objects that a verified token names."""
 
     namespace: str
     name: str
@@ -74,11 +78,14 @@ class Identity:
 
 
 class InvalidTokenError(Exception):
-    """A token is foreign, tampered with or expired; the message is safe to log."""
+    """A token has another issuer, was tampered with, or has expired; the message is safe to log."""
 
 
 class TokenIssuer:
-    """Signs with the first key of `signing_key`, and verifies with all of them."""
+    """Signs and verifies ServiceAccount tokens.
+
+    The first key in `TokenConfig.signing_key` signs; every key in it verifies.
+    """
 
     def __init__(self, config: TokenConfig) -> None:
         if config.signing_key is None:
@@ -107,16 +114,16 @@ class TokenIssuer:
         """Return a signed token for a ServiceAccount.
 
         Args:
-            namespace: The account's.
-            name: The account's.
-            uid: The account's.
-            now: The date.
-            lifetime_s: How long it is accepted.
-            token_id: Names this one token in logs.
+            namespace: The namespace of the ServiceAccount.
+            name: The name of the ServiceAccount.
+            uid: The uid of the ServiceAccount.
+            now: The time of issue, in Unix seconds.
+            lifetime_s: How long the token is accepted.
+            token_id: The `jti` claim, which identifies the token in logs.
             audiences: The recipients of the token; by default this cluster's API servers.
-            bound: An object whose deletion also ends the token.
-            node: Where the pod runs that it is bound to.
-            warn_after_s: From when on its holder should have had a newer one.
+            bound: An object whose deletion also invalidates the token.
+            node: The node of the pod that the token is bound to.
+            warn_after_s: The age at which the holder should have replaced the token (`warnafter`).
         """
         about: dict[str, Any] = {
             "namespace": namespace,
@@ -141,11 +148,11 @@ class TokenIssuer:
 
     @property
     def url(self) -> str:
-        """Return the issuer's name, which is where its configuration should be found."""
+        """Return the issuer (`iss`), the URL under which OIDC discovery is expected."""
         return self._config.issuer
 
     def configuration(self, address: str) -> dict[str, Any]:
-        """Return `/.well-known/openid-configuration`; `address` is our `host:port`."""
+        """Return `/.well-known/openid-configuration`; `address` is the API server's `host:port`."""
         return {
             "issuer": self._config.issuer,
             "jwks_uri": f"https://{address}/openid/v1/jwks",
@@ -155,15 +162,15 @@ class TokenIssuer:
         }
 
     def keys(self) -> dict[str, Any]:
-        """Return the JSON web key set with which our tokens are verified."""
+        """Return the JSON Web Key Set with the public keys that verify ServiceAccount tokens."""
         jwks = {kid: ECAlgorithm.to_jwk(key, as_dict=True) for kid, key in self._public.items()}
         return {"keys": [{"use": "sig", "kid": k, "alg": ALGORITHM, **j} for k, j in jwks.items()]}
 
     def verify(self, token: str, *, now: float, audiences: Sequence[str] = ()) -> Identity:
-        """Check signature, issuer, audience and times.
+        """Verify a ServiceAccount token, and return the identity in its claims.
 
         Raises:
-            InvalidTokenError: one of them is not right.
+            InvalidTokenError: the signature, the issuer, the audience or the time is wrong.
         """
         try:
             in_secret = issuer_of(token) == secret_token.ISSUER != self._config.issuer
@@ -179,7 +186,10 @@ class TokenIssuer:
         return who
 
     def _key_of(self, token: str) -> ec.EllipticCurvePublicKey:
-        """Return the key that has signed the token, else the last; a Secret's token names none."""
+        """Return the public key that verifies the token's signature, or else the last key.
+
+        The keys are tried in turn, because a token stored in a Secret has no `kid` header.
+        """
         *others, last = self._public.values()
         for key in others:
             with suppress(jwt.InvalidSignatureError):
@@ -249,7 +259,7 @@ def issuer_of(token: str) -> str:
 
 
 def quoted(texts: Sequence[str]) -> str:
-    """Write as Go's `%q` does."""
+    """Format strings as Go's `%q` formats a slice: `["a" "b"]`."""
     return f"[{' '.join(json.dumps(text) for text in texts)}]"
 
 

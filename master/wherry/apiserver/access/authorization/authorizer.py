@@ -5,7 +5,8 @@
     Node                `node.py`
     RBAC                `rbac.py`
 
-The first that allows a request decides. All of them read the watch caches and never wait.
+The first authorizer that allows a request decides. All authorizers read the watch caches and never
+wait.
 """
 
 import logging
@@ -34,7 +35,7 @@ RBAC_KINDS: Final = (kinds.CLUSTER_ROLE, kinds.CLUSTER_ROLE_BINDING, kinds.ROLE,
 
 
 class Authorizer:
-    """Decides by the roles, bindings and pods in the watch caches."""
+    """Runs the Node and RBAC authorizers on the roles, bindings and pods in the watch caches."""
 
     def __init__(self, caches: Mapping[Resource, WatchCache]) -> None:
         self._graph = NodeGraph(caches)
@@ -42,7 +43,7 @@ class Authorizer:
         self._cursors = [_follow(caches[BUILT_IN[kind]], self._rbac) for kind in RBAC_KINDS]
 
     def decide(self, user: User, attributes: Attributes) -> Decision:
-        """Tell whether `user` may."""
+        """Decide whether `user` may make the request that `attributes` describes."""
         if MASTERS in user.groups or _is_own_token(user, attributes):
             return ALLOWED
         name = node.node_of(user)
@@ -60,7 +61,7 @@ class Authorizer:
         )
 
     def held(self, user: User, namespace: str) -> list[Rule]:
-        """Return the RBAC rules that the user holds in a namespace, or with "" cluster-wide."""
+        """Return the user's RBAC rules in `namespace`; with "" only the cluster-wide rules."""
         return self._current().rules(user, namespace)
 
     def _current(self) -> Rbac:
@@ -70,7 +71,7 @@ class Authorizer:
 
 
 def _follow(cache: WatchCache, rbac: Rbac) -> Cursor:
-    """Return the cursor that brings the objects of one kind into the index."""
+    """Return a cursor that copies changes of the roles or bindings in `cache` into `rbac`."""
     added: dict[bytes, Entry] = {}
 
     def apply(old: Entry | None, new: Entry | None) -> None:

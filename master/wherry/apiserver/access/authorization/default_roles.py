@@ -38,7 +38,10 @@ def _account(name: str) -> Object:
 
 
 def _rule(verbs: str, resource: str, *names: str) -> Object:
-    """Return a rule; the resource is written as for kubectl, `leases.coordination.k8s.io`."""
+    """Return an RBAC rule; `verbs` are separated by spaces, and `names` are `resourceNames`.
+
+    `resource` is written as for kubectl: `leases.coordination.k8s.io`.
+    """
     plural, _, group = resource.partition(".")
     return Rule(tuple(verbs.split()), (group,), (plural,), names).to_dict()
 
@@ -223,10 +226,10 @@ def default_objects() -> Iterator[Object]:
 
 
 def upgrade_binding(accounts: Iterable[str]) -> Object:
-    """Return the binding for the administrators of a cluster that was made without RBAC.
+    """Return the cluster-admin binding for a cluster that was created without RBAC.
 
-    These are the controller manager and the `accounts` of kube-system. They are named one by one,
-    because their group includes `default` and the controllers.
+    The subjects are the controller manager and the ServiceAccounts `accounts` of kube-system. The
+    accounts are listed one by one, because their group also includes `default` and the controllers.
     """
     subjects = [_MANAGER, *(_account(name) for name in accounts if name != "default")]
     return _binding({"name": UPGRADE_BINDING}, "cluster-admin", subjects)

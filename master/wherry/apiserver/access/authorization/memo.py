@@ -1,4 +1,4 @@
-"""Caches a result for a user's verb on a resource, which holds for all its objects. Pure."""
+"""Caches authorization results by user, verb and resource, for all object names at once. Pure."""
 
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
@@ -11,7 +11,11 @@ _LONGEST_QUESTION: Final = 4096
 
 
 class Memo(Generic[T]):
-    """A bounded cache of `compute`, which must not read the object's name, version or selector."""
+    """A bounded cache of the results of `compute(user, attributes)`.
+
+    `compute` must not read the request's object name, API version or field selector, which are not
+    in the cache key.
+    """
 
     def __init__(self, compute: Callable[[User, Attributes], T]) -> None:
         self._compute = compute

@@ -1,8 +1,8 @@
 """The Node authorizer: an agent reads only the objects that its node's pods refer to. Pure.
 
 An authorizer does not see objects. It therefore allows writes such as `patch pods/status` in
-general, and the admission plugin NodeRestriction narrows them to the node's own objects. What this
-authorizer does not allow, RBAC still may.
+general, and the admission plugin NodeRestriction narrows them to the node's own objects. RBAC may
+still allow a request that the Node authorizer does not.
 
 Source: kubernetes `plugin/pkg/auth/authorizer/node`.
 """
@@ -69,7 +69,7 @@ _SELECTED_BY_NODE: Final[_Verbs] = {
 
 
 def node_of(user: User) -> str:
-    """Return the name of the node whose agent the user is, "" for all other users."""
+    """Return NAME for the user `system:node:NAME` in the group system:nodes, else ""."""
     is_node = NODES in user.groups and user.name.startswith(NODE_PREFIX)
     return user.name.removeprefix(NODE_PREFIX) if is_node else ""
 

@@ -1,4 +1,4 @@
-"""Which objects belong to a node, according to the watch caches.
+"""The Node authorizer's graph of the objects that belong to a node, read from the watch caches.
 
     node <- pod -> Secret, ConfigMap, ServiceAccount, ResourceClaim
                 -> PersistentVolumeClaim <-> PersistentVolume -> Secret
@@ -43,7 +43,10 @@ class NodeGraph:
         self._cursor = Cursor(pods, self._apply, self._pods.clear)
 
     def related(self, node: str, wanted: Reference) -> bool:
-        """Tell whether a path leads from the node to an object, which need not exist."""
+        """Tell whether the object `wanted` belongs to `node`, through its pods or volumes.
+
+        An object that a pod refers to belongs to the node even if the object does not exist.
+        """
         for kind in (kinds.VOLUME_ATTACHMENT, kinds.POD_CERTIFICATE_REQUEST, kinds.RESOURCE_SLICE):
             if wanted[0] == kind.plural:
                 found = self._get(kind, wanted[1], wanted[2])

@@ -3,9 +3,9 @@
 A request is allowed if a rule matches it in any role that is bound to the user, or to one of the
 user's groups, cluster-wide or in the request's namespace. No rule denies.
 
-Bindings are indexed by subject, so the roles of other users cost nothing. What the user's own roles
-say about a verb on a resource is cached until a role or binding changes, for all names at once.
-Source: kubernetes `plugin/pkg/auth/authorizer/rbac`.
+Bindings are indexed by subject, so the roles of other users cost nothing. The decision for a user's
+verb on a resource is cached until a role or binding changes, for all names at once. Source:
+kubernetes `plugin/pkg/auth/authorizer/rbac`.
 """
 
 from collections.abc import Iterator
@@ -52,7 +52,7 @@ class Rbac:
             self._grants.setdefault(subject, {})[obj["metadata"]["name"]] = grant
 
     def remove(self, obj: Object) -> None:
-        """Forget a role or binding that was added."""
+        """Remove from the index a role or binding that was passed to `add`."""
         self._answers.clear()
         if "roleRef" not in obj:
             del self._roles[_key(obj)]
@@ -63,12 +63,16 @@ class Rbac:
                 del self._grants[subject]
 
     def decide(self, user: User, asked: Attributes) -> Decision:
-        """Tell whether `user` may; the reason names the binding, or roles that are missing."""
+        """Decide by RBAC whether `user` may make the request `asked`.
+
+        The decision's reason names the binding that allows the request, or the bound roles that do
+        not exist.
+        """
         answer = self._answers.get(user, asked)
         return answer.by_name.get(asked.name, answer.otherwise)
 
     def rules(self, user: User, namespace: str) -> list[Rule]:
-        """Return the rules that the user holds in a namespace, or with "" cluster-wide."""
+        """Return the user's RBAC rules in `namespace`; with "" only the cluster-wide rules."""
         roles = (self._roles.get(grant.role, ()) for grant in self._granted(user, namespace))
         return list(dict.fromkeys(rule for rules in roles for rule in rules))
 

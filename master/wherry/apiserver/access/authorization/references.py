@@ -55,7 +55,10 @@ _VOLUME_SECRETS: Final = (
 
 
 def of_pod(pod: Object) -> set[Reference]:
-    """Return the pod and the objects that it refers to; a mirror pod gives its node nothing."""
+    """Return (resource, namespace, name) of a pod and of each object that the pod refers to.
+
+    The references of a mirror pod are left out, so that they give its node no access.
+    """
     meta = pod["metadata"]
     found = {("pods", meta["name"])}
     if MIRROR not in meta.get("annotations", {}):
@@ -67,7 +70,7 @@ def of_pod(pod: Object) -> set[Reference]:
 
 
 def used_resources(pod: Object) -> set[str]:
-    """Return the resources of which a pod needs an object; a mirror pod may need none.
+    """Return the resources, such as `secrets`, that a pod refers to; mirror pods must have none.
 
     Source: kubernetes `HasAPIObjectReference`.
     """
@@ -80,9 +83,10 @@ def used_resources(pod: Object) -> set[str]:
 
 
 def of_volume(volume: Object, claim: Reference) -> set[Reference]:
-    """Return a PersistentVolume and its Secrets, if it is bound to the claim.
+    """Return references to a PersistentVolume and its Secrets; none unless it is bound to `claim`.
 
-    Anybody can write a volume's name into a claim, so the volume has to name the claim too.
+    Anybody can write a volume's name into a claim, so the volume's `claimRef` has to name the claim
+    too.
     """
     bound = volume["spec"].get("claimRef", {})
     if (CLAIMS, bound.get("namespace"), bound.get("name")) != claim:

@@ -12,7 +12,10 @@ from wherry.apiserver.verbs import Attributes
 
 
 class Rule(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
-    """Allows each verb on each resource of each group, or on each path. `*` is any of them."""
+    """An RBAC PolicyRule: allows its verbs on its resources of its API groups, or on its URL paths.
+
+    `*` matches any value.
+    """
 
     verbs: tuple[str, ...] = ()
     api_groups: tuple[str, ...] = ()
@@ -30,33 +33,39 @@ class Rule(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
         return self.has_group(asked.group) and self.has_resource(resource)
 
     def has_verb(self, verb: str) -> bool:
-        """Match a verb."""
+        """Tell whether the rule's `verbs` contain `verb` or `*`."""
         return verb in self.verbs or "*" in self.verbs
 
     def has_group(self, group: str) -> bool:
-        """Match an API group."""
+        """Tell whether the rule's `apiGroups` contain `group` or `*`."""
         return group in self.api_groups or "*" in self.api_groups
 
     def has_resource(self, resource: str) -> bool:
-        """Match `pods` or `pods/log`. `*/log` matches the latter; `pods/*` is no pattern."""
+        """Tell whether the rule's `resources` match a resource such as `pods` or `pods/log`.
+
+        `*/log` in a rule matches `pods/log`, but `pods/*` is not a wildcard.
+        """
         if resource in self.resources or "*" in self.resources:
             return True
         _, slash, subresource = resource.partition("/")
         return bool(slash) and f"*/{subresource}" in self.resources
 
     def has_name(self, name: str | None) -> bool:
-        """Match an object's name; None stands for all objects. `*` is no pattern here."""
+        """Tell whether the rule's `resourceNames` allow `name`; None asks for all objects.
+
+        `*` is not a wildcard in `resourceNames`.
+        """
         return not self.resource_names or name in self.resource_names
 
     def has_path(self, path: str) -> bool:
-        """Match a path; a pattern may end with `*`."""
+        """Tell whether the rule's `nonResourceURLs` match `path`; an entry may end with `*`."""
         return any(
             path.startswith(each.rstrip("*")) if each.endswith("*") else path == each
             for each in self.paths
         )
 
     def to_dict(self) -> dict[str, list[str]]:
-        """Return the rule as the API shows it."""
+        """Return the rule as the JSON object of a PolicyRule."""
         return {field: list(values) for field, values in msgspec.to_builtins(self).items()}
 
 

@@ -15,14 +15,17 @@ from wherry.pki.reserved import TRUSTED_USERS
 
 
 class CertificateRequests(Plugin):
-    """Records the requester. Approvers rely on that, so the plugin runs after mutating webhooks."""
+    """Records the requesting user in the `spec` of a new CertificateSigningRequest.
+
+    Approvers rely on these fields, so the plugin runs after mutating webhooks.
+    """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to new requests."""
+        """Apply to new CertificateSigningRequests."""
         return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Overwrite the requester's fields with the authenticated user."""
+        """Overwrite `spec.username`, `uid`, `groups` and `extra` with the authenticated user's."""
         spec, user = attempt.object.setdefault("spec", {}), attempt.user
         told = {
             "username": user.name,
@@ -37,17 +40,18 @@ class CertificateRequests(Plugin):
 
 
 class CertificateSubjectRestriction(Plugin):
-    """Refuses subjects whose rights no role can take away; the signer checks them again.
+    """Refuses CertificateSigningRequests for subjects whose rights RBAC cannot take away.
 
-    As upstream, other signers may have the group system:masters: they may sign for another cluster.
+    The signer checks the subject again. As upstream, the group system:masters is refused only for
+    the signer kubernetes.io/kube-apiserver-client: other signers may sign for another cluster.
     """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to new requests."""
+        """Apply to new CertificateSigningRequests."""
         return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Check the requested user and groups."""
+        """Refuse a CertificateSigningRequest whose subject has a reserved user or group."""
         spec = attempt.object["spec"]
         signer, asked = spec["signerName"], parse_request(decode(spec["request"]))
         if asked.user in TRUSTED_USERS:
@@ -59,22 +63,22 @@ class CertificateSubjectRestriction(Plugin):
 
 
 class CertificateApproval(Plugin):
-    """Requires the verb `approve` on the request's signer."""
+    """Requires the verb `approve` on the signer to approve or deny a CertificateSigningRequest."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to approvals and denials."""
+        """Apply to updates of a CertificateSigningRequest's `approval` subresource."""
         return (operation, kind, subresource) == (Operation.UPDATE, CSR, "approval")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Require the verb `approve` on the request's signer."""
+        """Refuse unless the user has the verb `approve` on the CSR's `signerName`."""
         _require("approve", attempt, view)
 
 
 class CertificateSigning(Plugin):
-    """Requires the verb `sign` on the request's signer."""
+    """Requires the verb `sign` on the signer to change a CertificateSigningRequest's status."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to writes of the status."""
+        """Apply to updates of a CertificateSigningRequest's `status` subresource."""
         return (operation, kind, subresource) == (Operation.UPDATE, CSR, "status")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
@@ -87,20 +91,23 @@ class PodCertificateSigning(CertificateSigning):
     """Requires the verb `sign` on the signer of a PodCertificateRequest."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to writes of the status."""
+        """Apply to updates of a PodCertificateRequest's `status` subresource."""
         wanted = (Operation.UPDATE, POD_CERTIFICATE_REQUEST, "status")
         return (operation, kind, subresource) == wanted
 
 
 class ClusterTrustBundleAttest(Plugin):
-    """Requires the verb `attest` on a bundle's signer."""
+    """Requires the verb `attest` on the `signerName` of a ClusterTrustBundle."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to creations and updates."""
+        """Apply to creations and updates of ClusterTrustBundles."""
         return kind == CLUSTER_TRUST_BUNDLE and operation is not Operation.DELETE
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Require the verb `attest` on the signer, unless only the garbage collector's fields change."""
+        """Require `attest` on the signer if the bundle's spec, labels or annotations change.
+
+        The garbage collector changes only other metadata, and so needs no such permission.
+        """
         new, old = attempt.object, attempt.old
         if new["spec"].get("signerName") and (old is None or _attested(old) != _attested(new)):
             _require("attest", attempt, view)
@@ -112,7 +119,7 @@ def _attested(bundle: Object) -> tuple[object, ...]:
 
 
 def _require(verb: str, attempt: Attempt, view: View) -> None:
-    """Refuse unless the user has the verb on the signer, or on `DOMAIN/*`."""
+    """Raise a 403 unless the user has `verb` on the object's `signerName`, or on `DOMAIN/*`."""
     signer = (attempt.old or attempt.object)["spec"]["signerName"]
     for name in (signer, f"{signer.partition('/')[0]}/*"):
         asked = Attributes(verb, CSR.group, "*", "signers", name=name)

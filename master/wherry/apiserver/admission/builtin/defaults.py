@@ -17,12 +17,12 @@ _OLD_CLASS = "kubernetes.io/ingress.class"
 
 
 class DefaultTolerationSeconds(Plugin):
-    """A pod stays five minutes on a node that stopped answering, unless it says otherwise."""
+    """Gives pods default tolerations of five minutes for not-ready and unreachable nodes."""
 
     seconds = 300
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to pod updates too, which may replace the list without the default tolerations."""
+        """Apply to new pods, and to updates, which may omit the default tolerations."""
         writes = operation in (Operation.CREATE, Operation.UPDATE)
         return writes and (kind, subresource) == (kinds.POD, "")
 
@@ -50,7 +50,7 @@ def _tolerates(toleration: dict[str, Any], key: str) -> bool:
 
 
 class TaintNodesByCondition(Plugin):
-    """A new Node gets no pods until the node lifecycle controller has seen that it is ready.
+    """Taints a new Node as not-ready, until the node lifecycle controller has seen it ready.
 
     Source: kubernetes `plugin/pkg/admission/nodetaint`.
     """
@@ -69,7 +69,7 @@ class TaintNodesByCondition(Plugin):
 
 
 class DefaultIngressClass(Plugin):
-    """An Ingress that names no class gets the default one; of several, the newest."""
+    """Gives an Ingress without a class the default IngressClass; of several, the newest."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Apply to new Ingresses."""

@@ -1,4 +1,4 @@
-"""`adminAccess` reaches devices that other pods use, so a namespace has to be labelled for it."""
+"""Admission of DRA `adminAccess`, which needs a namespace label: it reaches other pods' devices."""
 
 from typing import Final
 
@@ -16,7 +16,11 @@ _LABEL: Final = "resource.kubernetes.io/admin-access"
 
 
 def _asked(obj: Object) -> dict[str, str]:
-    """Return the path of the first `adminAccess` in the spec and in the status, as upstream has it."""
+    """Return the field path of the first `adminAccess` among a claim's requests, and its results.
+
+    The result maps the path of each list to the path of the field. Upstream also reports only the
+    first.
+    """
     spec = obj.get("spec", {})
     requests = spec.get("spec", spec).get("devices", {}).get("requests", ())
     lists = {
@@ -32,14 +36,17 @@ def _asked(obj: Object) -> dict[str, str]:
 
 
 class DeviceAdminAccess(Plugin):
-    """Refuses claims with `adminAccess` in a namespace without the label."""
+    """Refuses ResourceClaims with `adminAccess` outside namespaces that are labelled for it.
+
+    The label is `resource.kubernetes.io/admin-access: "true"`.
+    """
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Apply to claims and their templates."""
+        """Apply to ResourceClaims and ResourceClaimTemplates."""
         return kind in (kinds.RESOURCE_CLAIM, kinds.RESOURCE_CLAIM_TEMPLATE)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse a new request or allocation with `adminAccess` in other namespaces."""
+        """Refuse newly added `adminAccess` unless the namespace has the admin-access label."""
         granted = _asked(attempt.old or {})
         asked = [at for part, at in _asked(attempt.object).items() if part not in granted]
         if not asked:

@@ -1,8 +1,8 @@
 """Prevents privilege escalation: a user can grant only the rights that they hold.
 
 The verb `escalate` on a role allows any rules in it, and the verb `bind` allows binding it. No flag
-turns this off; upstream has it in the registry.
-Source: kubernetes `pkg/registry/rbac/*/policybased`.
+turns this off; upstream has the check in the registry, not in admission. Source: kubernetes
+`pkg/registry/rbac/*/policybased`.
 """
 
 from collections.abc import Iterable, Iterator
@@ -59,7 +59,10 @@ class PrivilegeEscalation(Plugin):
 
 
 def _content(obj: Object) -> Object:
-    """Leave out owners and finalizers, which the garbage collector changes in any role."""
+    """Return a role or binding with only the labels and annotations of its metadata, to compare.
+
+    This leaves out ownerReferences and finalizers, which the garbage collector changes in any role.
+    """
     return obj | {"metadata": [obj["metadata"].get(each) for each in ("labels", "annotations")]}
 
 
@@ -72,7 +75,10 @@ async def _role(view: View, kind: kinds.Kind, namespace: str, name: str) -> Obje
 
 
 def _lines(missing: Iterable[Rule]) -> Iterator[str]:
-    """Yield a line for each resource, name and path, as upstream's `CompactString`."""
+    """Yield the missing RBAC rules as lines of an error message, one per resource, name and path.
+
+    The format is that of upstream's `CompactString`.
+    """
     for rule in missing:
         verbs = f"Verbs:{quoted(rule.verbs[:_MAX_LINES])}"
         fields = {

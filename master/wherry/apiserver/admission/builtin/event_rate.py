@@ -38,14 +38,14 @@ class _Configuration(msgspec.Struct, forbid_unknown_fields=True, rename="camel")
 
 
 class _Buckets:
-    """The buckets of one limit; the least recently used one makes room for a new one."""
+    """The token buckets of one EventRateLimit limit, in an LRU cache of `cacheSize` entries."""
 
     def __init__(self, limit: _Limit) -> None:
         self._limit = limit
         self._levels: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
 
     def take(self, attempt: Attempt, now: float) -> str:
-        """Take a token; return why there is none, or ""."""
+        """Take a token from the request's bucket; return "", or a message if it is empty."""
         limit, key = self._limit, self._key(attempt)
         digest = hashlib.sha256(key.encode()).digest()  # an Event's fields may be megabytes long
         tokens, counted_at = self._levels.pop(digest, (limit.burst, now))
@@ -72,7 +72,10 @@ class _Buckets:
 
 
 class EventRateLimit(Plugin):
-    """Limits Events. Raises `ConfigError` if the configuration is missing or wrong."""
+    """Rate-limits writes of Events.
+
+    Raises `ConfigError` if the configuration is missing or wrong.
+    """
 
     def __init__(self, configuration: Object | None, clock: Clock) -> None:
         if configuration is None:
@@ -89,7 +92,7 @@ class EventRateLimit(Plugin):
         return kind == kinds.EVENT and operation is not Operation.DELETE
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Take a token for each limit, once for all attempts."""
+        """Take a token for each limit, or raise a 429; a retried write is charged only once."""
         if attempt.request.dry_run:
             return
         if self not in attempt.memory:

@@ -26,7 +26,7 @@ _LIMIT_RANGE: Final = BUILT_IN[kinds.LIMIT_RANGE]
 
 
 class LimitRanger(Plugin):
-    """New pods and claims keep to the LimitRanges of their namespace."""
+    """Applies the defaults and bounds of a namespace's LimitRanges to pods and PVCs."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Apply to new and resized pods, and writes of claims."""
@@ -44,7 +44,7 @@ class LimitRanger(Plugin):
             apply_defaults(attempt.object, limit_range)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse a pod or claim whose resources are out of bounds."""
+        """Refuse a pod or PersistentVolumeClaim whose resources violate a LimitRange."""
         kind, obj = attempt.request.resource.kind, attempt.object
         claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
         if obj["metadata"].get("deletionTimestamp"):
@@ -66,7 +66,10 @@ def _limits(limit_range: Object, type_: str) -> list[Object]:
 
 
 def apply_defaults(pod: Object, limit_range: Object) -> None:
-    """Fill in the resources of a new pod's containers, and say so in an annotation."""
+    """Add a LimitRange's default requests and limits to a new pod's containers, in place.
+
+    The annotation `kubernetes.io/limit-ranger` lists the added values.
+    """
     requests: dict[str, str] = {}
     limits: dict[str, str] = {}
     for item in _limits(limit_range, "Container"):
@@ -93,7 +96,7 @@ def apply_defaults(pod: Object, limit_range: Object) -> None:
 
 
 def pod_problems(pod: Object, limit_range: Object) -> list[str]:
-    """Return every bound that a pod or one of its containers breaks."""
+    """Return a message for each LimitRange bound that a pod or one of its containers violates."""
     spec = pod["spec"]
     wrong: list[str] = []
     for item in _limits(limit_range, "Container"):
@@ -106,7 +109,7 @@ def pod_problems(pod: Object, limit_range: Object) -> list[str]:
 
 
 def claim_problems(claim: Object, limit_range: Object) -> list[str]:
-    """Return every bound that a claim breaks; only requests count."""
+    """Return a message for each LimitRange bound that a PVC's storage request violates."""
     requests = claim["spec"].get("resources", {}).get("requests", {})
     wrong: list[str] = []
     for item in _limits(limit_range, "PersistentVolumeClaim"):
@@ -135,7 +138,11 @@ def _too_small(item: Object, requests: Amounts, limits: Amounts) -> Iterable[str
 
 
 def _too_large(item: Object, needed: str, amounts: Amounts, others: Amounts) -> Iterable[str]:
-    """Check the upper bounds; `needed` (request or limit) must be there, `others` may be."""
+    """Yield a message for each violated `max` of the LimitRange item `item`.
+
+    `amounts` must have every bounded resource; `needed` ("request" or "limit") is their name in
+    messages. `others` are checked only where present.
+    """
     for name, most in sorted(item.get("max", {}).items()):
         bound = f"maximum {name} usage per {item['type']} is {most}"
         if name not in amounts:

@@ -16,7 +16,7 @@ _NAMESPACE = BUILT_IN[kinds.NAMESPACE]
 
 
 class NamespaceLifecycle(Plugin):
-    """Nothing is created in a namespace that does not exist or is terminating."""
+    """Refuses to create objects in a namespace that does not exist or is terminating."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Apply to creations in namespaces, and deletions of namespaces."""
@@ -44,7 +44,7 @@ class NamespaceLifecycle(Plugin):
         attempt.guards.append(Guard(same, put=Put(found.key, found.value) if limits else None))
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Check that a namespace may be deleted."""
+        """Refuse to delete the namespaces default, kube-system and kube-public."""
         if attempt.operation is Operation.DELETE and attempt.request.name in IMMORTAL:
             raise attempt.forbidden("this namespace may not be deleted")
 

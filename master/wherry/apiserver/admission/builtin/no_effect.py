@@ -99,7 +99,7 @@ class NoEffectWarnings(Plugin):
         return concerned and not subresource and operation in (Operation.CREATE, Operation.UPDATE)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Warn, unless a controller made the object: its owner has had the warning."""
+        """Warn of k3s settings, unless the object has an owner, which got the warning."""
         obj, request = attempt.object, attempt.request
         if "ownerReferences" not in obj["metadata"]:
             for text in _warnings(request.resource.kind, request.namespace, obj, view):

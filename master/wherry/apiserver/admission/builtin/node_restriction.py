@@ -57,12 +57,12 @@ class NodeRestriction(Plugin):
     """Refuses a node's writes to objects that are not its own."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Apply to the kinds of which the Node authorizer lets a node write any object."""
+        """Apply to the kinds for which the Node authorizer allows writes to any object."""
         own = (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
         return kind in (*own, *_OF_DRIVERS, kinds.SUBNET_LEASE, kinds.POD_CERTIFICATE_REQUEST)
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Mark a node's subnet lease as its own."""
+        """Annotate a SubnetLease that a node writes with `wherry.io/node-only`."""
         if attempt.request.resource.kind == kinds.SUBNET_LEASE:
             _mark_lease(attempt)
 
@@ -108,7 +108,7 @@ async def _why_not(node: str, attempt: Attempt, view: View) -> str:
 
 
 def _of_driver(node: str, attempt: Attempt) -> str:
-    """Check the objects that an agent writes for its CSI and DRA drivers."""
+    """Return why `node` may not write this CSINode, ResourceSlice or PVC status; "" if it may."""
     new, old = attempt.object, attempt.old or {}
     match attempt.request.resource.kind:
         case kinds.CSI_NODE if (old or new)["metadata"]["name"] != node:
@@ -163,7 +163,11 @@ async def _mirror_pod(node: str, pod: Object, view: View) -> str:
 
 
 def _new_node(node: str, new: Object) -> str:
-    """Check a registration; unlike upstream it may name a role, for `wherry agent --node-role`."""
+    """Return why `node` may not register with the labels of the Node `new`; "" if it may.
+
+    Unlike upstream, `node-role.kubernetes.io/` labels other than control-plane and master are
+    allowed, for `wherry agent --node-role`.
+    """
     labels = [k for k in _reserved(new, {}) if not k.startswith(_ROLE) or k in _MASTER_ROLES]
     why = f'node "{node}" is not allowed to set the following labels: {", ".join(labels)}'
     return why if labels else ""
@@ -195,7 +199,11 @@ def _is_reserved(label: str) -> bool:
 
 
 def _signing_request(node: str, spec: Object) -> str:
-    """Check a request to the kubelet's signers; the controller manager judges those to Wherry's."""
+    """Return why `node` may not create a CSR with this `spec`; "" if it may.
+
+    Only requests to the kubelet signers are checked: the controller manager checks those to
+    Wherry's signer.
+    """
     if spec["signerName"] not in _KUBELET_SIGNERS:
         return ""
     try:
@@ -207,7 +215,10 @@ def _signing_request(node: str, spec: Object) -> str:
 
 
 async def _pod_certificate(node: str, attempt: Attempt, view: View) -> str:
-    """Check every claim of a PodCertificateRequest: signers believe them."""
+    """Return why `node` may not create this PodCertificateRequest; "" if it may.
+
+    The node, pod and ServiceAccount in the request are all verified, because signers trust them.
+    """
     if attempt.operation is not Operation.CREATE:
         return f"unexpected operation {attempt.operation.name}"
     spec, namespace = attempt.object["spec"], attempt.request.namespace
@@ -251,7 +262,7 @@ def _without(obj: Object, parts: tuple[str, ...], free: tuple[str, ...]) -> list
 
 
 def _mark_lease(attempt: Attempt) -> None:
-    """Annotate a SubnetLease that a node writes."""
+    """Add the annotation `wherry.io/node-only` to a SubnetLease if the writer is a node."""
     if attempt.object and node_of(attempt.user):
         meta = attempt.object["metadata"]
         meta["annotations"] = {**meta.get("annotations", {}), NODE_ONLY: "true"}

@@ -20,7 +20,10 @@ class OwnerReferencesPermissionEnforcement(Plugin):
         return operation in (Operation.CREATE, Operation.UPDATE) and subresource in ("", "status")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Ask the authorizer about the object, and about each owner that is newly blocked."""
+        """Require `delete` on the object and `update` on the finalizers of newly blocked owners.
+
+        An owner is blocked by an ownerReference with `blockOwnerDeletion`.
+        """
         new, old, request = _owners(attempt.object), _owners(attempt.old or {}), attempt.request
         if new == old:
             return

@@ -1,4 +1,4 @@
-"""Priority: resolves a pod's PriorityClass, and keeps the system's classes."""
+"""Admission plugins that resolve a pod's PriorityClass and protect the system PriorityClasses."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -18,18 +18,18 @@ _NO_CLASS: Object = {"value": 0, "preemptionPolicy": "PreemptLowerPriority"}
 
 
 class Priority(Plugin):
-    """Sets a pod's priority from its PriorityClass; at most one class is for pods that name none.
+    """Sets a pod's priority from its PriorityClass, and allows only one `globalDefault` class.
 
     Source: kubernetes `plugin/pkg/admission/priority`.
     """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to writes of pods and classes."""
+        """Apply to creations and updates of pods and PriorityClasses."""
         writes = operation is not Operation.DELETE and not subresource
         return writes and kind in (kinds.POD, kinds.PRIORITY_CLASS)
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Give a pod its priority."""
+        """Set a new pod's `priority` from its PriorityClass; on an update keep the old value."""
         if attempt.request.resource.kind != kinds.POD:
             return
         spec = attempt.object.setdefault("spec", {})
@@ -51,7 +51,7 @@ class Priority(Plugin):
         return orjson.loads(found.object)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse a second class for pods that name none."""
+        """Refuse a second PriorityClass with `globalDefault`."""
         if attempt.request.resource is not _PRIORITY_CLASS:
             return
         if not attempt.object.get("globalDefault"):
@@ -66,13 +66,13 @@ class Priority(Plugin):
 
 
 class SystemPriorityClasses(Plugin):
-    """Refuses to delete the classes that the cluster's own pods name.
+    """Refuses to delete the system PriorityClasses, which the cluster's own pods use.
 
     Source: kubernetes `pkg/registry/scheduling/priorityclass/storage`.
     """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to deletions of classes."""
+        """Apply to deletions of PriorityClasses."""
         return (operation, kind) == (Operation.DELETE, kinds.PRIORITY_CLASS)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
@@ -82,13 +82,13 @@ class SystemPriorityClasses(Plugin):
 
 
 def default_class(classes: Iterable[bytes]) -> Object | None:
-    """Return the class of pods that name none: of several the one with the lowest value."""
+    """Return the `globalDefault` PriorityClass, of several the lowest; None if there is none."""
     defaults = [orjson.loads(raw) for raw in classes if _IS_DEFAULT in raw]
     return min(defaults, key=lambda one: (one["value"], one["metadata"]["name"]), default=None)
 
 
 def prioritize(spec: Object, chosen: Object | None) -> str:
-    """Write the class into a new pod's spec; return why the pod is refused, or ""."""
+    """Copy the PriorityClass `chosen` into a new pod's spec; return a refusal message, or ""."""
     if chosen is not None:
         spec["priorityClassName"] = chosen["metadata"]["name"]
     source = chosen or _NO_CLASS

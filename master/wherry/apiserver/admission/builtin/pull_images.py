@@ -28,7 +28,7 @@ class AlwaysPullImages(Plugin):
                 holder[field] = "Always"
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse a policy that a webhook has changed afterwards."""
+        """Refuse a pull policy other than Always, which a mutating webhook may have set."""
         for path, holder, field in _policies(attempt.object) if _has_new_image(attempt) else ():
             if holder.get(field) != "Always":
                 cause = fields.unsupported(f"{path}.{field}", holder.get(field, ""), ["Always"])
@@ -36,7 +36,7 @@ class AlwaysPullImages(Plugin):
 
 
 def _policies(pod: Object) -> Iterator[tuple[str, Object, str]]:
-    """Yield each container and image volume: its path, itself, and the field of its policy."""
+    """Yield (field path, object, pull policy field name) for containers and image volumes."""
     for field in ("initContainers", "containers", "ephemeralContainers"):
         for index, container in enumerate(pod["spec"].get(field, ())):
             yield f"spec.{field}[{index}]", container, "imagePullPolicy"

@@ -1,17 +1,18 @@
-"""ResourceQuota: nothing is created that a namespace's quotas do not allow, however many ask at once.
+"""The ResourceQuota admission plugin, which enforces quotas also under concurrent requests.
 
 The object and the quota's new `status.used` are written in one transaction, on condition that the
-quota is as it was read. So two writers can never spend the same rest. Deletions are not credited
-here: the resourcequota controller counts again, and its write fails when anything was charged since.
+quota is as it was read. So two writers can never spend the same remainder. Deletions are not
+credited here: the resourcequota controller counts again, and its write fails when anything was
+charged since.
 
     hard pods=2, used pods=1      A reads 1, B reads 1
     A: if quota at revision 7 then create pod a, used=2      revision 8
     B: if quota at revision 7 ...                            fails; B reads 2 and is refused
 
-A quota of which something is not counted yet is written unchanged for the same reason: the
+A quota whose usage is not fully counted yet is written unchanged for the same reason: the
 controller's first count fails and is repeated. The creation of a quota also writes the namespace
-(`NamespaceLifecycle`), so that no server overlooks a new quota.
-Source: kubernetes `apiserver/pkg/admission/plugin/resourcequota`.
+(`NamespaceLifecycle`), so that no server overlooks a new quota. Source: kubernetes
+`apiserver/pkg/admission/plugin/resourcequota`.
 """
 
 import asyncio
@@ -53,7 +54,7 @@ def charged(
     """Return the ResourceQuota with the object's usage added; None if it does not apply.
 
     Raises:
-        ExceededError: the quota does not allow it.
+        ExceededError: the quota does not allow the object.
     """
     if not tracked(kind, quota["spec"].get("hard", {})) or not in_scope(kind, obj, quota):
         return None
@@ -128,7 +129,11 @@ class ResourceQuota(Plugin):
 
 
 def _takes(attempt: Attempt) -> bool:
-    """Leave out updates of a pod that change neither its resources nor its scope."""
+    """Tell whether a request can increase quota usage.
+
+    A pod update cannot, unless it is a resize or changes the quota scope by
+    `activeDeadlineSeconds`.
+    """
     request = attempt.request
     if attempt.old is None or request.resource.kind != kinds.POD or request.subresource:
         return True
@@ -137,16 +142,17 @@ def _takes(attempt: Attempt) -> bool:
 
 
 def is_counted(request: ApiRequest, view: View) -> bool:
-    """Tell whether a quota of the namespace counts objects of the kind."""
+    """Tell whether a ResourceQuota in the request's namespace tracks the request's kind."""
     quotas = view.within(QUOTA, request.namespace) if request.namespace else ()
     kind = request.resource.kind
     return any(tracked(kind, orjson.loads(q.object)["spec"].get("hard", {})) for q in quotas)
 
 
 class Turns:
-    """Lets creations in a namespace with quotas happen one after the other on this server.
+    """Per-namespace locks that serialize this server's creations that a ResourceQuota counts.
 
-    Each changes the quota's revision, so of a hundred at once all but one would have to repeat.
+    Each creation changes the quota's revision, so of a hundred concurrent creations all but one
+    would have to be retried.
     """
 
     def __init__(self) -> None:
@@ -154,7 +160,7 @@ class Turns:
 
     @asynccontextmanager
     async def turn(self, namespace: str, view: View) -> AsyncIterator[None]:
-        """Wait until no other counted creation runs in the namespace."""
+        """Hold the namespace's creation lock; after waiting for it, let the cache catch up."""
         lock = self._locks.setdefault(namespace, asyncio.Lock())
         waited = lock.locked()
         async with lock:

@@ -27,7 +27,7 @@ class RuntimeClass(Plugin):
         return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Copy the overhead and the scheduling rules of the class into the pod."""
+        """Copy the RuntimeClass's overhead, nodeSelector and tolerations into the pod."""
         spec, chosen = attempt.object["spec"], await _class_of(attempt, view)
         if not spec.get("overhead") and (overhead := chosen.get("overhead", {}).get("podFixed")):
             spec["overhead"] = overhead
@@ -45,7 +45,7 @@ class RuntimeClass(Plugin):
                 spec["tolerations"] = [*kept, toleration]
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse an overhead that is not the class's."""
+        """Refuse a pod whose `spec.overhead` differs from its RuntimeClass's."""
         own, chosen = attempt.object["spec"].get("overhead", {}), await _class_of(attempt, view)
         if "overhead" in chosen:
             if _amounts(own) != _amounts(chosen["overhead"].get("podFixed", {})):
@@ -57,7 +57,7 @@ class RuntimeClass(Plugin):
 
 
 async def _class_of(attempt: Attempt, view: View) -> Object:
-    """Return the pod's class, {} if it names none."""
+    """Return the pod's RuntimeClass, {} if the pod names none; raise a 403 if it does not exist."""
     name = attempt.object["spec"].get("runtimeClassName")
     if not name:
         return {}
@@ -68,7 +68,10 @@ async def _class_of(attempt: Attempt, view: View) -> Object:
 
 
 def _covers(wide: Object, narrow: Object) -> bool:
-    """Tell whether a toleration makes another needless, whose shorter time would evict the pod."""
+    """Tell whether the toleration `wide` tolerates all that `narrow` does, for at least as long.
+
+    Then `narrow` is redundant, and its shorter `tolerationSeconds` would evict the pod early.
+    """
     same_test = all(wide.get(field) == narrow.get(field) for field in ("operator", "value"))
     return (
         all(wide.get(field) in (None, "", narrow.get(field)) for field in ("key", "effect"))

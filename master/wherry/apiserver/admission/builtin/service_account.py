@@ -42,7 +42,7 @@ class ServiceAccount(Plugin):
         return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Give a new pod its account, the token, and the logins for its images."""
+        """Give a new pod its ServiceAccount, the token volume and the `imagePullSecrets`."""
         if _is_mirror(attempt.object):
             return
         spec = attempt.object.setdefault("spec", {})
@@ -61,7 +61,10 @@ class ServiceAccount(Plugin):
             spec["imagePullSecrets"] = account["imagePullSecrets"]
 
     async def _account(self, attempt: Attempt, name: str, view: View) -> dict[str, Any] | None:
-        """Return the account; `default` is waited for, since a controller brings it back."""
+        """Return the ServiceAccount `name` of the request's namespace, None if it does not exist.
+
+        The lookup of `default` is retried, since a controller creates that account.
+        """
         for retry in range(_ATTEMPTS if name == DEFAULT_ACCOUNT else 1):
             if retry:
                 await asyncio.sleep(self._rng.uniform(*_RETRY_S))
@@ -72,7 +75,10 @@ class ServiceAccount(Plugin):
         return None
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse a mirror pod that refers to credentials, which its node may not grant."""
+        """Refuse a mirror pod that refers to a ServiceAccount or Secret.
+
+        A node creates mirror pods, and must not gain credentials through them.
+        """
         if not _is_mirror(attempt.object):
             return
         spec = attempt.object["spec"]
@@ -92,14 +98,14 @@ def wants_token(spec: Object, account: Object) -> bool:
 
 
 def mount_token(spec: Object, new_name: str) -> None:
-    """Mount the account's token in every container that has nothing else at its place.
+    """Mount the ServiceAccount token in every container that has no mount at `MOUNT_PATH`.
 
-    A client library looks for `token`, `ca.crt` and `namespace` in `MOUNT_PATH`. The agent fills the
-    volume, and puts a fresh token there before the old one ends.
+    A client library looks for `token`, `ca.crt` and `namespace` in `MOUNT_PATH`. The agent fills
+    the volume, and replaces the token before it expires.
 
     Args:
-        spec: Of a pod; changed in place.
-        new_name: The volume's, where the pod brings none that begins with `VOLUME_PREFIX`.
+        spec: The pod's spec; changed in place.
+        new_name: The name for the token volume, if the pod has none named `VOLUME_PREFIX`*.
     """
     volumes = spec.get("volumes", [])
     there = next((v["name"] for v in volumes if _is_token(v)), None)

@@ -1,4 +1,4 @@
-"""Plugins for claims and volumes: the default class, protection finalizers, and expansion."""
+"""Admission plugins for storage: the default StorageClass, protection finalizers, PVC expansion."""
 
 from typing import Final
 
@@ -22,10 +22,13 @@ _decode_class: Final = msgspec.json.Decoder(StorageClass).decode
 
 
 class DefaultStorageClass(Plugin):
-    """A claim that names no class gets the default one; the binder does so for older claims."""
+    """Gives a new PersistentVolumeClaim without a class the default StorageClass.
+
+    The volume binder does the same for claims that already exist.
+    """
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Apply to new claims."""
+        """Apply to new PersistentVolumeClaims."""
         return (operation, kind, subresource) == (Operation.CREATE, _CLAIM, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
@@ -36,28 +39,31 @@ class DefaultStorageClass(Plugin):
 
 
 class StorageObjectInUseProtection(Plugin):
-    """Adds the finalizers that `controllers/volume/protection.py` removes."""
+    """Adds protection finalizers to new PVCs, PersistentVolumes and VolumeAttributesClasses.
+
+    `controllers/volume/protection.py` removes the finalizers.
+    """
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
         """Apply to new claims, volumes and VolumeAttributesClasses."""
         return operation is Operation.CREATE and kind in _FINALIZERS and not subresource
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Add the finalizer of the kind."""
+        """Add the kind's protection finalizer, such as `kubernetes.io/pvc-protection`."""
         meta, finalizer = attempt.object["metadata"], _FINALIZERS[attempt.request.resource.kind]
         if finalizer not in meta.setdefault("finalizers", []):
             meta["finalizers"].append(finalizer)
 
 
 class PersistentVolumeClaimResize(Plugin):
-    """A claim grows only if its class has `allowVolumeExpansion`."""
+    """Lets a PersistentVolumeClaim grow only if its StorageClass has `allowVolumeExpansion`."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
-        """Apply to updates of claims."""
+        """Apply to updates of PersistentVolumeClaims."""
         return (operation, kind, subresource) == (Operation.UPDATE, _CLAIM, "")
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse a larger request that nothing would act on."""
+        """Refuse a larger storage request unless the StorageClass has `allowVolumeExpansion`."""
         new, old = (
             msgspec.convert(o, PersistentVolumeClaim) for o in (attempt.object, attempt.old)
         )

@@ -265,6 +265,9 @@ def _checks(level: str, minor: int) -> list[_Check]:
 
 
 def violations(obj: Object, level: str, minor: int) -> dict[str, str]:
-    """Return reasons and details for what a pod or a template violates of a level of v1.`minor`."""
+    """Return a pod's or template's violations of a Pod Security `level`, as details by reason.
+
+    The level is taken as Kubernetes v1.`minor` defines it.
+    """
     pod = Pod(obj, minor)
     return {reason: detail for check in _checks(level, minor) for reason, detail in check(pod)}

@@ -1,4 +1,4 @@
-"""Which levels the labels of a namespace ask for, and the plugin's configuration. Pure."""
+"""Parses the Pod Security labels of a namespace, and the PodSecurityConfiguration. Pure."""
 
 import re
 import sys
@@ -17,7 +17,7 @@ _VERSION: Final = re.compile(r"latest|v1\.(?:0|[1-9][0-9]*)")
 
 
 class Standard(NamedTuple):
-    """A level, as a version of Kubernetes defined it."""
+    """A Pod Security level and the Kubernetes version that defines it, such as `baseline:v1.30`."""
 
     level: str = "privileged"
     version: str = "latest"
@@ -45,10 +45,11 @@ class Policy(NamedTuple):
 
 
 def read_policy(labels: Mapping[str, str], defaults: Policy) -> tuple[Policy, list[Cause]]:
-    """Return a namespace's policy, and what is wrong with its labels.
+    """Return the Pod Security policy in a namespace's labels, and the errors in those labels.
 
-    An unknown level enforces `restricted`, and neither audits nor warns. Without a label for `warn`
-    what is enforced is also warned of: so a Deployment's author hears that its pods will be refused.
+    An unknown level counts as `restricted` for enforce, and as `privileged` for audit and warn.
+    Without a `warn` label the enforced level also warns, so that a Deployment's author learns that
+    its pods will be refused.
     """
     wrong: list[Cause] = []
     standards = []
@@ -77,7 +78,7 @@ def read_policy(labels: Mapping[str, str], defaults: Policy) -> tuple[Policy, li
 
 
 class Exemptions(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """The requests that are not checked."""
+    """The users, namespaces and RuntimeClasses that are exempt from Pod Security checks."""
 
     usernames: tuple[str, ...] = ()
     namespaces: tuple[str, ...] = ()

@@ -45,7 +45,7 @@ _MAX_PODS: Final = 3000
 
 
 class PodSecurity(Plugin):
-    """Enforces the levels. Raises `ConfigError` if the configuration is wrong."""
+    """Enforces the Pod Security Standards. Raises `ConfigError` if the configuration is wrong."""
 
     def __init__(self, configuration: Object | None) -> None:
         try:
@@ -56,7 +56,7 @@ class PodSecurity(Plugin):
         self._exempt = given.exemptions
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to the writes that can give a pod a container, and those of namespaces."""
+        """Apply to writes of Namespaces, pods, ephemeral containers and pod templates."""
         return (
             operation in (Operation.CREATE, Operation.UPDATE)
             and (kind in _POD_AT or kind == kinds.NAMESPACE)

@@ -1,4 +1,4 @@
-"""A pod or a template as the checks read it, and how their messages name its parts. Pure."""
+"""Reads a pod or pod template for the Pod Security checks, and formats parts of messages. Pure."""
 
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
@@ -17,17 +17,17 @@ def dig(value: Any, *path: str) -> Any:
 
 
 def quoted(items: Iterable[object]) -> str:
-    """Say `"a", "b"`."""
+    """Return the items quoted and joined by commas: `"a", "b"`."""
     return ", ".join(f'"{item}"' for item in items)
 
 
 def plural(noun: str, items: Collection[object]) -> str:
-    """Say `container` or `containers`."""
+    """Return `noun` for exactly one item, else `noun` with an "s"."""
     return noun if len(items) == 1 else f"{noun}s"
 
 
 def named(noun: str, names: Collection[str]) -> str:
-    """Say `containers "a", "b"`."""
+    """Return `noun`, in the plural if needed, and the quoted names: `containers "a", "b"`."""
     return f"{plural(noun, names)} {quoted(names)}"
 
 
@@ -48,7 +48,7 @@ class Offenders:
 
 
 class Pod:
-    """A pod, and the minor version of the standard that it is held to."""
+    """A pod or pod template, and the minor version of the Pod Security Standards to check it by."""
 
     def __init__(self, obj: Object, minor: int) -> None:
         self.minor = minor
@@ -68,7 +68,7 @@ class Pod:
         return Offenders(bool(of_pod), [name for name, _ in found], sorted(map(str, values)))
 
     def setting(self, path: str, is_forbidden: Callable[[Any], object]) -> Offenders:
-        """Return who sets a field of `securityContext` to a forbidden value."""
+        """Return the pod and containers that set `securityContext.<path>` to a forbidden value."""
         steps = path.split(".")
 
         def forbidden(owner: Object) -> list[object]:
@@ -78,7 +78,10 @@ class Pod:
         return self.offenders(forbidden)
 
     def lacking(self, field: str, passes: Callable[[Any], object] = bool) -> str:
-        """Name the containers for which neither they nor the pod set a `securityContext` field well."""
+        """Name the containers whose `securityContext.<field>` fails `passes`: `container "a"`.
+
+        Return "" if no container fails, or if the value in the pod's own `securityContext` passes.
+        """
         if passes(dig(self.spec, "securityContext", field)):
             return ""
         names = [c["name"] for c in self.containers if not passes(dig(c, "securityContext", field))]
@@ -86,7 +89,7 @@ class Pod:
 
 
 def containers_of(obj: Object) -> list[Object]:
-    """Return the containers of all three kinds."""
+    """Return a pod's init containers, regular containers and ephemeral containers."""
     spec = obj.get("spec", {})
     fields = ("initContainers", "containers", "ephemeralContainers")
     return [container for field in fields for container in spec.get(field, ())]

@@ -21,7 +21,7 @@ _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
 
 
 class Policy:
-    """A policy of either kind."""
+    """A parsed ValidatingAdmissionPolicy or MutatingAdmissionPolicy."""
 
     def __init__(self, obj: Object) -> None:
         self.name: str = obj["metadata"]["name"]
@@ -33,7 +33,10 @@ class Policy:
 
 
 class Binding:
-    """A binding of either kind. Without `resourceRules` it matches the same requests as its policy."""
+    """A parsed ValidatingAdmissionPolicyBinding or MutatingAdmissionPolicyBinding.
+
+    Without `resourceRules` a binding matches the same resources as its policy.
+    """
 
     def __init__(self, obj: Object) -> None:
         self.name: str = obj["metadata"]["name"]
@@ -58,7 +61,10 @@ class Denial:
 
 @dataclass(frozen=True, slots=True)
 class Invocation:
-    """One run of a policy, which sees the objects in `version`."""
+    """One run of an admission policy, for one binding and one parameter object.
+
+    The policy sees the request's objects in the API version `version`.
+    """
 
     policy: Policy
     binding: Binding
@@ -66,7 +72,7 @@ class Invocation:
     version: Resource
 
     async def activation(self, asked: Object, attempt: Attempt, view: View) -> Activation:
-        """Return the variables of its expressions."""
+        """Return the CEL variables for the policy, with `params` and `namespaceObject`."""
         name = attempt.request.namespace
         found = await view.find(_NAMESPACE, "", name) if name else None
         namespace = orjson.loads(found.object) if found else None
@@ -74,10 +80,16 @@ class Invocation:
 
 
 class PolicyPlugin(DynamicPlugin):
-    """The base of both policy plugins; `configured_by` is the kind of the bindings."""
+    """The base of the validating and mutating admission policy plugins.
+
+    `configured_by` is the resource of the policy bindings.
+    """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Exempt policies and bindings. Webhook configurations are subject to policies."""
+        """Apply to every kind but admission policies and their bindings.
+
+        Webhook configurations are subject to policies.
+        """
         return kind not in params.KINDS
 
     async def select(self, attempt: Attempt, view: View) -> tuple[list[Invocation], list[Denial]]:

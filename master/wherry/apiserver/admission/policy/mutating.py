@@ -1,4 +1,4 @@
-"""MutatingAdmissionPolicy: changes objects by the values of expressions."""
+"""MutatingAdmissionPolicy: changes objects by ApplyConfigurations and JSON patches from CEL."""
 
 import base64
 from collections.abc import Iterator
@@ -122,7 +122,10 @@ def _applied(asked: Object, configuration: Any, version: Resource) -> Object:
 
 
 def _atomic(value: Any, typ: Type, path: str) -> Iterator[str]:
-    """Yield the paths of values that would silently replace the object's own values."""
+    """Yield the paths of the atomic lists, maps and structs in an ApplyConfiguration.
+
+    Merging such a value would silently replace the object's own value as a whole.
+    """
     if isinstance(value, dict | list) and typ.shape is Shape.LEAF:
         yield path
     elif isinstance(value, dict) and typ.shape is Shape.STRUCT:

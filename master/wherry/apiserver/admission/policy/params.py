@@ -29,7 +29,11 @@ def _served(param_kind: Object, view: View) -> Resource | None:
 
 
 def resource_of(policy: Object, view: View) -> Resource | None:
-    """Return the kind of a policy's parameters; raises `BadRequestError` if it is not served."""
+    """Return the resource that a policy's `paramKind` names, None if the policy has none.
+
+    Raises:
+        BadRequestError: the kind is not served.
+    """
     named = policy.get("paramKind")
     row = _served(named, view) if named else None
     if named and row is None:
@@ -41,10 +45,14 @@ def resource_of(policy: Object, view: View) -> Resource | None:
 async def collect(
     row: Resource | None, ref: Object | None, namespace: str, view: View
 ) -> list[Object | None]:
-    """Return the values of `params` for a request in `namespace`, one for each run of the policy.
+    """Return the objects that the `paramRef` `ref` selects, one for each run of the policy.
+
+    `row` is the resource of the `paramKind`, and `namespace` is the request's. The result is [None]
+    if the policy takes no parameters.
 
     Raises:
-        StatusError: `ref` does not fit the kind, or finds nothing and says Deny.
+        StatusError: `ref` does not fit the resource's scope, or selects nothing while its
+            `parameterNotFoundAction` is Deny.
     """
     if row is None or ref is None:
         return [None]
@@ -84,7 +92,7 @@ class ParamAccess(Plugin):
         return kind in KINDS and operation is not Operation.DELETE and not subresource
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Check a reference that is new or has changed."""
+        """Refuse a new or changed `paramKind` or `paramRef` whose objects the user cannot read."""
         resource = attempt.request.resource
         spec, old = attempt.object["spec"], (attempt.old or {}).get("spec", {})
         field = "paramRef" if resource.kind in POLICY_OF else "paramKind"

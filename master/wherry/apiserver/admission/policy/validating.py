@@ -39,7 +39,7 @@ class ValidatingAdmissionPolicy(PolicyPlugin):
     configured_by = BUILT_IN[kinds.VALIDATING_ADMISSION_POLICY_BINDING]
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Run every policy, so that each can warn and audit; the first denial is the answer."""
+        """Run every matching policy, so that each can warn and audit; raise the first denial."""
         invocations, denials = await self.select(attempt, view)
         outcome = _Outcome(denials)
         for invocation in invocations:
@@ -62,7 +62,10 @@ class ValidatingAdmissionPolicy(PolicyPlugin):
 
 
 def _refusal(attempt: Attempt, denial: Denial) -> StatusError:
-    """Return a policy's denial; as in Kubernetes it says "is forbidden" whatever its reason."""
+    """Return the API error for a policy's denial.
+
+    As in Kubernetes, the message says "is forbidden" whatever the denial's `reason`.
+    """
     message = f"ValidatingAdmissionPolicy {denial}"
     error = attempt.forbidden(message)
     error.causes = (Cause("", message),)
@@ -70,7 +73,7 @@ def _refusal(attempt: Attempt, denial: Denial) -> StatusError:
 
 
 class _Run:
-    """Evaluates one invocation, and adds to the outcome."""
+    """Evaluates a ValidatingAdmissionPolicy for one binding and parameter, adding to `_Outcome`."""
 
     def __init__(self, invocation: Invocation, activation: Activation, outcome: _Outcome) -> None:
         self._policy, self._binding = invocation.policy, invocation.binding

@@ -1,1 +1,5 @@
-"""Admission webhooks: `plugins` decides which are called, `hook` calls one, `response` checks it."""
+"""The admission plugins that call webhooks.
+
+`plugins` selects the webhooks for a request, `hook` calls a webhook, and `response` validates its
+response.
+"""

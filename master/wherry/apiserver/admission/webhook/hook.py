@@ -1,11 +1,11 @@
-"""One webhook: whether a request concerns it, and the call.
+"""Matches one admission webhook against a request, and calls the webhook.
 
-The registry may need several attempts for one write, and a webhook must not notice them:
+The registry may need several attempts for one write, and a webhook must not notice the retries:
 
-* The first attempt builds on a cached object. A webhook is never asked about that one: `_StaleError`
-  makes the registry read the store first.
-* An answer is remembered for the request, so the same question is not asked twice. Only if another
-  client has changed the object is the question a new one.
+* The first attempt builds on a cached object. A webhook is never sent that possibly stale object:
+  `_StaleError` makes the registry read the store first.
+* A response is cached for the request, so the same AdmissionRequest is not sent twice. The webhook
+  is called again only if another client has changed the object.
 """
 
 import asyncio
@@ -41,7 +41,10 @@ class _StaleError(ConflictError):
 
 
 class Hook:
-    """An entry of a configuration's `webhooks`. An old release may have stored it without defaults."""
+    """One entry of `webhooks` in a Mutating- or ValidatingWebhookConfiguration.
+
+    An old release may have stored the entry without defaults.
+    """
 
     def __init__(self, configuration: Object, spec: Object) -> None:
         self.configuration: str = configuration["metadata"]["name"]
@@ -55,7 +58,7 @@ class Hook:
         self._unlogged = 0
 
     def failed(self, why: str, now_s: float) -> None:
-        """Log a failed call, unless one was logged a short time ago."""
+        """Log a failed webhook call; within ten minutes of the last log line, only count it."""
         if now_s - self._logged_s < _QUIET_S:
             self._unlogged += 1
             return
@@ -67,7 +70,7 @@ class Hook:
         self._logged_s, self._unlogged = now_s, 0
 
     async def invocation(self, attempt: Attempt, view: View) -> "Invocation | None":
-        """Return the invocation of the webhook, None if the request does not concern it.
+        """Return the invocation of the webhook, None if the request does not match.
 
         Raises:
             StatusError: a match condition failed, or the webhook cannot take a dry run.
@@ -113,7 +116,9 @@ class Caller:
         self._rng = rng
 
     async def call(self, invocation: Invocation, attempt: Attempt) -> Response | None:
-        """Return the webhook's consent, or None if it failed and its `failurePolicy` is Ignore.
+        """Call a webhook and return its allowing response; None for an ignored failure.
+
+        A failed call is ignored if the webhook's `failurePolicy` is Ignore.
 
         Raises:
             DeniedError: the webhook refuses the request.

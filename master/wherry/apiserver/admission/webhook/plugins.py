@@ -31,12 +31,12 @@ class _Webhooks(DynamicPlugin):
 
 
 class MutatingAdmissionWebhook(_Webhooks):
-    """Calls the webhooks one after the other, by the name of their configuration."""
+    """Calls the mutating webhooks one after the other, ordered by their configuration's name."""
 
     configured_by = BUILT_IN[kinds.MUTATING_WEBHOOK_CONFIGURATION]
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Apply the patch of each webhook that matches the object as it is by then."""
+        """Call each matching webhook and apply its patch; later webhooks see earlier patches."""
         for index, hook in enumerate(self._hooks(view)):
             invocation = await hook.invocation(attempt, view) if attempt.is_due(hook.key) else None
             if invocation is None:
@@ -56,7 +56,10 @@ class MutatingAdmissionWebhook(_Webhooks):
 async def _apply(
     operations: list[Object], invocation: Invocation, attempt: Attempt, view: View
 ) -> bool:
-    """Apply a patch. One that does not fit fails the request, whatever the `failurePolicy`."""
+    """Apply a webhook's JSON patch to the object, and tell whether the object changed.
+
+    A patch that cannot be applied fails the request, whatever the `failurePolicy`.
+    """
     webhook = f'admission webhook "{invocation.hook.name}"'
     if attempt.settle is None:
         why = "attempted to modify the object, which is not supported for this operation"
@@ -72,12 +75,16 @@ async def _apply(
 
 
 class ValidatingAdmissionWebhook(_Webhooks):
-    """Calls all webhooks at once. Of several refusals, the client gets that of the first in order."""
+    """Calls all matching validating webhooks concurrently.
+
+    If several deny the request, the client gets the denial of the first webhook in configuration
+    order.
+    """
 
     configured_by = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Ask each webhook that matches."""
+        """Call each matching webhook, and raise the first denial or failure."""
         matching = [
             found for hook in self._hooks(view) if (found := await hook.invocation(attempt, view))
         ]

@@ -1,4 +1,4 @@
-"""Reads a webhook's AdmissionReview, and refuses one that does not answer the request. Pure."""
+"""Decodes and validates the AdmissionReview that a webhook responds with. Pure."""
 
 from base64 import b64decode
 from typing import Any, Final
@@ -46,13 +46,16 @@ class Response(msgspec.Struct, rename="camel"):
     warnings: list[str] | None = None
 
     def operations(self) -> list[dict[str, Any]]:
-        """Return the JSON patch. Go reads bytes from base64 in lines, or from a list of numbers."""
+        """Return the operations of the response's JSON patch, [] if there is no patch.
+
+        As in Go, `patch` may be base64 with line breaks, or a list of byte values.
+        """
         sent = self.patch or ""
         raw = b64decode(scalar.base64(sent)) if isinstance(sent, str) else bytes(sent)
         return msgspec.json.decode(raw or b"[]", type=list[dict[str, Any]] | None) or []
 
     def bounded_warnings(self) -> list[str]:
-        """Return the warnings, cut so that clients accept the headers."""
+        """Return the webhook's warnings, truncated to a size that clients accept in headers."""
         warnings = [text for text in self.warnings or () if text]
         if sum(map(len, warnings)) <= _MAX_WARNED:
             return warnings
@@ -93,10 +96,12 @@ class DeniedError(StatusError):
 
 
 def read_response(body: bytes, uid: str, version: str, *, mutating: bool) -> Response:
-    """Return the response to the request `uid`, which was sent as `version` (v1 or v1beta1).
+    """Decode a webhook's response `body` to the AdmissionRequest with the uid `uid`.
+
+    `version` is the AdmissionReview version that was sent, v1 or v1beta1.
 
     Raises:
-        UnavailableError: it is none; the webhook's `failurePolicy` decides.
+        UnavailableError: the response is invalid; the webhook's `failurePolicy` then applies.
     """
     try:
         review = msgspec.json.decode(body, type=_Review)

@@ -64,12 +64,12 @@ Decode = Callable[[Wire], Any]
 
 
 class MalformedError(ValueError):
-    """The bytes are not the message that they should be."""
+    """A protobuf body is not a valid encoding of the expected message."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Field:
-    """How one numbered field becomes JSON."""
+    """How one protobuf field is decoded, and its name and shape in JSON."""
 
     name: str
     decode: Decode
@@ -82,11 +82,11 @@ _Message = dict[int, _Field]
 
 
 def decode(data: bytes) -> dict[str, Any]:
-    """Return the object with apiVersion and kind.
+    """Decode a Kubernetes protobuf body into a JSON object with apiVersion and kind.
 
     Raises:
-        UnreadableError: Not such a body.
-        BadRequestError: One of a kind that is not known here.
+        UnreadableError: The body is not valid Kubernetes protobuf.
+        BadRequestError: The kind is not a built-in kind.
     """
     if not data:
         raise UnreadableError("empty data")
@@ -200,7 +200,10 @@ def _any_json(value: Wire) -> Any:
 
 
 def _schema_or_array(value: Wire) -> Any:
-    """Decode `items`; a list of schemas is refused later, whatever it holds."""
+    """Decode a CRD schema's `items` (JSONSchemaPropsOrArray).
+
+    A list of schemas becomes [], since validation refuses any list.
+    """
     parts = dict(_fields(_bytes(value)))
     return get_tables().message(JSON_SCHEMA, _bytes(parts[1])) if 1 in parts else []
 
@@ -266,7 +269,7 @@ def _parse_numbers(tokens: Iterator[str]) -> Numbers:
 
 
 class Tables:
-    """The messages, compiled when they are first met."""
+    """The protobuf field tables of the built-in types, each compiled at first use."""
 
     def __init__(self, definitions: Definitions, text: str) -> None:
         self.definitions = definitions
@@ -386,6 +389,6 @@ def _read(table: _Message, data: bytes) -> dict[str, Any]:
 
 @cache
 def get_tables() -> Tables:
-    """Return the process's tables, read at the first protobuf body."""
+    """Return the process-wide protobuf field tables, read from `fields.txt` at first use."""
     text = files("wherry.apiserver.bodies.protobuf").joinpath("fields.txt").read_text()
     return Tables(get_schema().definitions, text)

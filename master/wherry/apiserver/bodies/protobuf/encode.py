@@ -1,6 +1,7 @@
-"""Answers in Kubernetes' protobuf: the reverse of `decode`, by the same field numbers. Pure.
+"""Encodes responses in Kubernetes' protobuf, by the field numbers that `decode` uses. Pure.
 
-This is slow beside JSON, which is sent as it is stored. It serves clients that accept nothing else.
+Encoding is slow compared with JSON, which is sent as it is stored. Protobuf is for clients that
+accept nothing else.
 """
 
 import struct
@@ -28,20 +29,20 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def can_encode(api_version: str, kind: str) -> bool:
-    """Tell whether a kind has field numbers; custom kinds have none."""
+    """Tell whether a kind can be encoded as protobuf; custom resources cannot."""
     name = _definition(api_version, kind)
     return name is not None and bool(get_tables().numbers(name))
 
 
 def encode(obj: Object) -> bytes:
-    """Return an object, a list, their metadata or a Status in its envelope."""
+    """Encode an object, list, PartialObjectMetadata or Status in the protobuf envelope."""
     api_version, kind = obj["apiVersion"], obj["kind"]
     type_meta = _text(1, api_version) + _text(2, kind)
     return MAGIC + _block(1, type_meta) + _block(2, _object(api_version, kind, obj))
 
 
 def frame(event: Object) -> bytes:
-    """Return an event of a watch, after its length."""
+    """Encode a watch event as protobuf, prefixed with its length in 4 big-endian bytes."""
     body = _text(1, event["type"]) + _block(2, _block(1, encode(event["object"])))
     return len(body).to_bytes(4, "big") + body
 

@@ -1,14 +1,14 @@
 """The OpenAPI documents: what `kubectl explain`, `create`, `apply` and code generators read. Pure.
 
-    operations   every verb of every row as a value; the documents are two renderings of it
+    operations   every verb of every resource as a value; the documents are two renderings of it
     custom       the types of custom kinds
     v3           /openapi/v3 (the root, with hashes) and one document for each group version
     v2           /openapi/v2 as JSON, and
     gnostic      as protobuf, which kubectl up to 1.27 cannot do without; `gnostic_v3` likewise
 
-kubectl looks at the PATCH operation of a kind for the parameters dryRun and fieldValidation
-before it trusts the server with either. All documents are built at first use and kept with
-their compressed form and hash, until a row that they describe has changed.
+kubectl looks at the PATCH operation of a kind for the parameters dryRun and fieldValidation before
+it trusts the server with either. All documents are built at first use and kept with their
+compressed form and hash, until a resource that they describe has changed.
 """
 
 from collections.abc import Callable, Sequence
@@ -35,7 +35,7 @@ V3_PROTOBUF_TYPE = "application/com.github.proto-openapi.spec.v3.v1.0+protobuf"
 
 
 class OpenApi:
-    """The documents of a catalogue."""
+    """Builds and caches the OpenAPI v2 and v3 documents for the resources of a catalogue."""
 
     def __init__(self, catalogue: Catalogue, definitions: Definitions | None = None) -> None:
         self._catalogue = catalogue
@@ -48,7 +48,7 @@ class OpenApi:
         return [row for row in self._catalogue.rows if row.answered_by != "metrics"]
 
     def root(self) -> Document:
-        """Return `/openapi/v3`: where each group version's document lies, hash included."""
+        """Return `/openapi/v3`: the URL of each group version's document, with its hash."""
         return self._document("root", self._resources, self._root)
 
     def group_version(self, path: str) -> Document | None:
@@ -57,7 +57,7 @@ class OpenApi:
         return None if rows is None else self._document(path, rows, self._v3)
 
     def v3_protobuf(self, path: str, document: Document) -> Document:
-        """Return what `group_version` gave for a path as gnostic's openapi.v3.Document."""
+        """Encode `document`, the OpenAPI v3 JSON of `path`, as gnostic's protobuf."""
 
         def convert(_: Rows) -> Document:
             return Document(gnostic_v3.encode(orjson.loads(document.body)), V3_PROTOBUF_TYPE)
@@ -80,7 +80,7 @@ class OpenApi:
         )
 
     def forget_deleted(self) -> None:
-        """Free the documents that describe a row which is no longer served."""
+        """Drop the cached OpenAPI documents that describe a resource which is no longer served."""
         served = set(self._resources)
         self._kept = {k: each for k, each in self._kept.items() if served.issuperset(each[0])}
 
@@ -112,7 +112,10 @@ class OpenApi:
 
 
 def _in_steps(document: dict[str, Any]) -> bytes:
-    """Encode each path and type by itself: no other thread runs during a call of orjson."""
+    """Encode an OpenAPI v2 document as JSON, one path or definition per orjson call.
+
+    orjson holds the GIL during a call, so one large call would stall the other threads.
+    """
     for name in ("paths", "definitions"):
         document[name] = {k: orjson.Fragment(orjson.dumps(v)) for k, v in document[name].items()}
     return orjson.dumps(document)

@@ -1,4 +1,4 @@
-"""Collects the types that a set of operations needs."""
+"""Collects the OpenAPI definitions that a set of operations refers to, transitively."""
 
 from collections.abc import Iterator, Sequence
 from typing import Any
@@ -14,7 +14,10 @@ _PATCH: dict[str, Any] = {
 def closure(
     ops: Sequence[Operation], types: dict[str, dict[str, Any]]
 ) -> dict[str, dict[str, Any]]:
-    """Return the definitions by name, sorted, so that equal input gives equal bytes."""
+    """Return the OpenAPI definitions that `ops` refer to, directly or indirectly, by name.
+
+    The names are sorted, so that equal input gives equal bytes.
+    """
     todo = [name for op in ops for name in (op.body, op.response) if name]
     picked: dict[str, dict[str, Any]] = {}
     while todo:
@@ -26,7 +29,7 @@ def closure(
 
 
 def references(schema: dict[str, Any]) -> Iterator[str]:
-    """Yield the names that a definition refers to."""
+    """Yield the definition names in the `$ref`s of an OpenAPI schema and its subschemas."""
     if "$ref" in schema:
         yield schema["$ref"]
     for sub in schema.get("properties", {}).values():

@@ -1,7 +1,8 @@
-"""The types of custom kinds in the OpenAPI documents.
+"""The definitions of custom resources in the OpenAPI documents.
 
-Version 2 has no `nullable`, no alternatives and no unknown fields. Since old kubectl validates by
-it, a value that uses them is published without structure, and so nothing valid is refused.
+OpenAPI v2 cannot express `nullable`, `oneOf` and the like, or preserved unknown fields. Old kubectl
+validates by v2, so a value that uses these is published without structure, and no valid object is
+refused.
 """
 
 from collections.abc import Sequence
@@ -17,7 +18,7 @@ list."""
 
 
 def extended(definitions: Definitions, rows: Sequence[Resource], *, v2: bool) -> Definitions:
-    """Return the definitions with those of the custom kinds among `rows`, and of their lists."""
+    """Return `definitions` plus those of the custom resources in `rows` and their list kinds."""
     types, names = dict(definitions.types), dict(definitions.names)
 
     def add(row: Resource, kind: str, schema: Schema) -> str:

@@ -36,39 +36,39 @@ def encode(document: Mapping[str, Any]) -> bytes:
 
 
 def field(number: int, body: bytes) -> bytes:
-    """Encode a message or a string."""
+    """Encode `body` as the length-delimited protobuf field `number`."""
     return varint(number << 3 | 2) + varint(len(body)) + body
 
 
 def text(number: int, value: str | None) -> bytes:
-    """Encode a string, unless it is empty."""
+    """Encode a string as the protobuf field `number`; b"" if the string is empty or None."""
     return field(number, value.encode()) if value else b""
 
 
 def true(number: int) -> bytes:
-    """Encode a bool that is set."""
+    """Encode the value true as the protobuf field `number`."""
     return varint(number << 3) + b"\x01"
 
 
 def texts(number: int, values: Iterable[str]) -> bytes:
-    """Encode a repeated string."""
+    """Encode strings as the repeated protobuf field `number`."""
     return b"".join(text(number, value) for value in values)
 
 
 def named(number: int, items: Mapping[str, Any], encoder: Callable[[Any], bytes]) -> bytes:
-    """Encode a map."""
+    """Encode a map as gnostic's repeated field `number` of {1 name, 2 value} messages."""
     return b"".join(
         field(number, text(1, name) + field(2, encoder(value))) for name, value in items.items()
     )
 
 
 def any_value(value: Any) -> bytes:
-    """Encode Any{2 yaml}; JSON is YAML."""
+    """Encode a value as gnostic's `Any` message, with JSON text in its field `yaml`."""
     return text(2, orjson.dumps(value).decode() + "\n")
 
 
 def extensions(number: int, item: Mapping[str, Any]) -> bytes:
-    """Encode the keys that begin with `x-`."""
+    """Encode the `x-` keys of an OpenAPI object as the vendor extension field `number`."""
     return named(number, {k: v for k, v in item.items() if k.startswith("x-")}, any_value)
 
 

@@ -46,7 +46,7 @@ def _map(body: Body, entries: int = 1) -> Encoder:
 
 
 def _first(body: Body) -> Body:
-    """Wrap a message as the first choice of an `...OrReference`."""
+    """Return an encoder that wraps `body`'s message as field 1 of gnostic's `...OrReference`."""
     return lambda value: field(1, body(value))
 
 
@@ -63,7 +63,7 @@ def _double(number: int, value: float) -> bytes:
 
 
 def _default(value: Any) -> bytes:
-    """Encode a DefaultType, which has no form for an object or a list."""
+    """Encode a schema's `default` as gnostic's DefaultType; b"" for an object or a list."""
     if isinstance(value, bool):
         return _int(2, value)
     if isinstance(value, str):
@@ -72,7 +72,7 @@ def _default(value: Any) -> bytes:
 
 
 def _schema(value: Mapping[str, Any]) -> bytes:
-    """Encode a SchemaOrReference."""
+    """Encode an OpenAPI schema or `$ref` as gnostic's SchemaOrReference message."""
     return field(2, text(1, value["$ref"])) if "$ref" in value else field(1, _SCHEMA(value))
 
 
