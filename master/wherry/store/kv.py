@@ -42,11 +42,11 @@ class KeyNotFoundError(WherryError):
 
 
 class NoSpaceError(WherryError):
-    """The alarm NOSPACE is raised: nothing is written but deletions."""
+    """The store is out of space (quota, disk or NOSPACE alarm), and refuses puts."""
 
 
 class KeyValue(msgspec.Struct, frozen=True, gc=False):
-    """One key at some revision."""
+    """A key with its value, revisions, version and lease, as in etcd's KeyValue."""
 
     key: bytes
     value: bytes
@@ -67,9 +67,10 @@ class Target(StrEnum):
 
 
 class Compare(msgspec.Struct, frozen=True, gc=False):
-    """`target of key  op  operand`, with op one of `=`, `!=`, `<`, `>`.
+    """A transaction's condition: compares the field `target` of `key` with `operand`.
 
-    With `end` every key of [key, end) must pass; if there is none, the absent key decides.
+    `op` is `=`, `!=`, `<` or `>`. With `end`, every key in [key, end) must pass; an empty range is
+    compared like an absent key.
     """
 
     key: bytes
@@ -80,7 +81,7 @@ class Compare(msgspec.Struct, frozen=True, gc=False):
 
 
 class Put(msgspec.Struct, frozen=True, gc=False):
-    """Write a key; `lease` 0 is none. `ignore_value` and `ignore_lease` keep the key's own."""
+    """Write a key; `lease` 0 is none; `ignore_value` and `ignore_lease` keep the stored ones."""
 
     key: bytes
     value: bytes
@@ -123,7 +124,7 @@ Op = Put | DeleteRange | Range | Nested
 
 
 class RangeResult(msgspec.Struct, frozen=True):
-    """Keys in order; `count` is the number in the range without the limit."""
+    """The result of a range read: its keys in order; `count` ignores the limit."""
 
     revision: int
     kvs: Sequence[KeyValue]
@@ -132,7 +133,7 @@ class RangeResult(msgspec.Struct, frozen=True):
 
 
 class PutResult(msgspec.Struct, frozen=True):
-    """The result of a put; `prev` is the key's previous value."""
+    """The result of a put; `prev` is the key's previous version, or None if it was new."""
 
     prev: KeyValue | None = None
 
@@ -144,7 +145,7 @@ class DeleteResult(msgspec.Struct, frozen=True):
 
 
 class NestedResult(msgspec.Struct, frozen=True):
-    """One result for each op of the branch taken."""
+    """The result of a nested transaction, with one result per operation of the branch taken."""
 
     succeeded: bool
     results: Sequence["OpResult"]
@@ -154,7 +155,7 @@ OpResult = RangeResult | PutResult | DeleteResult | NestedResult
 
 
 class TxnResult(msgspec.Struct, frozen=True):
-    """`revision` is the store's after the transaction; one result for each op of the branch taken."""
+    """A transaction's result: the store's revision after it, and one result per operation run."""
 
     revision: int
     succeeded: bool
@@ -162,7 +163,7 @@ class TxnResult(msgspec.Struct, frozen=True):
 
 
 class Event(msgspec.Struct, frozen=True, gc=False):
-    """A put (`kv.value` set) or, with `deleted`, a deletion; `prev` is the value before."""
+    """A watch event: a put or, with `deleted`, a deletion; `prev` is the previous version."""
 
     kv: KeyValue
     prev: KeyValue | None
@@ -170,17 +171,20 @@ class Event(msgspec.Struct, frozen=True, gc=False):
 
 
 class WatchBatch(msgspec.Struct, frozen=True):
-    """Events of whole revisions, in order, up to `revision`; empty when it only tells progress."""
+    """Watch events of whole revisions up to `revision`; empty for a progress notification."""
 
     revision: int
     events: Sequence[Event]
 
 
 class Store(Protocol):
-    """etcd's verbs. Every method raises `UnavailableError` when there is no quorum in time."""
+    """The key-value store's interface, modelled on etcd: range, txn, watch, leases, compact.
+
+    Every method raises `UnavailableError` when there is no quorum in time.
+    """
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
-        """Read; linearizable unless `serializable` (then the local replica answers).
+        """Read a key or range: linearizably, or from the local replica if `serializable`.
 
         Raises:
             CompactedError: `request.revision` is compacted.
@@ -232,7 +236,7 @@ class Store(Protocol):
         ...
 
     async def lease_keepalive(self, lease: int) -> int:
-        """Renew and return the TTL in seconds; raises `LeaseNotFoundError`."""
+        """Renew a lease and return its TTL in seconds; raises `LeaseNotFoundError`."""
         ...
 
     async def lease_revoke(self, lease: int) -> None:
@@ -249,6 +253,6 @@ class Store(Protocol):
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """Return the `end` that makes [prefix, end) all keys with this prefix (a zero byte means all)."""
+    """Return the range end that selects all keys with `prefix`; a zero byte means no end."""
     trimmed = prefix.rstrip(b"\xff")
     return trimmed[:-1] + bytes([trimmed[-1] + 1]) if trimmed else b"\0"

@@ -40,7 +40,7 @@ from wherry.store.mvcc.watch import WatchHub
 
 
 class MemoryStore:
-    """`Store` on a state machine of its own.
+    """An in-memory `Store` with its own state machine, without Raft or a disk.
 
     Leases end by a timer of the running event loop, checked against `clock`.
     """

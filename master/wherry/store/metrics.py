@@ -29,6 +29,6 @@ _GAUGES: Final[tuple[tuple[str, str, Callable[[Replica], float]], ...]] = (
 
 
 def register(replica: Replica) -> None:
-    """Make `/metrics` of this process show a replica."""
+    """Register the Prometheus gauges of `replica` for this process's `/metrics`."""
     for name, text, read in _GAUGES:
         Gauge(name, text).set_function(functools.partial(read, replica))

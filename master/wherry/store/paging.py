@@ -22,7 +22,7 @@ Read = Callable[[Range], Awaitable[RangeResult]]
 
 
 async def read_whole(read: Read, request: Range) -> RangeResult:
-    """Return the answer to `request` from a store that may end each answer early.
+    """Call `read` page by page at one revision, and return the whole result of `request`.
 
     Raises:
         CompactedError, FutureRevisionError: only for a `request.revision` that the caller named.

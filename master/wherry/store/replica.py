@@ -89,17 +89,17 @@ LeaseReply = Callable[[messages.LeaseState | Lost | None], None]
 
 
 class Replica:
-    """A member of the store.
+    """One member of the store: the MVCC state machine on Raft, with leases and watches.
 
     Args:
-        config: Who this is.
+        config: The member's name, its cluster and the Raft timeouts.
         disk: Its directory.
         link: Its connections to the other members.
         clock: For leases.
         rng: For elections.
         compaction: When to forget old revisions.
-        quota: How much may be held.
-        free_bytes: Looks how much the disk has left; None: it is taken to be enough.
+        quota: The limit on the size of the data.
+        free_bytes: Returns the disk's free bytes; None: it is taken to be enough.
         publish: Takes the current revision whenever that changes, before anybody is answered;
             0 unless this member is the only one that can make another (`rpc/shared_revision.py`).
     """
@@ -151,7 +151,7 @@ class Replica:
 
     @property
     def cluster_number(self) -> int:
-        """Return the cluster's id, of 64 bits."""
+        """Return the cluster id as a 64-bit integer, as etcd's headers carry it."""
         return int(self.config.cluster, 16)
 
     def members(self) -> tuple[MemberInfo, ...]:
@@ -187,7 +187,10 @@ class Replica:
         return "no leader" if self.node.leader is None else "catching up with the leader"
 
     def catching_up_problem(self) -> str | None:
-        """Name the members that do not count for the majority until they have caught up."""
+        """Return a message naming the members that are catching up and have no full vote yet.
+
+        Return None if there are none.
+        """
         names = ", ".join(self.node.catching_up)
         if not names:
             return None
@@ -197,7 +200,7 @@ class Replica:
         )
 
     async def run(self) -> None:
-        """Take part until cancelled."""
+        """Run the Raft member and the lease and compaction housekeeping, until cancelled."""
         self._compactor.postpone(self._clock.monotonic())
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -298,7 +301,7 @@ class Replica:
         reply(messages.LeaseState(0, one.ttl_s, self._lessor.remaining_s(lease, now)))
 
     def status(self, number: int = 0) -> messages.Member:
-        """Describe this member."""
+        """Return this member's status (leader, term, indexes, revisions) for request `number`."""
         node = self.node
         return messages.Member(
             number,
@@ -387,7 +390,10 @@ class Replica:
     # ---- after entries were applied, and from time to time
 
     def _show_revision(self) -> None:
-        """Publish the revision in shared memory before any response leaves; 0 unless it is alone."""
+        """Publish the revision in shared memory, or 0 unless this member is the sole voter.
+
+        This must happen before any response is sent.
+        """
         self._publish(self.state.revision if self.node.alone else 0)
 
     def _on_leader(self) -> None:
@@ -447,7 +453,7 @@ class Replica:
     # ---- space
 
     def look_at_space(self) -> None:
-        """Bring `shortage` up to date."""
+        """Measure data size and disk space, and update `shortage`, which refuses writes."""
         state, node = self.state, self.node
         space = Space(
             state.size_bytes,
@@ -463,7 +469,9 @@ class Replica:
         self.shortage = shortage(self.quota, space, self.shortage)
 
     def _may_snapshot(self) -> bool:
-        """Tell whether to snapshot: a member that the quorum needs avoids a failure on a full disk.
+        """Tell whether a due snapshot may be taken now.
+
+        It is put off if the disk lacks room and the quorum needs this member.
 
         Compacted revisions are freed first, because none can be while a snapshot is read. Under
         many writes one snapshot would follow another, and the memory would grow without bound.
@@ -505,7 +513,7 @@ class Replica:
 
     @property
     def alarmed(self) -> bool:
-        """Whether the replicated state has an alarm NOSPACE that this member is not ending."""
+        """Whether a NOSPACE alarm is raised that this member is not about to clear."""
         ending = self._old_alarms[1] if self.node.is_leader else set()
         return self.ready and any(kind == NOSPACE for _, kind in self.state.alarms - ending)
 
@@ -515,7 +523,7 @@ class Replica:
         return sorted(self.state.alarms | own)
 
     def _propose_own(self, kind: str, command: bytes, now: float) -> None:
-        """Propose a command, unless the same one is under way."""
+        """Propose a housekeeping command, unless one of this `kind` is pending for under 1 s."""
         if now - self._proposed_at.get(kind, float("-inf")) < _PROPOSE_AGAIN_S:
             return
         self._proposed_at[kind] = now

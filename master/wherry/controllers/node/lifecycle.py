@@ -288,7 +288,10 @@ def node_reference(node: Node) -> Json:
 
 
 def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Sequence[str]:
-    """Return the changed Node's name; all Nodes' if it is the first or last one to be ready."""
+    """Return the name of the changed Node, to queue it.
+
+    Return all Nodes' names when the first Node becomes ready, or the last ready one stops being so.
+    """
     was, is_ = old is not None and node_ready(old), new is not None and node_ready(new)
     if was != is_ and sum(map(node_ready, caches[NODE].values())) <= 1:
         return [n.metadata.name for n in caches[NODE].values()]

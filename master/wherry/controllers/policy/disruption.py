@@ -91,7 +91,7 @@ def expected(
         scales: By the uid of the pods' own controllers; a Deployment's sets share its scale.
 
     Raises:
-        UnknownControllerError: a share is wanted, and a pod's controller is not among `scales`.
+        UnknownControllerError: the scale is needed, but a pod's controller is not in `scales`.
     """
     least, most_missing = budget.spec.min_available, budget.spec.max_unavailable
     if most_missing is not None:

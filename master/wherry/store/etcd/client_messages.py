@@ -94,7 +94,7 @@ def _request_op(one: Op) -> rpc_pb2.RequestOp:
 
 
 def op_results(messages: Iterable[rpc_pb2.ResponseOp], revision: int) -> list[OpResult]:
-    """Read the results of a transaction's operations."""
+    """Convert the `responses` of etcd's TxnResponse to the store's operation results."""
     results: list[OpResult] = []
     for message in messages:
         match message.WhichOneof("response"):
@@ -114,6 +114,6 @@ def op_results(messages: Iterable[rpc_pb2.ResponseOp], revision: int) -> list[Op
 
 
 def event(message: kv_pb2.Event) -> Event:
-    """Convert one of etcd's watch events."""
+    """Convert an etcd watch event to the store's `Event`."""
     prev = key_value(message.prev_kv) if message.HasField("prev_kv") else None
     return Event(key_value(message.kv), prev, deleted=message.type == kv_pb2.Event.DELETE)

@@ -68,7 +68,7 @@ class WatchStream:
             raise TimeoutError
 
     def close(self) -> None:
-        """End the watch."""
+        """Cancel the watch's gRPC stream and any pending read."""
         if self._reading is not None and not self._reading.cancel():
             self._reading.exception()  # it ended just now, and nobody will ask
         self._call.cancel()

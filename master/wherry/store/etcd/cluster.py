@@ -1,6 +1,6 @@
 """etcd's Cluster service: lists and changes members.
 
-As in etcd, headers tell no revision here.
+As in etcd, the response headers of this service carry no revision.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
     async def MemberRemove(
         self, request: rpc_pb2.MemberRemoveRequest
     ) -> rpc_pb2.MemberRemoveResponse:
-        """Remove a member for good."""
+        """Remove a member permanently; its id is never used again."""
         members = await self._change(RemoveMember(request.ID))
         return rpc_pb2.MemberRemoveResponse(
             header=self.backend.header(0), members=self._messages(members)
@@ -71,7 +71,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
     async def MemberUpdate(
         self, request: rpc_pb2.MemberUpdateRequest
     ) -> rpc_pb2.MemberUpdateResponse:
-        """Give a member another address."""
+        """Change a member's peer URL."""
         members = await self._change(UpdateMember(request.ID, peer_of(request.peerURLs)))
         return rpc_pb2.MemberUpdateResponse(
             header=self.backend.header(0), members=self._messages(members)
@@ -81,7 +81,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
     async def MemberPromote(
         self, request: rpc_pb2.MemberPromoteRequest
     ) -> rpc_pb2.MemberPromoteResponse:
-        """Make a voter of a learner."""
+        """Promote a learner to a voting member."""
         members = await self._change(PromoteMember(request.ID))
         return rpc_pb2.MemberPromoteResponse(
             header=self.backend.header(0), members=self._messages(members)
@@ -111,7 +111,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
         return [self._message(one) for one in members]
 
     def _message(self, member: MemberInfo) -> rpc_pb2.Member:
-        """Describe a member; its client URL is guessed from its host and this member's port."""
+        """Convert a member to etcd's message; its client URL is its host with our own port."""
         options = self.backend.options
         own_host, port = host_port(options.listen)
         peer = member.peer or options.peers.get(member.name, "")
@@ -138,7 +138,7 @@ def refused(got: MemberError | Lost) -> RefusedError:
 
 
 def peer_of(urls: Sequence[str]) -> str:
-    """Return `host:port` of the one URL that a member may have."""
+    """Return `host:port` of a member's peer URL; refuse unless `urls` is one valid URL."""
     try:
         (url,) = urls
         parts = urlsplit(url)

@@ -1,6 +1,7 @@
 """etcd's Election service.
 
-It is the queue of `lock.py`, whose keys hold what a leader proclaims.
+Candidates wait in the same queue of keys as for a lock (`lock.py`); each key's value is the
+candidate's proclaimed value.
 """
 
 import contextlib
@@ -25,7 +26,7 @@ class Election(election_pb2_grpc.ElectionServicer):
     async def Campaign(
         self, request: election_pb2.CampaignRequest
     ) -> election_pb2.CampaignResponse:
-        """Wait until elected."""
+        """Join the election `request.name`, and return once this candidate is its leader."""
         queue = Queue(self.backend.store, request.name)
         mine = await queue.join(request.lease, request.value)
         if mine.value != request.value:
@@ -83,7 +84,7 @@ class Election(election_pb2_grpc.ElectionServicer):
 
     @served
     async def Resign(self, request: election_pb2.ResignRequest) -> election_pb2.ResignResponse:
-        """Give up the leadership."""
+        """Give up the leadership of an election by deleting the leader's key."""
         leader = _given(request)
         revision = await Queue(self.backend.store, leader.name).leave(leader.key, leader.rev)
         return election_pb2.ResignResponse(header=self.backend.header(revision))

@@ -1,8 +1,8 @@
 """The members of a real etcd cluster: a channel to each, and the choice of the current member.
 
-The one asked stays the same until it fails; then it comes last, and the next one is asked. A
-member that is frozen or cut off closes no connection, so silence counts as failure, too: of a
-read, of a write, of a watch.
+Requests go to the same member until it fails; then it moves to the end of the list. A member that
+is frozen or cut off closes no connection, so silence counts as failure, too: of a read, of a write,
+of a watch.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ class Endpoint:
         return now_s - self._agreed_s < seconds
 
     async def close(self) -> None:
-        """Close the connection."""
+        """Close the gRPC channel to this etcd member, if it is open."""
         channel, self._channel = self._channel, None
         if channel is not None:
             await channel.close(None)
@@ -92,7 +92,7 @@ class Endpoints:
         self._endpoints.append(endpoint)
 
     async def close(self) -> None:
-        """Close the connections."""
+        """Close the gRPC channels to all etcd members."""
         async with asyncio.TaskGroup() as tasks:
             for endpoint in self._endpoints:
                 tasks.create_task(endpoint.close())

@@ -40,7 +40,7 @@ class KV(rpc_pb2_grpc.KVServicer):
 
     @served
     async def DeleteRange(self, request: rpc_pb2.DeleteRangeRequest) -> rpc_pb2.DeleteRangeResponse:
-        """Delete a key, or some."""
+        """Delete a key or a range of keys."""
         done = await self.backend.store.txn([], [wire.delete_op(request)])
         result = done.results[0]
         gone = result.deleted if isinstance(result, DeleteResult) else ()

@@ -35,14 +35,14 @@ _NO_LEASE: Final = (grpc.StatusCode.UNKNOWN, "etcdserver: requested lease not fo
 
 
 class Queue:
-    """The keys below the name of a lock or an election, in the order of their creation."""
+    """The waiters for an etcd lock or election: its keys, ordered by create revision."""
 
     def __init__(self, store: StoreClient, name: bytes) -> None:
         self._store = store
         self.prefix = name + b"/"
 
     async def join(self, lease: int, value: bytes = b"") -> KeyValue:
-        """Create the lease's key below the name, or find the existing key, and return it."""
+        """Enqueue the key `name/lease` unless it exists; return it. Lease 0 grants a new lease."""
         if not lease:
             lease = await self._store.lease_grant(_TTL_S)
         key = b"%b%x" % (self.prefix, lease)
@@ -82,7 +82,7 @@ class Queue:
                     return
 
     async def first(self) -> tuple[KeyValue | None, int]:
-        """Return the oldest key, which owns the name, and the revision of the read."""
+        """Return the oldest key, which holds the lock (None if empty), and the read's revision."""
         found = await self._store.range(Range(self.prefix, prefix_end(self.prefix)))
         return first_created(found.kvs), found.revision
 
@@ -99,7 +99,7 @@ def _check_there(mine: KeyValue, kvs: Sequence[KeyValue]) -> None:
 
 
 def first_created(kvs: Sequence[KeyValue]) -> KeyValue | None:
-    """Return the key that was created first."""
+    """Return the key with the lowest create revision, or None if `kvs` is empty."""
     return min(kvs, key=lambda kv: kv.create_revision, default=None)
 
 

@@ -33,7 +33,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
 
     @served
     async def Status(self, _request: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse:
-        """Describe the member that is asked."""
+        """Return this member's status: leader, Raft term and indexes, data size and alarms."""
         replica = self.backend.replica
         member = replica.status()
         members = replica.members()

@@ -52,7 +52,7 @@ _SORT_KEYS = {
 
 
 def needs_everything(request: rpc_pb2.RangeRequest) -> bool:
-    """Whether sorting or filtering must see all keys before `limit` may be applied."""
+    """Tell whether sorting or filtering must see all keys before `limit` may be applied."""
     return (
         request.sort_order != rpc_pb2.RangeRequest.NONE
         and (request.sort_target, request.sort_order)
@@ -74,7 +74,7 @@ def _sorts(request: rpc_pb2.RangeRequest) -> bool:
 
 
 def range_op(request: rpc_pb2.RangeRequest) -> Range:
-    """Convert a range request; `arrange` applies its filters, sorting and limit."""
+    """Convert etcd's RangeRequest to a `Range`; `arrange` later filters, sorts and limits."""
     _check_key(request.key)
     limit = max(0, request.limit)
     if needs_everything(request):
@@ -92,7 +92,7 @@ def range_op(request: rpc_pb2.RangeRequest) -> Range:
 
 
 def arrange(request: rpc_pb2.RangeRequest, result: RangeResult) -> RangeResult:
-    """Filter, sort and limit a result, as far as `range_op` could not."""
+    """Apply the request's revision filters, sort order and limit to the store's `result`."""
     if not (needs_everything(request) or _sorts(request)) or request.count_only:
         return result
     kvs = [kv for kv in result.kvs if _passes(request, kv)]
@@ -120,7 +120,7 @@ def _passes(request: rpc_pb2.RangeRequest, kv: KeyValue) -> bool:
 
 
 def put_op(request: rpc_pb2.PutRequest) -> Put:
-    """Convert a put request."""
+    """Convert etcd's PutRequest to the store's `Put`."""
     _check_key(request.key)
     if request.ignore_value and request.value:
         raise ValueError("etcdserver: value is provided")
@@ -132,7 +132,7 @@ def put_op(request: rpc_pb2.PutRequest) -> Put:
 
 
 def delete_op(request: rpc_pb2.DeleteRangeRequest) -> DeleteRange:
-    """Convert a delete request."""
+    """Convert etcd's DeleteRangeRequest to the store's `DeleteRange`."""
     _check_key(request.key)
     return DeleteRange(request.key, request.range_end or None)
 
@@ -213,7 +213,7 @@ def range_message(
 
 
 def txn_message(request: rpc_pb2.TxnRequest, done: TxnResult) -> rpc_pb2.TxnResponse:
-    """Return the result of a transaction, without a header."""
+    """Convert a transaction's result to etcd's TxnResponse, leaving the header to the caller."""
     before = done.revision - int(_writes(done.results))
     return _txn_message(request, done.succeeded, done.results, _Revision(before))
 

@@ -45,7 +45,7 @@ _AUTH_METHODS: Final = tuple(
 
 
 class EtcdServer:
-    """The gRPC server of one replica."""
+    """Serves etcd's v3 gRPC API for one member of the store."""
 
     def __init__(self, replica: Replica, store: StoreClient, options: EtcdOptions) -> None:
         if options.tls is None and not _is_loopback(options.listen):
@@ -56,7 +56,7 @@ class EtcdServer:
         self._backend = Backend(replica, store, options)
 
     async def run(self) -> None:
-        """Serve until cancelled."""
+        """Serve all of etcd's gRPC services on the listen address, until cancelled."""
         server = grpc.aio.server(
             options=[
                 ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
@@ -100,7 +100,7 @@ class Watch(rpc_pb2_grpc.WatchServicer):
     async def Watch(
         self, request_iterator: AsyncIterator[rpc_pb2.WatchRequest], context: Context
     ) -> AsyncIterator[rpc_pb2.WatchResponse]:
-        """Serve one stream."""
+        """Serve one gRPC Watch stream, which may carry any number of watches."""
         await self.backend.authorize(context)
         session = WatchSession(self.backend.replica.hub, self.backend.header)
         async for response in session.serve(request_iterator):

@@ -146,7 +146,7 @@ def served(
 def streamed(
     method: Callable[[Any, Request], AsyncIterator[Response]],
 ) -> Callable[[Any, Request, Context], AsyncIterator[Response]]:
-    """Wrap a streaming method as `served` wraps a unary one."""
+    """Wrap a streaming method: authorize the client, and turn store errors into gRPC statuses."""
 
     @functools.wraps(method)
     async def call(self: Any, request: Request, context: Context) -> AsyncIterator[Response]:

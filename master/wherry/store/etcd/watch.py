@@ -89,9 +89,10 @@ class WatchSession:
         return self._next_id - 1
 
     def _left_at(self, revision: int, key: bytes, end: bytes | None) -> list[Event] | None:
-        """Return the events of the compact revision itself, as far as compaction has kept them.
+        """Return the put events of `revision` if it is the compact revision, otherwise None.
 
-        They can still be watched in etcd: those puts whose keys it kept.
+        etcd lets a watch start at the compact revision, and reports the puts whose keys compaction
+        has kept.
         """
         if not 0 < revision == self._hub.state.compact_revision:
             return None

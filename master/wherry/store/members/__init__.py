@@ -1,1 +1,1 @@
-"""Adding, promoting and removing members."""
+"""Adding, promoting and removing the members of the store's Raft cluster."""

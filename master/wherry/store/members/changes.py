@@ -37,7 +37,10 @@ _MOVE_S: Final = 1.0
 
 
 class Members:
-    """Changes the members. `ask` forwards to the leader; call `step` a few times a second."""
+    """Carries out membership changes and leader transfers on one replica of the store.
+
+    `ask` forwards a request to the leader. Call `step` a few times a second.
+    """
 
     def __init__(self, node: RaftNode[Outcome], ask: Ask, clock: Clock, rng: Random) -> None:
         self._node = node
@@ -49,11 +52,14 @@ class Members:
 
     @property
     def waiting(self) -> bool:
-        """Whether `step` has something to do."""
+        """Whether a leader transfer or a member removal is pending, so `step` must be called."""
         return bool(self._leaving or self._moving)
 
     def change(self, asked: Change, reply: MembersReply, *, passed_on: bool = False) -> None:
-        """Change the members, here or through the leader; `passed_on`: by another replica."""
+        """Apply a membership change if this member leads, otherwise forward it to the leader.
+
+        `reply` gets the outcome. `passed_on` means that another replica forwarded the request.
+        """
         if self._node.is_leader:
             if isinstance(asked, RemoveMember) and asked.id == self._node.member_id:
                 self._leave(asked, reply, passed_on=passed_on)
@@ -109,7 +115,7 @@ class Members:
             self._moving.append((self._clock.monotonic() + _MOVE_S, target.key, reply))
 
     def join(self, name: str, peer: str, reply: Callable[[Joined | str], None]) -> None:
-        """Give an added member its id and the list of members; see `join.py`."""
+        """Answer a joining process with its member id and the member list, or with a refusal."""
         member = place_of(self._node.configuration, name, peer)
         if isinstance(member, str):
             reply(member)
@@ -172,7 +178,7 @@ def _welcome(
 
 @dataclass(frozen=True, slots=True)
 class _Leaving:
-    """A removal that waits for another leader."""
+    """A member removal that waits until a new leader is elected."""
 
     asked: RemoveMember
     reply: MembersReply

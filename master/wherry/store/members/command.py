@@ -54,7 +54,7 @@ def _on_a_store(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def _parse_id(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
-    """Read an id, in hexadecimal as it is shown."""
+    """Parse a member id, given in hexadecimal as `member list` shows it."""
     try:
         return int(text, 16)
     except ValueError as error:
@@ -196,12 +196,12 @@ def rows(members: tuple[MemberInfo, ...]) -> list[tuple[str, ...]]:
 
 
 def table(members: tuple[MemberInfo, ...]) -> str:
-    """Return the table of `-w table`."""
+    """Format the members as the table that `member list -w table` prints."""
     return format_grid(("ID", "STATUS", "NAME", "PEER ADDRS", "IS LEARNER"), rows(members))
 
 
 def _json(status: messages.Member, members: tuple[MemberInfo, ...]) -> str:
-    """Return etcdctl's JSON, which omits empty fields."""
+    """Format the members as `etcdctl member list -w json` does, omitting empty fields."""
     shown = []
     for one in members:
         member: dict[str, Any] = {"ID": one.id, "peerURLs": [one.peer]}

@@ -43,7 +43,11 @@ def place_of(configuration: Configuration, name: str, peer: str) -> MemberInfo |
 
 
 def told(configuration: Configuration, member: MemberInfo, *, first: bool = False) -> Joined:
-    """Return a joining member's id and the member list; `first` says that the id is still unused."""
+    """Return the id and member list to send to a joining member.
+
+    The id is withheld (0) from a voter that may have had it on a lost disk, unless `first` says
+    that it is still unused.
+    """
     return Joined(member.id if member.learner or first else 0, encode(configuration))
 
 
@@ -56,7 +60,7 @@ async def join(
     *,
     prefer: str = "",
 ) -> Welcome:
-    """Ask members to join until one accepts; the log has their reasons for refusing.
+    """Ask the members at `endpoints` to admit this member, until one does; log refusals.
 
     If members of several clusters accept, as after a recovery, the cluster `prefer` is taken.
     """

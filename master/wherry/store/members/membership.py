@@ -25,13 +25,13 @@ _BEHIND: Final = 1000  # ... and no more entries than this behind
 
 
 class MemberInfo(msgspec.Struct, frozen=True, array_like=True):
-    """One member. Its `name` is empty until it has started for the first time.
+    """One member of the store's Raft cluster; `name` is empty until its first start.
 
     Attributes:
         id: 64 bits, never given twice.
         name: What its certificate names.
         peer: host:port for the other members; empty where the link needs none.
-        learner: Given everything, counted for nothing.
+        learner: Whether it only receives the log, without counting in majorities.
     """
 
     id: int
@@ -46,11 +46,11 @@ class MemberInfo(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Configuration(msgspec.Struct, frozen=True, array_like=True):
-    """All members.
+    """The membership of the Raft cluster, as it is stored in the log.
 
     Attributes:
         members: In the order of their ids.
-        removed: Ids that were members', and never will be again.
+        removed: The ids of removed members, which are never used again.
         returning: Learners that were voters before they lost their disks; the leader promotes
             them by itself when they have everything.
     """
@@ -61,20 +61,20 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def voters(self) -> tuple[MemberInfo, ...]:
-        """Return the voters."""
+        """Return the voting members."""
         return tuple(one for one in self.members if not one.learner)
 
     @property
     def learners(self) -> tuple[MemberInfo, ...]:
-        """Return the learners."""
+        """Return the non-voting members (learners)."""
         return tuple(one for one in self.members if one.learner)
 
     def find(self, number: int) -> MemberInfo | None:
-        """Return the member of that id."""
+        """Return the member with the id `number`, or None."""
         return next((one for one in self.members if one.id == number), None)
 
     def named(self, name: str) -> MemberInfo | None:
-        """Return the member with that key."""
+        """Return the member called `name` (`#ID` for one that has not started), or None."""
         return next((one for one in self.members if one.key == name), None)
 
     def replaceable(self, member: MemberInfo) -> bool:
@@ -91,7 +91,7 @@ class AddMember(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class PromoteMember(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """A learner becomes a voter."""
+    """A membership change that makes the learner `id` a voting member."""
 
     id: int
 
@@ -121,7 +121,7 @@ Change = AddMember | PromoteMember | RemoveMember | UpdateMember | ReplaceMember
 
 @dataclass(frozen=True, slots=True)
 class MemberError:
-    """Why a change is refused: the name of gRPC's code, and etcd's text."""
+    """Why a membership change is refused: a gRPC status code's name, and etcd's message."""
 
     code: str
     message: str
@@ -193,7 +193,7 @@ class Progress:
 
 
 def member_number(*parts: str) -> int:
-    """Return an id computed from its arguments, so that it is the same on every member."""
+    """Derive a non-zero 64-bit member id from `parts` by hashing, the same on every member."""
     digest = hashlib.sha256("\0".join(parts).encode()).digest()
     return int.from_bytes(digest[:8], "big") or 1
 
@@ -213,7 +213,7 @@ def initial(cluster: str, names: Sequence[str], peers: Sequence[str] = ()) -> Co
 
 
 def readdressed(before: Configuration, peers: Mapping[str, str]) -> Configuration:
-    """Return the configuration with other addresses, where a name has one."""
+    """Return the configuration with the peer addresses in `peers`, keyed by member name."""
     members = tuple(
         msgspec.structs.replace(one, peer=peers.get(one.name) or one.peer) for one in before.members
     )
@@ -254,7 +254,10 @@ def _add(
 
 
 def _no_room(before: Configuration, asked: AddMember) -> MemberError | None:
-    """Refuse a new voter that would cost the cluster its majority until it has started."""
+    """Return the error if a member limit or the quorum forbids adding `asked`, else None.
+
+    A new voter is refused if the cluster would have no majority until that voter has started.
+    """
     if asked.learner:
         waiting = [one for one in before.learners if one.id not in before.returning]
         return TOO_MANY_LEARNERS if len(waiting) >= MAX_LEARNERS else None
@@ -315,7 +318,11 @@ def _update(before: Configuration, asked: UpdateMember) -> Configuration | Membe
 def _replace(
     before: Configuration, number: int, new_id: int, progress: Progress
 ) -> Configuration | MemberError:
-    """Remove the old id and add a learner in one change, which removes only one voter."""
+    """Replace the member `number`, which lost its disk, by a learner with the id `new_id`.
+
+    This is a single change that removes only one voter. It is refused if the remaining voters have
+    no active majority.
+    """
     member = before.find(number)
     if member is None:
         return NOT_FOUND
@@ -328,7 +335,7 @@ def _replace(
 
 
 def _with(before: Configuration, number: int, *instead: MemberInfo) -> Configuration:
-    """Return the configuration with `instead` in the place of one member."""
+    """Return the configuration with the member `number` replaced by the members `instead`."""
     kept = [one for one in before.members if one.id != number]
     members = _sorted((*kept, *instead))
     gone = {one.id for one in before.members} - {one.id for one in members}
@@ -354,7 +361,7 @@ _decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
 
 
 def encode(configuration: Configuration) -> bytes:
-    """Return a configuration's bytes."""
+    """Encode a membership configuration as msgpack."""
     return _encoder.encode(configuration)
 
 

@@ -6,11 +6,10 @@ from typing import Protocol
 
 @dataclass(frozen=True, slots=True)
 class Compaction:
-    """When the leader compacts: every `interval_s` or `burst` revisions, keeping `retain` of them.
+    """When the leader compacts: every `interval_s` or `burst` revisions, keeping `retain`.
 
-    And when the state has grown by a quarter, but at least by `burst_bytes`, since what was
-    compacted is freed: so what memory and snapshots hold besides live data is bounded,
-    however fast it is written.
+    It also compacts when the state has grown by a quarter, and at least `burst_bytes`, since the
+    last compaction was freed. This bounds the history in memory and snapshots at any write rate.
     """
 
     interval_s: float = 300.0
@@ -34,7 +33,7 @@ class Compactable(Protocol):
 
     @property
     def size_bytes(self) -> int:
-        """Return the size of everything that is kept."""
+        """Return the bytes of all keys and values, including old versions."""
         ...
 
     @property
@@ -53,11 +52,11 @@ class Compactor:
         self._size = 0  # ... and the state's size then
 
     def postpone(self, now: float) -> None:
-        """Start counting the interval at this time, because another member leads."""
+        """Restart the compaction interval at `now`; called while another member leads."""
         self._last = now
 
     def due(self, state: Compactable, now: float) -> int | None:
-        """Return the revision to compact to, if a compaction is due."""
+        """Return the revision to compact to, or None if no compaction is due."""
         if state.swept and self._measured_at != state.compact_revision:
             self._measured_at, self._size = state.compact_revision, state.size_bytes
         policy = self._policy

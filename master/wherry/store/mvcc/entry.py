@@ -68,9 +68,10 @@ Interval = tuple[bytes, bytes | None]
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Identifies a command for deduplication: its session, its number, and the oldest unacknowledged.
+    """Identifies a client's command, so that a retry is applied only once.
 
-    Session 0 is nobody: applied as often as it is proposed.
+    `seq` is the command's number in the client's `session`, and `oldest` the lowest number whose
+    result the client may still need. Session 0 turns deduplication off.
     """
 
     session: int = 0
@@ -82,7 +83,7 @@ NOBODY = Origin()
 
 
 class Txn(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
-    """If all checks hold perform `success`, else `failure`."""
+    """The log command of a transaction: if all `checks` hold run `success`, else `failure`."""
 
     origin: Origin
     checks: tuple[Check, ...]
@@ -98,7 +99,7 @@ class Transact(msgspec.Struct, frozen=True, array_like=True, tag="txn2"):
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True, tag="grant"):
-    """Create a lease; id 0: the state machine chooses."""
+    """The log command that creates a lease; with `lease` 0 the state machine chooses the id."""
 
     origin: Origin
     ttl_s: int
@@ -106,7 +107,7 @@ class Grant(msgspec.Struct, frozen=True, array_like=True, tag="grant"):
 
 
 class Revoke(msgspec.Struct, frozen=True, array_like=True, tag="revoke"):
-    """End a lease and delete its keys."""
+    """The log command that ends a lease and deletes its keys."""
 
     origin: Origin
     lease: int
@@ -119,14 +120,14 @@ class Expire(msgspec.Struct, frozen=True, array_like=True, tag="expire"):
 
 
 class Compact(msgspec.Struct, frozen=True, array_like=True, tag="compact"):
-    """Discard the revisions before `revision`."""
+    """The log command that discards the revisions before `revision`."""
 
     origin: Origin
     revision: int
 
 
 class Alarm(msgspec.Struct, frozen=True, array_like=True, tag="alarm"):
-    """Raise or clear an alarm of a member; see `NOSPACE`."""
+    """The log command that raises or clears a member's alarm, such as NOSPACE."""
 
     origin: Origin
     member: int
@@ -135,11 +136,11 @@ class Alarm(msgspec.Struct, frozen=True, array_like=True, tag="alarm"):
 
 
 class Register(msgspec.Struct, frozen=True, array_like=True, tag="register"):
-    """Open a session."""
+    """The log command that opens a client session, in which retries are deduplicated."""
 
 
 class Forget(msgspec.Struct, frozen=True, array_like=True, tag="forget"):
-    """Close a session: its client is gone and will not retry."""
+    """The log command that closes a client session, whose client will not retry any more."""
 
     session: int
 
@@ -148,7 +149,7 @@ Command = Txn | Transact | Grant | Revoke | Expire | Compact | Alarm | Register 
 
 
 class Transacted(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
-    """`revision` is the store's after the transaction."""
+    """The outcome of a transaction command; `revision` is the store's revision after it."""
 
     revision: int
     succeeded: bool
@@ -156,7 +157,7 @@ class Transacted(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
 
 
 class Granted(msgspec.Struct, frozen=True, array_like=True, tag="granted"):
-    """The result of a lease's grant."""
+    """The outcome of a `Grant` command: the lease's id and TTL, and the store's revision."""
 
     lease: int
     ttl_s: int
@@ -170,7 +171,7 @@ class Done(msgspec.Struct, frozen=True, array_like=True, tag="done"):
 
 
 class Registered(msgspec.Struct, frozen=True, array_like=True, tag="registered"):
-    """The session's id."""
+    """The outcome of a `Register` command: the new session's id."""
 
     session: int
 
@@ -190,7 +191,7 @@ class LeaseExistsError(WherryError):
 
 
 class SessionExpiredError(UnavailableError):
-    """The session is unknown: whether an earlier attempt was applied cannot be told."""
+    """The client's session is unknown, so an earlier attempt may or may not have been applied."""
 
 
 _command_decoder: msgspec.msgpack.Decoder[Command] = msgspec.msgpack.Decoder(Command)
@@ -198,7 +199,7 @@ _outcome_decoder: msgspec.msgpack.Decoder[Outcome] = msgspec.msgpack.Decoder(Out
 
 
 def encode_command(command: Command) -> bytes:
-    """Return the bytes to propose.
+    """Encode a command as the msgpack bytes that are proposed to Raft.
 
     Raises:
         TooLargeError: the command exceeds `MAX_COMMAND_BYTES`.
@@ -215,12 +216,12 @@ def decode_command(data: bytes) -> Command:
 
 
 def encode_outcome(outcome: Outcome) -> bytes:
-    """Return the outcome's bytes."""
+    """Encode a command's outcome as msgpack."""
     return _encoder.encode(outcome)
 
 
 def decode_outcome(data: bytes) -> Outcome:
-    """Return the outcome that `encode_outcome` wrote."""
+    """Decode a command's outcome from msgpack."""
     return _outcome_decoder.decode(data)
 
 
@@ -291,7 +292,7 @@ def validate(command: Command) -> None:
 
 
 def txn_result(outcome: Transacted) -> TxnResult:
-    """Return the API's form of a transaction's outcome."""
+    """Convert a transaction's outcome to the `TxnResult` that `Store.txn` returns."""
     return TxnResult(outcome.revision, outcome.succeeded, _op_results(outcome.results))
 
 
@@ -332,14 +333,17 @@ def refusal(refused: Refused) -> Exception:
 
 
 def covers(key: bytes, end: bytes | None, candidate: bytes) -> bool:
-    """Whether `candidate` is `key`, or with `end` in [key, end); end of one zero byte: no end."""
+    """Tell whether `candidate` is in [key, end), or equals `key` if `end` is None.
+
+    An `end` of one zero byte means that the range has no upper bound.
+    """
     if end is None:
         return candidate == key
     return key <= candidate and (end == b"\0" or candidate < end)
 
 
 def _check_operands(checks: Sequence[Check | RangeCheck]) -> None:
-    """Raise `ValueError` unless every comparison has a key, and can be made."""
+    """Raise `ValueError` if a comparison lacks a key, or has a bad operator or operand type."""
     for check in checks:
         if not check.key:
             raise ValueError(NO_KEY)

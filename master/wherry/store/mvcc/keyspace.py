@@ -39,7 +39,7 @@ class History:
         self.versions: list[KeyValue | None] = []
 
     def at(self, revision: int) -> KeyValue | None:
-        """Return the key's version at `revision`."""
+        """Return the key's version at `revision`, or None if it did not exist then."""
         index = bisect_right(self.revisions, revision)
         return self.versions[index - 1] if index else None
 
@@ -115,7 +115,7 @@ class Keyspace:
         return prev
 
     def _commit(self) -> None:
-        """Close the open revision, if anything was written."""
+        """Finish the pending writes as one new revision; do nothing if there are none."""
         if self._pending:
             self.revision += 1
             self._log.append(tuple(self._pending))
@@ -160,7 +160,7 @@ class Keyspace:
     # ---- reading
 
     def current(self, key: bytes) -> KeyValue | None:
-        """Return the current version of `key`."""
+        """Return the current version of `key`, or None if it does not exist."""
         history = self._histories.get(key)
         return history.versions[-1] if history else None
 
@@ -237,7 +237,9 @@ class Keyspace:
         return (histories[each].at(revision) for each in self._keys.islice(first, last))
 
     def _count_at(self, key: bytes, end: bytes, revision: int) -> int:
-        """Count a range's keys at an old revision, by its keys or the later changes, whichever are fewer.
+        """Count the keys in [key, end) at an old `revision`.
+
+        It walks the keys or undoes the later changes, whichever are fewer.
 
         Each page of a list counts all keys behind it; walking them would make a list quadratic.
         """
@@ -262,7 +264,7 @@ class Keyspace:
         return self.kept_events(after, upto)
 
     def kept_events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
-        """Like `events`, for revisions that may be compacted but are not freed yet."""
+        """Yield the events of each revision in (after, upto], even if compacted but not freed."""
         for revision in range(max(after, 1) + 1, min(upto, self.revision) + 1):
             yield self._log[revision - self._swept - 1]
 
@@ -290,7 +292,7 @@ class Keyspace:
         return Event(kv, prev, deleted=deleted)
 
     def _end_replay(self) -> list[KeyValue]:
-        """Build the indices, and return the keys that exist."""
+        """Build the sorted key indexes after a snapshot's replay; return the live keys."""
         self._keys = SortedList(self._histories)
         last = (history.versions[-1] for history in self._histories.values())
         live = [kv for kv in last if kv is not None]

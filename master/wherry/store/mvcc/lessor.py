@@ -13,7 +13,7 @@ from wherry.store.mvcc.keyspace import Lease
 
 
 class Lessor:
-    """Deadlines of leases, on a clock that the caller reads."""
+    """Tracks when each lease expires; callers pass the monotonic time as `now`."""
 
     def __init__(self) -> None:
         self._epoch = -1
@@ -21,7 +21,7 @@ class Lessor:
         self._queue: list[tuple[float, int, int]] = []  # (deadline, lease, serial), some outdated
 
     def sync(self, leases: Mapping[int, Lease], epoch: int, now: float) -> None:
-        """Follow leases that were granted or ended; new ones get their full TTL.
+        """Update the deadlines to match `leases`; a new lease gets its full TTL from `now`.
 
         `epoch` changes whenever `leases` does.
         """
@@ -53,7 +53,7 @@ class Lessor:
         return max(0.0, known[0] - now) if known else 0.0
 
     def next_deadline(self) -> float | None:
-        """Return when the next lease ends."""
+        """Return the earliest lease deadline, or None if there are no leases."""
         while self._queue:
             deadline, lease, serial = self._queue[0]
             if self._deadlines.get(lease) == (deadline, serial):

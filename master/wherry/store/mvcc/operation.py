@@ -11,7 +11,7 @@ from wherry.store.kv import DeleteResult, PutResult, RangeResult, Target
 
 
 class PutOp(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=False):
-    """Write a key."""
+    """A transaction's put of one key, as it is encoded in the Raft log."""
 
     key: bytes
     value: bytes
@@ -19,7 +19,7 @@ class PutOp(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=False):
 
 
 class UpdateOp(msgspec.Struct, frozen=True, array_like=True, tag="u", gc=False):
-    """Write an existing key; a field that is None keeps its value."""
+    """A transaction's put of an existing key; a `value` or `lease` of None keeps the old one."""
 
     key: bytes
     value: bytes | None
@@ -27,14 +27,14 @@ class UpdateOp(msgspec.Struct, frozen=True, array_like=True, tag="u", gc=False):
 
 
 class DeleteOp(msgspec.Struct, frozen=True, array_like=True, tag="d", gc=False):
-    """Delete `key` or [key, end)."""
+    """A transaction's deletion of `key`, or of the range [key, end)."""
 
     key: bytes
     end: bytes | None = None
 
 
 class RangeOp(msgspec.Struct, frozen=True, array_like=True, tag="r", gc=False):
-    """Read inside a transaction."""
+    """A transaction's read of `key`, or of the range [key, end)."""
 
     key: bytes
     end: bytes | None = None
@@ -45,7 +45,7 @@ class RangeOp(msgspec.Struct, frozen=True, array_like=True, tag="r", gc=False):
 
 
 class Check(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A comparison; see `kv.Compare`."""
+    """A transaction's comparison of one key's `target` field with `operand`, in log form."""
 
     key: bytes
     target: Target

@@ -86,7 +86,7 @@ class Replayable(State, Protocol):
         ...
 
     def adopt(self, other: Any) -> None:
-        """Take over the content of `other`."""
+        """Replace this state's content with that of the restored state `other`."""
         ...
 
 
@@ -165,10 +165,10 @@ def _key_chunks(
 def refounded(
     state: State, *, next_session: int, bump: int, size_bytes: int = 1 << 18
 ) -> Iterator[bytes]:
-    """Yield the snapshot from which a new cluster continues a stopped member's state.
+    """Yield the chunks of a snapshot from which a new cluster continues `state`.
 
-    Without the old sessions. With `bump` the revision jumps by so much and everything before
-    is compacted, so that no revision is ever used for two things; 0 keeps them all.
+    Client sessions are dropped. A non-zero `bump` raises the revision by that much and compacts all
+    history, so that no revision number is used twice; 0 keeps the history.
     """
     header = state.header()
     header.next_session, header.sessions = next_session, []
@@ -204,7 +204,7 @@ class Restorer:
             self._state.replay(*_decode_chunk(chunk))
 
     def finish(self) -> None:
-        """Replace the state."""
+        """Replace the target state with the restored one; `ValueError` if chunks are missing."""
         if self._header is None or self._state.revision != self._header.revision:
             raise ValueError(f"the snapshot is incomplete: it ends at {self._state.revision}")
         self._state.end_replay()

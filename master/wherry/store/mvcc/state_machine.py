@@ -77,7 +77,7 @@ MAX_SESSIONS = 1024
 
 
 class Session:
-    """Results that a client may still ask for again: those from `oldest` on."""
+    """A client session: the results of its commands from number `oldest` on, kept for retries."""
 
     __slots__ = ("oldest", "results")
 
@@ -98,7 +98,7 @@ class Session:
 
 
 class MvccState(Keyspace):
-    """The replicated state."""
+    """The store's replicated state machine: versioned keys, leases, sessions and alarms."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -134,7 +134,7 @@ class MvccState(Keyspace):
         return outcome
 
     def remembered(self, origin: Origin) -> Outcome | None:
-        """Return the result of a command that was applied, while its client may ask again."""
+        """Return the stored result of the already applied command `origin`, or None."""
         session = self._sessions.get(origin.session)
         return session.results.get(origin.seq) if session else None
 
@@ -187,9 +187,10 @@ class MvccState(Keyspace):
         return Transacted(self.revision, succeeded, results)
 
     def _refusal(self, ops: Sequence[EntryOp], path: list[bool]) -> Refused | None:
-        """Return the refusal of a branch, if any, before its first operation is performed.
+        """Check a transaction's branch before running it; return its refusal, or None.
 
-        Nested transactions are decided meanwhile: `path` gets, in order, which of them hold.
+        The conditions of nested transactions are evaluated on the way, and their outcomes are
+        appended to `path` in order.
         """
         unreadable: Refused | None = None  # as in etcd, the writes are looked at first
         for op in ops:
@@ -298,7 +299,7 @@ class MvccState(Keyspace):
         return Done(self.revision)
 
     def _end_leases(self, leases: Sequence[int]) -> None:
-        """Delete the keys of these leases in one revision, in order."""
+        """Remove `leases`, and delete all their keys in one revision, in a fixed order."""
         for lease in leases:
             ended = self.leases.pop(lease, None)
             if ended is not None:
@@ -324,7 +325,7 @@ class MvccState(Keyspace):
         return Done(self.revision)
 
     def history_bytes(self, revision: int) -> int:
-        """Return how much a compaction up to `revision` would free."""
+        """Return the bytes that a compaction up to `revision` would free."""
         return sum(
             len(event.prev.key) + len(event.prev.value)
             for events in self.kept_events(self.compact_revision, revision)
@@ -351,11 +352,11 @@ class MvccState(Keyspace):
         )
 
     def snapshot(self) -> Snapshot:
-        """Return a view of the state as it is now."""
+        """Return a consistent view of the current state, readable while writes go on."""
         return Snapshot(self)
 
     def restorer(self) -> Restorer:
-        """Begin to replace this state by that of a snapshot."""
+        """Return a `Restorer` that replaces this state with a snapshot fed in chunks."""
         return Restorer(self, MvccState())
 
     def restore(self, chunks: Iterable[bytes]) -> None:

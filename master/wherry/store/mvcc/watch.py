@@ -27,7 +27,7 @@ def _size(event: Event) -> int:
 
 
 class Watcher:
-    """Changes of [key, end) after a revision. Use `WatchHub.watch` to make one."""
+    """A watch on the key range [key, end) from a revision on, made by `WatchHub.watch`."""
 
     def __init__(self, hub: "WatchHub", key: bytes, end: bytes | None, revision: int) -> None:
         self._hub = hub
@@ -37,7 +37,7 @@ class Watcher:
         self._due: Callable[[], None] | None = None
 
     def match(self, events: Sequence[Event]) -> list[Event]:
-        """Return those events that are in the range."""
+        """Return the `events` whose keys are in the watched range."""
         key, end = self.key, self.end
         if end is None:
             return [event for event in events if event.kv.key == key]
@@ -68,7 +68,7 @@ class Watcher:
         return batch
 
     def _read(self, state: MvccState) -> tuple[int, WatchBatch | None]:
-        """Return the next changes, and the position behind them."""
+        """Return the revision read up to, and the next batch of matching events or None."""
         found: list[Event] = []
         size = 0
         position = self.position
@@ -112,7 +112,7 @@ class Watcher:
         return batch
 
     def advance(self, events: Sequence[Sequence[Event]], revision: int) -> None:
-        """Called by the hub with the events of the revisions up to `revision`."""
+        """Wake a waiting watcher if `events` touch its range, else move it up to `revision`."""
         if self._due is None:
             return
         if any(covers(self.key, self.end, event.kv.key) for batch in events for event in batch):
@@ -133,7 +133,7 @@ class Watcher:
 
 
 class WatchHub:
-    """All watchers of one state."""
+    """Keeps all watchers of one state machine, and wakes them when their keys change."""
 
     def __init__(self, state: MvccState, max_lag: int = MAX_LAG) -> None:
         self.state = state
@@ -154,14 +154,14 @@ class WatchHub:
         return watcher
 
     def shared(self) -> dict["_Where", tuple[int, WatchBatch | None]]:
-        """Return this revision's results, shared by watchers of the same range and position."""
+        """Return the cache of batches by (key, end, position), valid for the current revision."""
         if self._shared_at != self.state.revision:
             self._shared_at = self.state.revision
             self._shared = {}
         return self._shared
 
     def discard(self, watcher: Watcher) -> None:
-        """Forget a watcher."""
+        """Unregister `watcher` from the hub."""
         self._watchers.pop(watcher, None)
 
     def advance(self) -> None:

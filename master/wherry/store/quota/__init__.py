@@ -1,1 +1,1 @@
-"""The store's quota, and a member's behaviour when space runs out."""
+"""The store's size quota, and a member's behaviour when space runs out."""

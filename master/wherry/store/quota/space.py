@@ -40,10 +40,10 @@ _MAX_QUOTA_BYTES: Final = 8192 * _MIB  # etcd's suggested maximum
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """The limit on the size of keys and values in all their versions; etcd's default.
+    """The limit on the bytes of keys and values in all versions (`--quota-backend-bytes`).
 
-    Both states end a little below where they begin, or renewals of Leases and compaction would
-    switch them on and off.
+    The states "exceeded" and "near" have hysteresis; otherwise Lease renewals and compaction would
+    make them flap.
 
     Attributes:
         backend_bytes: The bound; negative: there is none.
@@ -52,7 +52,7 @@ class Quota:
     backend_bytes: int = 2048 * _MIB
 
     def exceeded(self, size_bytes: int, *, already: bool = False) -> bool:
-        """Whether this size exceeds the quota; if it `already` did, 99 % of the quota is enough."""
+        """Tell whether `size_bytes` exceeds the quota, or 99 % of it if it `already` did."""
         return self._above(size_bytes, 99 if already else 100)
 
     def near(self, size_bytes: int, *, already: bool = False) -> bool:
@@ -64,7 +64,7 @@ class Quota:
 
 
 def default_quota(memory_bytes: int, first_size_bytes: int) -> Quota:
-    """Return the quota of a member without the flag.
+    """Return the default quota: a fifth of the memory, but at least twice the initial data.
 
     Args:
         memory_bytes: What the process may use.
@@ -77,13 +77,13 @@ def default_quota(memory_bytes: int, first_size_bytes: int) -> Quota:
 
 @dataclass(frozen=True, slots=True)
 class Space:
-    """The measurements from which a shortage is decided.
+    """The measurements of data size and disk space that decide whether writes are refused.
 
     Attributes:
-        size_bytes: Of keys and values.
+        size_bytes: The bytes of keys and values, with history.
         swept: Whether all that was compacted is freed; else it is too early to complain.
         segment_bytes: What the log reserves when it goes on in another file.
-        free_bytes: What the disk has left; None: nobody looks.
+        free_bytes: What the disk has left; None if it is not measured.
         spare: Whether the other members would be a majority without this one.
         log_room_bytes: What is left of the log's current segment.
         needed_low: On the leader: voters with `Room.LOW` or less, if the majority needs one.
@@ -108,8 +108,8 @@ class Shortage:
         near_quota: The data is above 80 % of the quota.
         over_quota: It is above the quota.
         low_disk: The disk has less than `reserve_bytes`.
-        refuses_for_disk: The cluster cannot go on without a member whose disk is so.
-        log_full: That, and the log is about to need a segment for which there is no room.
+        refuses_for_disk: A member that the majority needs is low on disk space.
+        log_full: Such a member's log is about to need a segment for which there is no room.
         needed: On the leader: the members for whose disks it refuses.
     """
 
@@ -126,7 +126,10 @@ class Shortage:
         return self.over_quota or self.refuses_for_disk
 
     def refuses(self, command: Command) -> bool:
-        """Whether a client's command must not be proposed."""
+        """Tell whether `command` is refused for lack of space, because it contains a put.
+
+        A transaction marked as essential is refused only when the log is full.
+        """
         if not (self.refusing and isinstance(command, Txn | Transact)):
             return False
         body = command if isinstance(command, Txn) else command.body
@@ -155,7 +158,7 @@ def reserve_bytes(space: Space) -> int:
 
 
 def room(space: Space) -> Room:
-    """Return how full a member's own disk is."""
+    """Classify a member's free disk space as enough, low or none."""
     free = space.free_bytes
     if free is None or free >= reserve_bytes(space):
         return Room.ENOUGH
@@ -164,7 +167,7 @@ def room(space: Space) -> Room:
 
 
 def shortage(quota: Quota, space: Space, before: Shortage) -> Shortage:
-    """Return a member's shortage, given the shortage at the last check."""
+    """Return whether a member lacks quota or disk space; `before` gives the hysteresis."""
     size, own = space.size_bytes, room(space)
     near = quota.near(size, already=before.near_quota) and (space.swept or before.near_quota)
     over = quota.exceeded(size, already=before.over_quota) and (space.swept or before.over_quota)
@@ -175,7 +178,10 @@ def shortage(quota: Quota, space: Space, before: Shortage) -> Shortage:
 
 
 def worth_compacting(quota: Quota, size_bytes: int, history_bytes: int) -> bool:
-    """Whether compacting early frees enough near the quota to justify expiring continue tokens."""
+    """Tell whether an early compaction that frees `history_bytes` is worth expiring list tokens.
+
+    It is if it ends the refusal of writes, or frees more than 2 % of the quota.
+    """
     ends_refusal = quota.exceeded(size_bytes, already=True) and not quota.exceeded(
         size_bytes - history_bytes, already=True
     )
@@ -183,7 +189,7 @@ def worth_compacting(quota: Quota, size_bytes: int, history_bytes: int) -> bool:
 
 
 def quota_problem(lacking: Shortage, quota: Quota) -> str | None:
-    """Return cause and remedy if the data is near or above the quota."""
+    """Return a message with cause and remedy if the data is near or over the quota, else None."""
     remedy = (
         "delete objects that are not needed, or raise --quota-backend-bytes on every master "
         "(a master needs three times as much memory)"
@@ -197,7 +203,7 @@ def quota_problem(lacking: Shortage, quota: Quota) -> str | None:
 
 
 def member_disk_problem(lacking: Shortage, own_name: str) -> str | None:
-    """Return cause and remedy if this leader refuses writes for the disks of other members."""
+    """Return a message if this leader refuses writes because other disks are full, else None."""
     others = ", ".join(name for name in lacking.needed if name != own_name)
     if not others:
         return None
@@ -208,7 +214,7 @@ def member_disk_problem(lacking: Shortage, own_name: str) -> str | None:
 
 
 def disk_problem(lacking: Shortage, directory: str) -> str | None:
-    """Return cause and remedy if the disk is nearly full."""
+    """Return a message with cause and remedy if the member's disk is nearly full, else None."""
     if not lacking.low_disk:
         return None
     effect = (

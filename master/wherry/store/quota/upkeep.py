@@ -37,9 +37,9 @@ class Upkeep:
     """Sets a member's quota, reports lack of space, and keeps the file SERVED current.
 
     Args:
-        replica: Whose directory it is.
-        disk: The directory.
-        quota_bytes: The flag; 0: the default.
+        replica: The member of the store.
+        disk: The member's data directory.
+        quota_bytes: `--quota-backend-bytes`; 0: the default.
         memory_bytes: What the process may use.
     """
 
@@ -62,7 +62,7 @@ class Upkeep:
         self._set_quota()
 
     def register(self, health: Health) -> None:
-        """Add the member's readiness and its problems."""
+        """Register the member's readiness check and its problem reports with `health`."""
         health.add_check("raft", self._why_not_ready)
         health.add_problem("catching-up", self._replica.catching_up_problem)
         health.add_problem("diverged", lambda: kept_problem(self._disk.path))
@@ -79,7 +79,7 @@ class Upkeep:
             self._replica.quota = default_quota(self._memory_bytes, self._first_size_bytes)
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Once ready, set the quota; then keep logging space problems and updating SERVED."""
         replica = self._replica
         while not replica.ready:  # noqa: ASYNC110  # it may cease and begin to be
             await asyncio.sleep(_START_STEP_S)
@@ -106,12 +106,15 @@ class Upkeep:
             said[name] = why
 
     def close(self) -> None:
-        """Record how far the log reaches, after the member has stopped."""
+        """Write the last applied index to the file SERVED, after the member has stopped."""
         if self._started:
             self._record(self._replica.last_applied)
 
     def _record(self, applied: int) -> None:
-        """Write the applied index to SERVED, less one: damage to the newest entry is a torn write."""
+        """Write `applied` - 1 to the file SERVED, the index that the log must reach at a restart.
+
+        The newest entry is left out because damage to it counts as a torn write.
+        """
         if applied <= self._recorded:
             return
         served = Served(applied - 1, self._first_size_bytes)

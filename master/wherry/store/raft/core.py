@@ -109,10 +109,10 @@ ReadReply = Callable[[int | Lost], None]
 
 @dataclass(frozen=True, slots=True)
 class FollowerTerm:
-    """The follower that sent a read request, and the term in which it followed; 0: unknown.
+    """The name and Raft term (0: unknown) of the follower that forwarded a read request.
 
-    If that is still the leader's term, and both are a majority (two of three), no other leader can
-    have been elected before the request, and the leader answers without a round (ADR 8).
+    If that is still the leader's term, and the two are a majority (two of three), no other leader
+    can have been elected before the request. The leader then needs no heartbeat round (ADR 8).
     """
 
     member: str
@@ -129,14 +129,17 @@ class _Read:
 
 
 def base_of(config: RaftConfig) -> bytes:
-    """Return the configuration with which a member with an empty disk begins."""
+    """Return the encoded membership with which a member with an empty disk starts."""
     if config.joined is not None:
         return config.joined.base
     return encode(initial(config.cluster, config.members, config.peers))
 
 
 class RaftCore(SyncObjMember, Generic[R]):
-    """One member. Not a task: `tick` and `receive` are called by `RaftNode`."""
+    """The Raft protocol of one member: elections, replication, membership and ReadIndex.
+
+    It runs no task of its own: `RaftNode` calls `tick` and `receive`.
+    """
 
     def __init__(
         self, config: RaftConfig, wal: Wal, transfers: Transfers, owner: Owner[R], rng: Random
@@ -191,7 +194,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def settled(self) -> bool:
-        """Whether this member hears a leader and has applied what was committed before its term."""
+        """Whether this member has a leader and has applied a commit index of the current term."""
         in_touch = loop_time() - self._heard_at < 2 * self._config.election_max_s
         return (
             (self.is_leader or (self.leader is not None and in_touch))
@@ -200,7 +203,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         )
 
     def propose(self, command: bytes, reply: Reply[R]) -> None:
-        """Append a command; `reply` gets its result once it is applied, or why there is none."""
+        """Queue a command for the log; `reply` gets its result once applied, or a `Lost`."""
         if not self.is_leader:
             reply(Lost.NOT_LEADER)
         elif self._queued_bytes > _MAX_QUEUE_BYTES:
@@ -210,9 +213,10 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._queued_bytes += len(command)
 
     def read_index(self, reply: ReadReply, follower: FollowerTerm | None = None) -> bool:
-        """Give `reply` an index: a replica that applied it holds everything acknowledged so far.
+        """Run ReadIndex: give `reply` the index to apply before a linearizable read.
 
-        Returns whether that needs a round of heartbeats, which a `follower`'s term may save.
+        Return True if the request waits for a heartbeat round, which a `follower` in the leader's
+        term can make unnecessary.
         """
         if not self.is_leader:
             reply(Lost.NOT_LEADER)
@@ -224,7 +228,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return False
 
     def _suffices(self, follower: FollowerTerm) -> bool:
-        """Whether this leader and the follower are a majority, and the follower is in its term."""
+        """Whether `follower` is in this leader's term, and the two together are a majority."""
         node = self._peers.get(follower.member)
         return (
             follower.term == self.term
@@ -235,9 +239,10 @@ class RaftCore(SyncObjMember, Generic[R]):
         )
 
     def hand_over(self, to: str | None = None) -> bool:
-        """Transfer leadership to the voter `to`, or to the most up-to-date one. False if none can.
+        """Start a leadership transfer to the voter `to`, or to the most up-to-date voter.
 
-        Nothing is appended until then, so that it has the whole log when it starts its campaign.
+        Return False if this member does not lead or no voter qualifies. Nothing is appended during
+        the transfer, so that the successor has the whole log when it campaigns.
         """
         match_index = self._match_index
         ready = [
@@ -288,7 +293,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._mend()
 
     def due(self) -> float:
-        """Return when `tick` must be called at the latest though nothing happened: loop time.
+        """Return the loop time by which `tick` must be called even if no event occurs.
 
         Every event (a message, a command, a connection) is followed by a tick anyway.
         """
@@ -300,18 +305,18 @@ class RaftCore(SyncObjMember, Generic[R]):
         return min(latest, self._election_deadline) if self._voter else latest
 
     def connected(self, name: str) -> None:
-        """A connection to the member was made."""
+        """Record that the connection to the member `name` is up."""
         self._transport.connected(Member(name))
 
     def disconnected(self, name: str) -> None:
-        """The connection to the member has ended."""
+        """Record that the connection to the member `name` is down; end its snapshot transfer."""
         self._transport.disconnected(Member(name))
         self._transfers.stop(name)
 
     def receive(self, name: str, message: msg.Message) -> bool:
-        """Take a message of another member, or of one that this log does not know yet.
+        """Handle a Raft message from the member `name`; return whether `tick` must follow.
 
-        Returns whether a round is needed; a heartbeat that changes nothing needs none.
+        A heartbeat that changes nothing needs no tick. The sender may be unknown to this log.
         """
         node = self._peers.get(name) or Member(name)
         before = self._position(node)
@@ -342,7 +347,10 @@ class RaftCore(SyncObjMember, Generic[R]):
         return self.leader, self.term, self.commit, matched
 
     def _sign_of_life(self, message: msg.Message) -> bool:
-        """Whether a message can be handled without a round; a heartbeat is answered here."""
+        """Whether `message` is a plain heartbeat or ack that needs no tick.
+
+        Such a heartbeat is acknowledged here.
+        """
         if isinstance(message, msg.Ack):
             return self.is_leader and not (message.reset or self._successor)
         if not isinstance(message, msg.Append) or message.entries:
@@ -373,7 +381,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._wal.forget_before(self._transfers.oldest(index), _TAIL_BYTES)
 
     def start_at(self, header: Header) -> None:
-        """Continue from the snapshot from which the state machine was restored at the start."""
+        """Resume from the snapshot that the state machine was restored from at start-up."""
         index = header.index
         self.restore_configuration(header.members_index, header.members)
         self.applied = index
@@ -461,7 +469,7 @@ class RaftCore(SyncObjMember, Generic[R]):
                     self._count_vote(node)
 
     def _count_vote(self, node: Member) -> None:
-        """Pass each vote to PySyncObj once, and only when there are enough of them.
+        """Record a vote; pass the votes on to PySyncObj, each once, when they suffice to win.
 
         PySyncObj also counts this member's own vote. With a new disk that vote must not decide: the
         old disk may have acknowledged entries that none of the other voters has. This member then
@@ -538,9 +546,10 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._election_deadline = loop_time() + self._election_timeout()
 
     def _become_voter(self) -> None:
-        """End the state `fresh` once an entry of this term is committed: the log is then complete.
+        """Clear the log's `fresh` flag once the member has caught up in the current term.
 
-        A disk without an id waits for the leader, which knows whether the member had another disk.
+        The log is then complete, so the member's vote counts fully. A disk without a member id
+        waits for the leader, which knows whether the member had another disk.
         """
         known = self._wal.fresh and self._wal.member_id and self._caught_up
         if known and 0 < self.term == self._wal.term_at(self.commit):
@@ -575,9 +584,9 @@ class RaftCore(SyncObjMember, Generic[R]):
         super()._onTick(timeToWait)
 
     def _outdated(self, known: Iterable[int]) -> bool:
-        """Whether a configuration lacks voters that existed when this member joined.
+        """Whether the member ids `known` lack a voter that existed when this member joined.
 
-        Then it is an old one, and the votes of all its members do not prove anything.
+        Such a configuration is old, so even a unanimous vote of its members proves nothing.
         """
         told = decode(self._wal.base).voters if self._wal.base else ()
         ids = set(known)
@@ -593,19 +602,19 @@ class RaftCore(SyncObjMember, Generic[R]):
     # ---- follower
 
     def acknowledge_snapshot(self, member: str, next_index: int) -> None:
-        """Acknowledge an installed snapshot, so that the leader sends the entries behind it."""
+        """Acknowledge an installed snapshot, so the leader continues at `next_index`."""
         self._queue_ack(Member(member), next_index, success=True, reset=False)
         self._owner.wake()
 
     def _current(self, node: Member, term: int) -> bool:
-        """Whether a leader's message has the current term; otherwise answer with that term."""
+        """Tell whether a leader's `term` is not stale; if it is, reply with `StaleTerm`."""
         if term < self.term:
             self._send(node, msg.StaleTerm(self.term))
             return False
         return True
 
     def _heard(self, node: Member, term: int, read: int, commit: int) -> None:
-        """Note a message of the leader: its term, commit index and read number."""
+        """Record contact with the leader `node`: its term, commit index and ReadIndex round."""
         newer = term > self.term
         self._to_syncobj(node, {"type": "append_entries", "term": term, "commit_index": commit})
         if newer and self._wal.fresh:
@@ -740,7 +749,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._confirmed[node] = read
 
     def outgoing(self, node: Member, message: dict[str, Any]) -> None:
-        """Send a message of PySyncObj's in our own form."""
+        """Translate a message that PySyncObj wants to send into Wherry's format, and send it."""
         kind = message["type"]
         if kind == "next_node_idx":
             self._queue_ack(
@@ -824,7 +833,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def member_id(self) -> int:
-        """Return this member's id: that of its disk, or the one that a new disk proposes."""
+        """Return this member's id as stored on disk, or the id that a new disk proposes."""
         if self._wal.member_id:
             return self._wal.member_id
         if self._wal.fresh:
@@ -866,7 +875,10 @@ class RaftCore(SyncObjMember, Generic[R]):
         return Progress(active | {own}, matched | {own: self.last}, self.last, unsure)
 
     def needed_without(self, room: msg.Room) -> tuple[str, ...]:
-        """Return the voters with at least this disk shortage, if the majority needs one of them."""
+        """Return the voters whose disk is at least as full as `room`, if the quorum needs one.
+
+        Return () on a follower, or if the other active voters are a majority without them.
+        """
         if not self.is_leader or not (self.room >= room or any(self._rooms.values())):
             return ()
         voters, active = self.configuration.voters, self.progress.active
@@ -911,12 +923,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._owner.wake()
 
     def configuration_at(self, index: int) -> tuple[int, bytes]:
-        """Return the entry's index and bytes of the configuration after applying `index`."""
+        """Return the membership in force at log `index`, as (its entry's index, its encoding)."""
         held = [one for one in self._wal.configurations if self._base[0] < one[0] <= index]
         return held[-1] if held else self._base
 
     def restore_configuration(self, index: int, payload: bytes) -> None:
-        """Continue from a snapshot's configuration; `payload` is empty in those of old versions."""
+        """Adopt a snapshot's membership; `payload` is empty in snapshots of old releases."""
         if payload:
             self._base = (index, payload)
         self._agree(decode(self._base[1]))
@@ -925,7 +937,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     # ---- acting on it
 
     def _adopt(self) -> None:
-        """Act on the newest configuration of the log, whether it is committed or not."""
+        """Put the log's newest membership configuration into force, committed or not."""
         held = self._wal.configurations
         newest = held[-1] if held and held[-1][0] > self._base[0] else self._base
         if newest == self._in_force:
@@ -990,7 +1002,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._leave(replaced=self._replaced(self._config.name))
 
     def _drop_change(self) -> None:
-        """Answer UNKNOWN to a pending change: the next leader may commit it or not."""
+        """Answer a pending membership change with UNKNOWN, as the next leader may commit it."""
         if self._changing is not None:
             reply, self._changing = self._changing[2], None
             reply(Lost.UNKNOWN)
@@ -1028,7 +1040,7 @@ class RaftCore(SyncObjMember, Generic[R]):
                     self._leave(replaced=replaced)
 
     def _tell_removed(self, node: Member, number: int) -> bool:
-        """Tell a member that it was removed, if that is committed."""
+        """Send `Removed` to `node` if id `number`'s removal is committed; return whether so."""
         removed = number in self.agreed.removed
         if removed:
             self._send(node, msg.Removed(number, self._replaced(str(node.id))))
@@ -1040,7 +1052,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return member is not None and self.agreed.replaceable(member)
 
     def _leave(self, *, replaced: bool) -> None:
-        """Handle the removal of this member's id."""
+        """React to this member's removal: catch up under a new id if `replaced`, else stop."""
         if replaced and not self.is_leader:
             self._become_fresh("its member id was replaced since", self._rng.getrandbits(63) | 1)
         else:
@@ -1055,7 +1067,10 @@ class RaftCore(SyncObjMember, Generic[R]):
         return max(matched, self._held[name])
 
     def _note_held(self, name: str, committed: int) -> None:
-        """Remember that a member had a committed entry: unlike a match index, that outlasts terms."""
+        """Record that the member `name` has held the log up to the index `committed`.
+
+        Unlike a match index, this knowledge outlasts terms.
+        """
         self._held[name] = max(self._held.get(name, 0), committed)
 
     def _check_history(
@@ -1090,13 +1105,13 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def committed_members(self) -> bytes:
-        """Return the newest configuration that is an entry known to be committed; else empty."""
+        """Return the log's newest committed membership entry, encoded; b"" if there is none."""
         # A configuration is appended only when the one before is committed.
         index, payload = self.configuration_at(max(self.commit, self._in_force[0] - 1))
         return payload if index else b""
 
     def introduced(self, name: str, committed_members: bytes) -> None:
-        """Check the committed members that a connecting member reports against this one's own.
+        """Check a connecting member's committed membership for changes that this log lacks.
 
         Raises:
             DivergedError: this is the only voter, and yet others have changed the members.

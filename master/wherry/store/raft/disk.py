@@ -1,4 +1,4 @@
-"""Files for log and snapshots: append, sync, replace atomically.
+"""The file operations that the Raft log and snapshots need: append, sync, atomic replace.
 
 `Directory` is the real thing. The simulator has one that forgets, at a crash, what was not
 synced, and that can tear the last write.
@@ -58,7 +58,7 @@ class DiskFile(Protocol):
     """A file open for appending. Nothing is durable before `sync` returns."""
 
     def append(self, data: bytes) -> None:
-        """Write at the end."""
+        """Write `data` at the end of the file, without syncing."""
         ...
 
     def sync(self) -> None:
@@ -78,16 +78,16 @@ class Reader(Protocol):
         ...
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
-        """Return a part of a file; `FileNotFoundError` when there is none."""
+        """Return `size` bytes (-1: all) of a file from `offset`; raises `FileNotFoundError`."""
         ...
 
     def size(self, name: str) -> int:
-        """Return a file's length."""
+        """Return a file's size in bytes."""
         ...
 
 
 class Disk(Reader, Protocol):
-    """One flat directory. Creating, replacing and deleting names is durable on return."""
+    """A flat, writable data directory; creates, renames and deletes are durable on return."""
 
     def create(self, name: str, reserve_bytes: int = 0) -> DiskFile:
         """Create or replace an empty file, which gets its name only once its space is reserved."""
@@ -110,7 +110,7 @@ class Disk(Reader, Protocol):
         ...
 
     def close(self) -> None:
-        """Release the directory."""
+        """Release the directory's lock, so that another process can use it."""
         ...
 
 
@@ -154,7 +154,7 @@ class _File:
 
 
 class Directory:
-    """`Disk` on a directory, locked for one process."""
+    """The real `Disk`: a data directory, locked with flock against other store processes."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -232,11 +232,11 @@ class Directory:
         return await asyncio.to_thread(call)
 
     def free_bytes(self) -> int:
-        """Return how much may still be written."""
+        """Return the bytes available on the data directory's file system."""
         found = os.statvfs(self.path)
         return found.f_bavail * found.f_frsize
 
     def close(self) -> None:
-        """Release the lock."""
+        """Release the data directory's lock file."""
         with contextlib.suppress(OSError):
             os.close(self._lock)

@@ -1,4 +1,4 @@
-"""Recognises that a member's history is not its cluster's. Pure.
+"""Detects that a member's committed log has diverged from its cluster's. Pure.
 
 Raft assumes that a disk forgets nothing. A directory that is replaced by an older copy breaks that,
 and in two situations a member then commits entries that its cluster does not have:
@@ -44,7 +44,10 @@ class DivergedError(ConfigError):
 
 
 def outlived(name: str, cluster: str, fellow: str, members: bytes) -> DivergedError:
-    """Return the error of an only voter that has met a later member of its cluster."""
+    """Return the `DivergedError` for a sole voter whose cluster has gone on without it.
+
+    `fellow` is the member of that cluster whose contact revealed the divergence.
+    """
     return DivergedError(
         f"{name} was rolled back to a time when it was the only voter, or emptied, and "
         f"{fellow} belongs to the cluster that went on from there",
@@ -54,7 +57,7 @@ def outlived(name: str, cluster: str, fellow: str, members: bytes) -> DivergedEr
 
 
 def lacks(own: Configuration, committed: Configuration) -> bool:
-    """Whether `committed` is the result of a change that the history of `own` does not contain."""
+    """Whether the membership `committed` has a change that the membership `own` has never seen."""
     removed = set(own.removed)
     voters = removed | {one.id for one in own.voters}
     known = removed | {one.id for one in own.members}
@@ -64,7 +67,7 @@ def lacks(own: Configuration, committed: Configuration) -> bool:
 
 
 def checksum(entry: Entry) -> int:
-    """Return a checksum of an entry's command; 0 for a no-op, which may stand for a snapshot."""
+    """Return a checksum of a log entry's command; 0 for a no-op, which may stand for a snapshot."""
     return 0 if entry[0] == NOOP else zlib.crc32(entry[0]) | 1
 
 

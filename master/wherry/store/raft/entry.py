@@ -1,4 +1,4 @@
-"""An entry of the Raft log, and the first bytes of those that are no command. Pure."""
+"""The type of a Raft log entry, and the type bytes of no-op and membership entries. Pure."""
 
 from typing import Final
 

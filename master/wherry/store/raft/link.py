@@ -12,15 +12,15 @@ class Receiver(Protocol):
     """The callbacks of a link, none of which blocks; `RaftNode` implements them."""
 
     def connected(self, member: str) -> None:
-        """A connection to the member was made."""
+        """Called when the outgoing connection to `member` is established."""
         ...
 
     def disconnected(self, member: str) -> None:
-        """The connection to the member has ended."""
+        """Called when the outgoing connection to `member` has ended."""
         ...
 
     def hung_up(self, member: str) -> None:
-        """The incoming connection from `member` has ended."""
+        """Called when the incoming connection from `member` has ended."""
         ...
 
     @property
@@ -29,11 +29,11 @@ class Receiver(Protocol):
         ...
 
     def join(self, name: str, peer: str, reply: Callable[[Joined | str], None]) -> None:
-        """Let a new process take the place of a member that was added; a string says why not."""
+        """Handle a join request; `reply` gets the id and members, or the reason for refusal."""
         ...
 
     def was_removed(self, member_id: int) -> bool:
-        """Whether the removal of this id is committed."""
+        """Whether the removal of the member `member_id` from the cluster is committed."""
         ...
 
     def was_replaced(self, member: str, peer: str) -> bool:
@@ -46,27 +46,30 @@ class Receiver(Protocol):
         ...
 
     def introduced(self, member: str, committed_members: bytes) -> bool:
-        """A connection begins, before any message; return False if this member has stopped."""
+        """Check a connecting member's committed membership, before any of its messages.
+
+        Return False if this member has stopped, for example because the check showed divergence.
+        """
         ...
 
     def removed(self) -> None:
-        """This member was removed from the cluster."""
+        """Called when a peer reports that this member was removed from the cluster."""
         ...
 
     def receive(self, member: str, message: Message) -> None:
-        """A message arrived; the link has verified its sender."""
+        """Handle a Raft message from `member`, whose identity the link has verified."""
         ...
 
 
 class PeerLink(Protocol):
-    """Unreliable, unordered delivery of messages to members by name; never twice."""
+    """Sends Raft messages to members by name; they may be lost or reordered, never doubled."""
 
     def follow(self, configuration: Configuration) -> None:
-        """Keep connections to these members from now on."""
+        """Keep connections to the members of `configuration` from now on."""
         ...
 
     def send(self, member: str, message: Message) -> bool:
-        """Queue a message; False (and dropped) if that is not possible now. Never blocks."""
+        """Queue a message for `member`; return False if it had to be dropped. Never blocks."""
         ...
 
     async def run(self, receiver: Receiver) -> None:

@@ -13,7 +13,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Lost(Enum):
-    """Why a command or read got no result from this member, which tells the caller how to retry."""
+    """Why a command or read got no result from this member; the reason decides how to retry."""
 
     NOT_LEADER = "not leader"  # not proposed: send it to the leader
     UNKNOWN = "leader changed"  # perhaps applied: repeat it with the same seq
@@ -24,41 +24,41 @@ class View(Protocol):
     """A frozen view of the state, readable in chunks while the state changes."""
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield pieces of a few hundred kilobytes."""
+        """Yield the serialized state in chunks of a few hundred kilobytes."""
         ...
 
 
 class Restorer(Protocol):
-    """Takes the pieces of a `View` and then replaces the state, at once."""
+    """Rebuilds a state from a snapshot's chunks, then replaces the live state atomically."""
 
     def feed(self, chunk: bytes) -> None:
-        """Take the next piece; the state is not touched yet."""
+        """Take the snapshot's next chunk; the live state is not touched yet."""
         ...
 
     def finish(self) -> None:
-        """Replace the state."""
+        """Replace the live state with the one built from the chunks."""
         ...
 
 
 class Machine(Protocol[R_co]):
-    """A deterministic state machine."""
+    """The deterministic state machine that Raft replicates."""
 
     def apply(self, data: bytes) -> R_co:
-        """Apply one command. An exception stops the process."""
+        """Apply one committed command and return its result; an exception stops the process."""
         ...
 
     def snapshot(self) -> AbstractContextManager[View]:
-        """Return a view of the state as it is now."""
+        """Return a context manager that holds a frozen view of the current state."""
         ...
 
     def restorer(self) -> Restorer:
-        """Begin to replace the state."""
+        """Return a `Restorer` that replaces the state with a snapshot's."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """The id with which a member joined, and the cluster's members then (`membership.encode`)."""
+    """What a member learned on joining: its `id`, and the encoded membership at that time."""
 
     id: int
     base: bytes
@@ -78,7 +78,7 @@ class RaftConfig:
         tick_s: By how much a timeout may be late, and things due at once are put together.
         snapshot_count: Entries after which a snapshot is taken.
         segment_bytes: Size at which the log goes on in another file.
-        snapshot_log_bytes: Size of the commands after which one is taken, however few they are.
+        snapshot_log_bytes: Size of the commands after which a snapshot is taken in any case.
         peers: Where each of `members` listens, host:port; empty where the link needs none.
         joined: What stands on the disk of a member that has started before, or what one that
             came later was told; it wins over `members`, of which only the addresses count.

@@ -16,16 +16,16 @@ from typing import Protocol
 
 
 class Log(Protocol):
-    """The part of the follower's log that the decision reads."""
+    """The follower's log, as far as matching a leader's entries needs it."""
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry, None where there is none."""
+        """Return the term of the entry at `index`, or None if the log has no such entry."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Reject:
-    """The entries do not fit: the leader shall go on from `next_index`."""
+    """The leader's entries do not match the follower's log; it must resend from `next_index`."""
 
     next_index: int
 
@@ -49,9 +49,10 @@ class Append:
 def match(
     log: Log, *, commit: int, last: int, prev_index: int, prev_term: int, terms: Sequence[int]
 ) -> Reject | Matched | Append:
-    """Compare the leader's entries with the follower's log, which ends at `last`.
+    """Decide how a follower answers AppendEntries: reject, already matched, or append.
 
-    `terms` are those of the entries that follow `prev_index`.
+    `terms` are the terms of the leader's entries after `prev_index`. The follower's log ends at the
+    index `last`.
     """
     if prev_index > last:
         return Reject(last + 1)

@@ -1,4 +1,4 @@
-"""The messages between members. Any other message ends the connection.
+"""The Raft messages between members of the store; an unknown message ends the connection.
 
 Every message is a msgpack array, whose first element is its type. All of them carry the sender's term,
 acknowledgements too, so that a late message of an old term is ignored. New fields go to the end and
@@ -16,7 +16,7 @@ MAX_MESSAGE_BYTES = 16 << 20
 
 
 class Room(IntEnum):
-    """How full a member's disk is; see `quota/space.py`."""
+    """How much free space a member's disk has, as it reports to the leader."""
 
     ENOUGH = 0
     LOW = 1  # no room for a segment and a snapshot
@@ -57,13 +57,13 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Vote(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Grants a vote, which is on the voter's disk."""
+    """Grants a vote in `term`; sent only once the vote is durable on the voter's disk."""
 
     term: int
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Entries that follow (prev_index, prev_term); with none, a heartbeat.
+    """Raft's AppendEntries: the entries after (prev_index, prev_term); with none, a heartbeat.
 
     `read` numbers the leader's ReadIndex rounds; acknowledgements return it. `held` is an index
     that the receiver's log is known to have reached. `prev_checksum` is `divergence.checksum` of the
@@ -81,7 +81,10 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """A heartbeat without entries, while a snapshot is being sent; `held`: see `Append`."""
+    """A heartbeat to a member that is being sent a snapshot; it compares no logs.
+
+    `held` is an index that the receiver's log is known to have reached.
+    """
 
     term: int
     read: int
@@ -89,7 +92,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Acknowledges entries before `next_index` (success), or asks to continue from there (reset).
+    """A follower's reply to `Append`: `success` up to before `next_index`, or `reset` to it.
 
     `fresh`: the disk is new, and may lack what was acknowledged before (`wal.py`). `id` is that of
     the sender; a new disk without one proposes one.
@@ -106,7 +109,10 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """A piece of the file of the snapshot up to (index, snapshot_term), `size` bytes long."""
+    """A piece of a snapshot file, sent by the leader; `size` is the whole file's length.
+
+    The snapshot ends with the log entry (`index`, `snapshot_term`).
+    """
 
     term: int
     read: int
@@ -124,7 +130,7 @@ DAMAGED: Final = -1
 class SnapshotAck(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """Acknowledges a snapshot's file up to `offset`, or reports it as `DAMAGED`.
 
-    `fresh`: as in `Ack`, it confirms no reads.
+    `fresh` means that the sender's disk is new, so this reply does not count for ReadIndex.
     """
 
     term: int
@@ -148,13 +154,13 @@ class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class Payload(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Bytes for the layer above Raft."""
+    """An opaque message between replicas, such as a forwarded request, which Raft only carries."""
 
     data: bytes
 
 
 class Removed(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """The member of that id was removed from the cluster, for good.
+    """Tells the receiver that the member `id` was permanently removed from the cluster.
 
     `replaced`: a member of that name goes on under a newer id, so the receiver's disk is an old one.
     """
@@ -184,7 +190,7 @@ _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 def encode(message: Message) -> bytes:
-    """Return a message's bytes."""
+    """Encode a Raft message as msgpack."""
     return _encoder.encode(message)
 
 

@@ -37,17 +37,17 @@ class RemovedError(ConfigError):
 
 
 class RaftNode(Generic[R]):
-    """A member: recovers from its disk, takes part, applies commands to `machine`.
+    """Runs one Raft member: recovers from disk, replicates, and applies commands to `machine`.
 
     Args:
-        config: Who this is, and timeouts.
+        config: The member's name, its cluster and the timeouts.
         machine: What is replicated; only this object applies commands to it.
         disk: The member's own directory.
         link: Connections to the other members.
-        rng: Chance for election timeouts.
+        rng: Randomness for election timeouts.
         on_applied: Called after entries were applied, once a batch.
         on_leader: Called when this member sees another leader than before, or none.
-        on_members: Called when other members are in force, before they are spoken to.
+        on_members: Called when the membership changes, before new members are contacted.
         on_payload: Called with (member, bytes) of `send`.
         on_join: Called when somebody would join: see `link.Receiver.join`.
         now: The wall clock; see `Wal`.
@@ -122,7 +122,7 @@ class RaftNode(Generic[R]):
 
     @property
     def log_length(self) -> int:
-        """Return the number of entries kept."""
+        """Return the number of log entries that are held in memory."""
         return len(self._wal.entries) if self._wal else 0
 
     @property
@@ -153,7 +153,7 @@ class RaftNode(Generic[R]):
 
     @property
     def following_term(self) -> int:
-        """Return this member's term for `core.FollowerTerm`; 0 on a new disk."""
+        """Return the term to send with a forwarded read; 0 while this member's disk is new."""
         return 0 if self._core is None or self.fresh else self._core.term
 
     def read_index(self, reply: ReadReply, follower: FollowerTerm | None = None) -> None:
@@ -174,7 +174,7 @@ class RaftNode(Generic[R]):
             self._waiting.append((index, reply))
 
     def send(self, member: str, data: bytes) -> bool:
-        """Send bytes to the layer above on another member; False if that is not possible now."""
+        """Send `data` to the `on_payload` callback of `member`; False if it was dropped."""
         return self._link.send(member, msg.Payload(data))
 
     def hand_over(self, to: str | None = None) -> bool:
@@ -198,11 +198,11 @@ class RaftNode(Generic[R]):
 
     @property
     def spare(self) -> bool:
-        """Whether the cluster could go on without this member."""
+        """Whether the reachable voters would be a majority without this member."""
         return self._core is not None and self._core.spare
 
     def report_room(self, room: msg.Room) -> None:
-        """Set what this member's acknowledgements say about its disk."""
+        """Set the free disk space that this member reports in its acknowledgements."""
         if self._core is not None:
             self._core.room = room
 
@@ -238,7 +238,7 @@ class RaftNode(Generic[R]):
     # ---- life
 
     async def run(self) -> None:
-        """Recover and take part until cancelled.
+        """Recover from the disk, then run the Raft protocol until cancelled.
 
         Raises:
             CorruptError: what is on the disk cannot be trusted.
@@ -414,7 +414,7 @@ class RaftNode(Generic[R]):
     # ---- snapshots
 
     def snapshot_header(self) -> snapshot.Header | None:
-        """Return the header of a snapshot of the state as it is now; None: there is none yet."""
+        """Return the snapshot header for the current state; None if there is no state yet."""
         return self._snapshotter.header()
 
     async def take_snapshot(self) -> None:
@@ -435,12 +435,12 @@ class RaftNode(Generic[R]):
 
 
 class Rounds:
-    """Schedules the core's rounds: one timer, and one wake-up for each turn of the event loop.
+    """Schedules the Raft core's ticks with one timer, and at most one wake-up per loop turn.
 
     Args:
         tick_s: By how much a round may be late; things due at once are put together.
         due: Returns when a round must come though nothing happens (loop time); None: never more.
-        perform: Has a round.
+        perform: Runs one round.
     """
 
     def __init__(
@@ -462,8 +462,8 @@ class Rounds:
     def arrange(self) -> None:
         """Set the timer for the next due round. A timer that is too early is left as it is.
 
-        For a follower's deadline moves with every sign of life of the leader: so it wakes
-        once in a while to see that, and not ten times a second.
+        A follower's deadline moves with every heartbeat. Waking early now and then is cheaper than
+        resetting the timer ten times a second.
         """
         due = self._due()
         if due is None:

@@ -48,7 +48,7 @@ def data_lost(finding: str) -> CorruptError:
 
 
 def parts(kind: int, a: int, b: int, payload: bytes) -> tuple[bytes, bytes, bytes]:
-    """Return a record's bytes, not yet joined."""
+    """Encode a write-ahead log record as its three parts: checksum, header and payload."""
     rest = _REST.pack(len(payload), kind, a, b)
     return _CRC.pack(zlib.crc32(payload, zlib.crc32(rest))), rest, payload
 
@@ -57,17 +57,17 @@ NEXT_RECORD: Final = b"".join(parts(NEXT, 0, 0, b""))
 
 
 def segment_name(number: int) -> str:
-    """Return the name of the segment of that number."""
+    """Return the file name of the log segment `number`, such as `0000000000000001.wal`."""
     return f"{number:016d}.wal"
 
 
 def number_of(name: str) -> int:
-    """Return a segment's number."""
+    """Return the sequence number in a log segment's file name."""
     return int(name.partition(".")[0])
 
 
 class Meta(msgspec.Struct, frozen=True, array_like=True):
-    """The owner of a log; a directory of another member or cluster is refused."""
+    """The log's META record: its cluster and member, so that a foreign directory is refused."""
 
     format: int
     cluster: str
@@ -108,7 +108,7 @@ def records(data: bytes) -> Iterator[tuple[int, int, int, int, bytes]]:
 
 
 def identity(disk: Reader) -> Meta | None:
-    """Return the owner of a disk's log, by its last META record; None on a new disk.
+    """Return the last META record of the disk's log, with cluster and member; None if new.
 
     Raises:
         CorruptError: there is no log, but there was one.
@@ -125,12 +125,10 @@ def identity(disk: Reader) -> Meta | None:
 
 
 def require_new(names: Sequence[str]) -> None:
-    """Check that a directory without a log never had one: a log exists before any snapshot.
+    """Raise `CorruptError` if a directory without a log has snapshots or a SERVED file.
 
-    Taken for new, a member of one would begin with nothing, and another forget its promises.
-
-    Raises:
-        CorruptError: it had one.
+    Those prove that the log was lost. If the directory counted as new, a sole member would start
+    empty, and any other would forget its votes and acknowledgements.
     """
     left = [name for name in names if name.endswith(_BESIDE_A_LOG)]
     if left:
@@ -139,10 +137,9 @@ def require_new(names: Sequence[str]) -> None:
 
 
 def require_reserved(disk: Reader) -> None:
-    """Check that a log without records is new: a new segment has its space reserved.
+    """Raise `CorruptError` if a log segment has size 0, which means that it was emptied.
 
-    Raises:
-        CorruptError: it was emptied.
+    A new segment always has its space reserved.
     """
     for name in segment_names(disk.names()):
         if not disk.size(name):

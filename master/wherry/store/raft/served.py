@@ -16,7 +16,7 @@ FILE_NAME: Final = "SERVED"
 
 
 class Served(msgspec.Struct, frozen=True):
-    """The file's content, as JSON.
+    """The JSON content of the file SERVED, which proves how far a member's log has reached.
 
     Attributes:
         index: The log has reached this entry.
@@ -28,7 +28,10 @@ class Served(msgspec.Struct, frozen=True):
 
 
 def read_served(disk: Reader) -> Served | None:
-    """Return the file's content; None without the file. A damaged one still proves service."""
+    """Read the file SERVED; return None if it is absent, and default values if it is damaged.
+
+    Even a damaged file proves that the member has served from this directory.
+    """
     try:
         return msgspec.json.decode(disk.read(FILE_NAME), type=Served)
     except FileNotFoundError:

@@ -45,14 +45,14 @@ class Header(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class SnapshotId:
-    """Which entry a snapshot ends with."""
+    """Identifies a snapshot by the index and term of the last log entry that it covers."""
 
     index: int
     term: int
 
     @property
     def name(self) -> str:
-        """Return the file's name."""
+        """Return the snapshot's file name, `INDEX-TERM.snap`."""
         return f"{self.index:016d}-{self.term:016d}.snap"
 
 
@@ -81,7 +81,7 @@ class Encoder:
         return data
 
     def begin(self) -> bytes:
-        """Return magic and header."""
+        """Return the start of the snapshot file: the magic string and the header."""
         return self._hashed(MAGIC) + self.add(msgspec.msgpack.encode(self._header))
 
     def add(self, chunk: bytes) -> bytes:
@@ -106,11 +106,11 @@ class Writer:
         self._file.append(self._encoder.begin())
 
     def add(self, chunk: bytes) -> None:
-        """Add a chunk of the state machine's."""
+        """Append a chunk of the serialized state to the snapshot file."""
         self._file.append(self._encoder.add(chunk))
 
     def finish(self) -> SnapshotId:
-        """Sync the file, and only then give it its name."""
+        """Complete and sync the snapshot file, rename it to its final name, and return its id."""
         self._file.append(self._encoder.end())
         self._file.sync()
         self._file.close()
@@ -123,7 +123,7 @@ class Writer:
 
 
 def verify(disk: Reader, name: str) -> None:
-    """Read a whole snapshot file against its checksum.
+    """Check a snapshot file's magic string and SHA-256 checksum.
 
     Raises:
         CorruptError: it does not hold what was written.
@@ -208,7 +208,7 @@ class Receiver:
         self._file: DiskFile | None = disk.create(RECEIVING)
 
     def add(self, offset: int, data: bytes) -> bool:
-        """Take the piece at `offset`; return whether the file is now complete."""
+        """Append `data` if `offset` is the next expected; return whether the file is complete."""
         if self._file is None or offset != self.offset:
             return False
         self._file.append(data)
@@ -216,7 +216,7 @@ class Receiver:
         return self.offset >= self.size
 
     def finish(self) -> None:
-        """Verify, make durable and visible; slow: may run in a thread.
+        """Sync and verify the received snapshot, then give it its final name; this is slow.
 
         Raises:
             CorruptError: what arrived is damaged.
@@ -228,7 +228,7 @@ class Receiver:
         self._disk.replace(RECEIVING, self.id.name)
 
     def close(self) -> None:
-        """Stop receiving."""
+        """Close the partial snapshot file, if it is still open."""
         if self._file is not None:
             self._file.close()
             self._file = None

@@ -30,9 +30,9 @@ class Snapshotter(Generic[R]):
     """Takes, installs, verifies and deletes the snapshots of one member.
 
     Args:
-        config: Whose snapshots.
-        machine: What is in them.
-        disk: Where they are.
+        config: The member's settings, with the snapshot thresholds.
+        machine: The state machine that is saved and restored.
+        disk: The directory of the snapshot files.
         link: To acknowledge pieces.
         core: Returns the member's core; None when it has stopped.
         installed: Called with the index that is applied, after a snapshot replaced the state.
@@ -95,7 +95,7 @@ class Snapshotter(Generic[R]):
         return header
 
     def look(self, applied: int) -> None:
-        """Take a snapshot if one is due."""
+        """Wake the snapshot task if a snapshot is due at the log index `applied`."""
         if self._due(applied):
             self._work.set()
 
@@ -111,7 +111,7 @@ class Snapshotter(Generic[R]):
         return (grown or large) and self._may_snapshot()
 
     def receive(self, member: str, chunk: msg.SnapshotChunk) -> None:
-        """Take a piece of a snapshot that the leader sends."""
+        """Store and acknowledge a snapshot piece from the leader; queue the install at the end."""
         core = self._core()
         if core is None:
             return
@@ -153,14 +153,14 @@ class Snapshotter(Generic[R]):
                 self._work.set()
 
     async def take(self) -> None:
-        """Take a snapshot though none is due."""
+        """Take a snapshot now, even if none is due, and wait until it is written."""
         taken = asyncio.Event()
         self._asked.append(taken)
         self._work.set()
         await taken.wait()
 
     def header(self) -> snapshot.Header | None:
-        """Return the header of a snapshot of the state as it is now; None: there is none yet."""
+        """Return the snapshot header for the current state; None if there is no state yet."""
         core, wal = self._core(), self._wal
         term = wal.term_at(core.applied) if core is not None and wal is not None else None
         if core is None or term is None:
@@ -169,7 +169,7 @@ class Snapshotter(Generic[R]):
         return snapshot.Header(core.applied, term, self._config.cluster, members, index)
 
     def doubt(self, identity: SnapshotId) -> None:
-        """Check the file of a snapshot that a member received damaged."""
+        """Schedule a check of our snapshot file `identity`, which a follower found damaged."""
         self._doubted = identity
         self._work.set()
 
@@ -219,7 +219,7 @@ class Snapshotter(Generic[R]):
         self._bytes = self._disk.size(newest.name)
 
     def _forget_old(self) -> None:
-        """Keep two snapshots, and the log from the older one on."""
+        """Delete all but the two newest snapshots, and the log before the older of these."""
         kept = snapshot.snapshots(self._disk)
         for old in kept[:-_KEEP_SNAPSHOTS]:
             self._disk.delete(old.name)
@@ -259,7 +259,7 @@ def check_reach(wal: Wal, usable: SnapshotId | None, known: Sequence[SnapshotId]
     """Check that the log continues where the usable snapshot ends.
 
     Raises:
-        CorruptError: something is.
+        CorruptError: entries are missing between the snapshot and the log.
     """
     first = wal.entries[0][1] if wal.entries else 1
     reached = usable.index if usable is not None else 1

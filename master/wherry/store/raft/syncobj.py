@@ -75,10 +75,10 @@ def _check_audited() -> None:
 
 
 class _NullPoller:
-    """PySyncObj must not wait for sockets: the event loop does."""
+    """A poller that does nothing, given to PySyncObj because asyncio handles the sockets."""
 
     def poll(self, _timeout_s: float) -> None:
-        """Return at once."""
+        """Return immediately, without waiting for any socket."""
 
 
 class _NoChance:
@@ -105,7 +105,10 @@ library.createJournal = lambda journal: journal  # `conf.journalFile` is the jou
 
 
 class Member(Node):  # type: ignore[misc]  # untyped library
-    """A member by name. Its hash is the same in every process: sets of it iterate alike."""
+    """A Raft member, identified by name, with a hash that is the same in every process.
+
+    Sets of members therefore iterate in a reproducible order.
+    """
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -119,7 +122,7 @@ class Member(Node):  # type: ignore[misc]  # untyped library
 
 
 class _Journal(Journal):  # type: ignore[misc]  # untyped library
-    """PySyncObj's view of the `Wal`."""
+    """Adapts the write-ahead log to PySyncObj's `Journal` interface."""
 
     def __init__(self, wal: Wal) -> None:
         self._wal = wal
@@ -195,15 +198,15 @@ class Owner(Protocol[R_co]):
         ...
 
     def receive_snapshot(self, member: str, chunk: msg.SnapshotChunk) -> None:
-        """Take a piece of a snapshot."""
+        """Handle a piece of a snapshot file that the leader `member` has sent."""
         ...
 
     def doubt_snapshot(self, index: int, term: int) -> None:
-        """A member received the snapshot at (`index`, `term`) damaged."""
+        """Verify our snapshot at (`index`, `term`), which a follower reports as damaged."""
         ...
 
     def wake(self) -> None:
-        """Call `tick` soon."""
+        """Schedule a call of the core's `tick` for the next turn of the event loop."""
         ...
 
     def wake_after_sending(self) -> None:
@@ -211,11 +214,11 @@ class Owner(Protocol[R_co]):
         ...
 
     def members_changed(self, configuration: Configuration) -> None:
-        """The log's newest configuration has changed."""
+        """Called when a new membership configuration comes into force."""
         ...
 
     def removed(self) -> None:
-        """This member was removed from the cluster: it must stop."""
+        """Called when this member was removed from the cluster, and must stop."""
         ...
 
 
@@ -300,7 +303,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def last(self) -> int:
-        """Return the index of the last entry."""
+        """Return the index of the last entry in this member's log."""
         return self._wal.entries[-1][1]
 
     @property
@@ -318,7 +321,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         """Handle a message that PySyncObj wants to send."""
 
     def _to_syncobj(self, node: Member, message: dict[str, Any]) -> None:
-        """Let PySyncObj handle a message that was found harmless."""
+        """Pass a message that the core has already checked on to PySyncObj."""
         self._SyncObj__onMessageReceived(node, message)
 
     def _send(self, node: Member, message: msg.Message) -> None:
@@ -395,14 +398,14 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _transport(self) -> "_Transport":
-        """PySyncObj's side of the connections."""
+        """The transport through which PySyncObj learns of connections and sends messages."""
         return self._SyncObj__transport
 
     # What PySyncObj calls.
 
     @abstractmethod
     def _before_leading(self) -> None:
-        """This member was elected."""
+        """Called when this member has won an election, before it acts as the leader."""
 
     @abstractmethod
     def _send_appends(self) -> None:

@@ -17,14 +17,14 @@ class _Transfer:
 
 
 class Transfers:
-    """The progress of each member's transfer. `now` is the loop's time, in seconds."""
+    """The leader's snapshot transfers to followers; `now` is the loop's time in seconds."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._transfers: dict[str, _Transfer] = {}
 
     def next_chunk(self, member: str, term: int, read: int, now: float) -> SnapshotChunk | None:
-        """Return the next piece for a member; None until it has answered the last one."""
+        """Return the next snapshot piece for `member`; None while its last ack is awaited."""
         transfer = self._transfers.get(member)
         if transfer is None:
             available = snapshots(self._disk)
@@ -52,7 +52,7 @@ class Transfers:
         )
 
     def acknowledged(self, member: str, ack: SnapshotAck, now: float) -> bool:
-        """Take a member's answer; return whether there is more to send at once."""
+        """Record a member's ack of a snapshot piece; return whether to send the next at once."""
         transfer = self._transfers.get(member)
         if transfer is None or transfer.id != SnapshotId(ack.index, ack.snapshot_term):
             return False
@@ -71,19 +71,22 @@ class Transfers:
         return True
 
     def reached(self, member: str, index: int) -> None:
-        """End a member's transfer if the member has the log up to `index` anyway."""
+        """End the snapshot transfer to `member` if its log, up to `index`, covers the snapshot."""
         transfer = self._transfers.get(member)
         if transfer is not None and transfer.id.index <= index:
             del self._transfers[member]
 
     def oldest(self, index: int) -> int:
-        """Return the index, at most `index`, from which members with a transfer need the log."""
+        """Return the lowest of `index` and the indexes of the snapshots being transferred.
+
+        The log must be kept from there on, because the receivers will need it.
+        """
         return min([index, *(one.id.index for one in self._transfers.values())])
 
     def stop(self, member: str) -> None:
-        """End the transfer to a member."""
+        """Cancel the snapshot transfer to `member`, if there is one."""
         self._transfers.pop(member, None)
 
     def clear(self) -> None:
-        """End all transfers."""
+        """Cancel the snapshot transfers to all members."""
         self._transfers.clear()

@@ -58,7 +58,7 @@ _LONE_WAITS: Final = 12
 
 
 class Wal:
-    """The log: its entries in memory, and the files from which a restart reads them."""
+    """A member's Raft log: the entries in memory, and the segment files that persist them."""
 
     def __init__(
         self,
@@ -75,7 +75,8 @@ class Wal:
     ) -> None:
         """Open or create the log; `fresh`, ids and `base` are what a new one starts with.
 
-        `now` is the wall clock, in seconds since 1970, for people who must choose a survivor.
+        `now` returns epoch seconds. Entries are stamped with it, to help an operator choose the
+        member to recover from.
 
         Raises:
             CorruptError: the log is damaged in the middle, or gone.
@@ -270,7 +271,7 @@ class Wal:
         self._record(HARD, self.term, self.commit, (self.vote or "").encode())
 
     def sync(self) -> None:
-        """Make everything so far durable. An `OSError` must stop the process."""
+        """Write and fdatasync all buffered records. An `OSError` must stop the process."""
         if self._buffer:
             if self._commit_waits:
                 self._hard()
@@ -281,7 +282,10 @@ class Wal:
                 self._roll()
 
     def _stamp(self) -> None:
-        """Record the time of the new entries. The file's own time changes with each start."""
+        """Add a TIME record for new entries, at most one a second.
+
+        The file's mtime is of no use for this, because it changes with each start.
+        """
         self._news = False
         now_ms = max(0, int(self._now() * 1000)) if self._now is not None else 0
         if abs(now_ms - self.written_ms) >= _STAMP_MS:
@@ -290,7 +294,7 @@ class Wal:
 
     @property
     def room_bytes(self) -> int:
-        """Return how much can be written before another segment is needed."""
+        """Return the bytes that can be written before another log segment is needed."""
         return self._segment_bytes - self._position
 
     @property
@@ -321,14 +325,14 @@ class Wal:
         full.close()
 
     def _link(self, name: str, end: int) -> None:
-        """Write the NEXT record that a crash has prevented."""
+        """Append to the full segment `name` the NEXT record that a crash left unwritten."""
         file = self._disk.open_at(name, end)
         file.append(NEXT_RECORD)
         file.sync()
         file.close()
 
     def append(self, command: bytes, index: int, term: int) -> None:
-        """Add the next entry."""
+        """Append an entry to the log; it is durable only after `sync`."""
         if self.entries and index != self.entries[-1][1] + 1:
             raise AssertionError(f"entry {index} does not follow {self.entries[-1][1]}")
         self._record(ENTRY, index, term, command)
@@ -336,12 +340,12 @@ class Wal:
         self._news = True
 
     def cut_from(self, index: int) -> None:
-        """Forget the entries from `index` on: another leader's replace them."""
+        """Truncate the log from `index` on, because a new leader's entries replace these."""
         self._record(CUT, index)
         self._drop_from(index)
 
     def drop_before(self, index: int) -> None:
-        """Forget the entries before `index`: snapshots hold them. Deletes obsolete segments."""
+        """Drop the entries before `index`, which snapshots cover, and delete obsolete segments."""
         if not self.entries or index <= self._first:
             return
         if index > self.entries[-1][1]:
@@ -367,7 +371,7 @@ class Wal:
         del self.entries[:start]
 
     def reset(self, index: int, term: int) -> None:
-        """A snapshot up to `index` replaces every entry."""
+        """Discard all log entries, because a snapshot up to (`index`, `term`) replaces them."""
         self._first = index
         self.entries = [(NOOP, index, term)]
         self.configurations = []
@@ -384,7 +388,10 @@ class Wal:
         self.sync()
 
     def save_commit(self) -> None:
-        """Write a new commit index; called each second. A lone voter waits for its next batch."""
+        """Record the commit index if it has advanced; called once a second.
+
+        A sole voter defers this to its next write, for up to 12 calls.
+        """
         if self.commit > self._written_commit:
             self._commit_waits += 1
             if not self.alone or self._commit_waits > _LONE_WAITS:
@@ -397,7 +404,7 @@ class Wal:
         self.sync()
 
     def become_fresh(self, spare: int = 0) -> None:
-        """Record that this disk has lost data; with `spare`, the member proposes that as its new id."""
+        """Durably mark this disk as having lost data; `spare`, unless 0, is its proposed id."""
         self.fresh = True
         if spare:
             self.member_id, self.spare = 0, spare
@@ -411,7 +418,7 @@ class Wal:
             self._meta()
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry, None where there is none."""
+        """Return the term of the entry at `index`, or None if it is not in memory."""
         offset = index - self.entries[0][1] if self.entries else -1
         return self.entries[offset][2] if 0 <= offset < len(self.entries) else None
 

@@ -41,7 +41,7 @@ def _cluster_in(answer: messages.Answer) -> str:
 
 
 class Channel:
-    """One connection with any number of requests outstanding.
+    """One client connection to a store, on which requests are pipelined.
 
     Attributes:
         cluster: The store's cluster id, once `check` has accepted it.
@@ -70,8 +70,8 @@ class Channel:
     ) -> "asyncio.Future[messages.Answer]":
         """Send a request; the future gets its answer, or `LostError`.
 
-        It gets `TimeoutError` soon after `deadline` (loop time). One timer sees to that for
-        all requests: one for each cost an eighth of what a client spends on a put.
+        It gets `TimeoutError` soon after `deadline` (loop time). All requests share one timer,
+        because a timer per request costs an eighth of a put.
         """
         self._number += 1
         number = self._number
@@ -116,7 +116,7 @@ class Channel:
                 future.set_result(answer)
 
     def _greeted(self, check: Check, status: messages.Answer) -> None:
-        """Send the requests that have waited, or fail them if the store is another cluster's."""
+        """Check the store's `status` reply: send the held requests, or fail them on a mismatch."""
         held, self._held = self._held, {}
         if why := check(status):
             self._why_ended = why
@@ -161,7 +161,7 @@ class WatchStream:
         self._ended = False
 
     def begin(self, connection: Connection, request: messages.Watch | messages.SnapshotGet) -> None:
-        """Ask for the stream."""
+        """Send the watch or snapshot `request` on `connection`, after any cluster id query."""
         self._connection = connection
         if self._check is not None:
             connection.send(_GREETING)  # answered first; the request changes nothing
@@ -181,7 +181,7 @@ class WatchStream:
             self._timer.cancel()
 
     async def next(self, timeout_s: float) -> messages.Answer:
-        """Return the next answer.
+        """Return the stream's next message, waiting at most `timeout_s` seconds.
 
         Raises:
             LostError: the connection ended, or the store is another cluster's.
@@ -233,15 +233,16 @@ class WatchStream:
             self._waiter.set_exception(TimeoutError())
 
     def close(self) -> None:
-        """End the watch."""
+        """Close the connection of the watch or snapshot stream."""
         if self._connection is not None:
             self._connection.close()
 
 
 class Endpoints:
-    """The stores, in order of preference; a Unix socket in the first place is this machine's own.
+    """A client's store endpoints in order of preference, with their connections.
 
-    Without a `pin`, stores of any cluster are used.
+    A Unix socket in the first place is this machine's own store. Without a `pin`, stores of any
+    cluster are used.
     """
 
     def __init__(
@@ -268,13 +269,13 @@ class Endpoints:
         return min(self._endpoints, key=lambda one: self._barred.get(one, 0.0))
 
     def bar(self, endpoint: str, seconds: float = _PENALTY_S) -> None:
-        """Skip an endpoint for `seconds`; its successor may be an endpoint that was added meanwhile."""
+        """Avoid a failed `endpoint` for `seconds`, and re-read the files that list endpoints."""
         if self._given != self._endpoints:
             self._endpoints = tuple(expand(self._given)) or self._endpoints
         self._barred[endpoint] = asyncio.get_running_loop().time() + seconds
 
     async def channel(self, endpoint: str) -> Channel:
-        """Return the connection for requests, made if need be.
+        """Return the request connection to `endpoint`, dialling it if there is none.
 
         Raises:
             OSError, TimeoutError: it cannot be made.
@@ -289,14 +290,14 @@ class Endpoints:
             return channel
 
     def ready_channel(self, endpoint: str) -> Channel | None:
-        """Return the connection for requests if there is one."""
+        """Return the live request connection to `endpoint`, or None if there is none."""
         channel = self._channels.get(endpoint)
         if channel is not None and self.has_left(channel.cluster):
             channel.close()
         return channel if channel is not None and channel.alive else None
 
     def has_left(self, cluster: str) -> bool:
-        """Tell whether the pin was renewed since a connection to `cluster` was accepted."""
+        """Tell whether the client is now pinned to a cluster id other than `cluster`."""
         return self._pin is not None and cluster not in (self._pin.cluster, "")
 
     def _check_of(self, endpoint: str) -> Check | None:
@@ -313,14 +314,14 @@ class Endpoints:
         return ""
 
     def published(self) -> int:
-        """Return the revision that the preferred store publishes; see `net.Connection.published`."""
+        """Return the revision that the preferred store publishes in shared memory, or 0."""
         channel = self._channels.get(self._endpoints[0])
         return channel.published() if channel is not None else 0
 
     async def stream(
         self, endpoint: str, request: messages.Watch | messages.SnapshotGet
     ) -> WatchStream:
-        """Return a new connection with a watch, or a snapshot, on it.
+        """Open a new connection to `endpoint`, and start the watch or snapshot `request` on it.
 
         Raises:
             OSError, TimeoutError: it cannot be made.

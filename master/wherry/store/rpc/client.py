@@ -100,7 +100,7 @@ class StoreClient:
     async def _ask(
         self, make_request: Callable[[int], messages.Request], *, timeout_s: float | None = None
     ) -> tuple[messages.Answer, int]:
-        """Return the answer and the number of attempts that it took.
+        """Send a request with retries and failover; return the answer and the attempt count.
 
         Raises:
             UnavailableError: there was none in time; it may or may not have been done.
@@ -136,7 +136,10 @@ class StoreClient:
         deadline: float,
         patience: float,
     ) -> tuple[messages.Answer | None, str]:
-        """Ask one endpoint; connecting may take until `deadline`, the answer until `patience`."""
+        """Send a request to one endpoint; return (answer, ""), or (None, reason) on failure.
+
+        Connecting may take until the loop time `deadline`, and the answer until `patience`.
+        """
         try:
             channel = self._endpoints.ready_channel(endpoint)
             if channel is None:
