@@ -19,9 +19,9 @@ def capability(
     mount_options: Sequence[str],
     counts_writers: bool,
 ) -> pb.VolumeCapability:
-    """Return how a volume is used; of several access modes the one that allows most counts.
+    """Build a CSI VolumeCapability; the most permissive of `access_modes` decides its mode.
 
-    `counts_writers`: the driver has the capability SINGLE_NODE_MULTI_WRITER.
+    `counts_writers` says that the driver has the capability SINGLE_NODE_MULTI_WRITER.
     """
     if "ReadWriteMany" in access_modes:
         mode = _Mode.MULTI_NODE_MULTI_WRITER
@@ -40,7 +40,7 @@ def capability(
 
 
 def credentials(secret: Mapping[str, Any]) -> dict[str, str]:
-    """Return the data of a Secret as the field `secrets` of a request.
+    """Decode a Secret's `data` for the `secrets` field of a CSI request.
 
     Raises:
         ConfigError: a value is not UTF-8 text, which is all that CSI can carry.

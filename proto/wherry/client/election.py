@@ -56,10 +56,10 @@ class Observed:
 
 
 def decide(seen: Observed, identity: str, *, now_s: float) -> bool:
-    """Tell whether `identity` may write itself into the Lease.
+    """Tell whether the candidate `identity` may acquire or renew the leader election Lease.
 
-    It may when it holds it already, when nobody does (released), or when the holder has
-    been silent for the duration that the holder itself promised.
+    The candidate may if it is the holder, if the Lease has no holder, or if the Lease has been
+    unchanged for its `leaseDurationSeconds`.
     """
     spec = seen.lease.spec
     holder = spec.holder_identity or ""
@@ -78,10 +78,10 @@ class LeaderElector:
         name: The Lease's name, such as `kube-scheduler`.
         identity: Unique for this incarnation of the process, such as `host_uid`.
         namespace: The Lease's namespace.
-        lease_s: Silence after which others take over.
+        lease_s: How long after the last renewal another candidate may take the Lease.
         renew_s: How long to go on trying to renew before giving up.
         retry_s: Time from one attempt to the next, of holder and candidates alike.
-        annotations: What the holder tells about itself in the Lease; "" removes what another said.
+        annotations: Annotations that the holder sets on the Lease; "" removes one.
         masters: A file with the names of all masters, read at each renewal: see `REST_S`.
     """
 
@@ -140,7 +140,7 @@ class LeaderElector:
             log.warning("stopped leading", extra={"lease": self._name})
 
     async def _acquire(self) -> float:
-        """Wait for the lead; return when (monotonic) the successful attempt began."""
+        """Retry until the Lease is acquired; return the monotonic start time of that attempt."""
         while True:
             began_s = self._clock.monotonic()
             if await self._try_once():
@@ -158,7 +158,11 @@ class LeaderElector:
                 held_s = renewed_s
 
     async def _renew(self, held_s: float) -> float | None:
-        """Renew once; return when the attempt began, None when time is up or another leads."""
+        """Renew the Lease, retrying until `renew_s` has passed since the renewal at `held_s`.
+
+        Return the monotonic start time of the successful attempt; None after the deadline, or if
+        another candidate holds the Lease.
+        """
         began_s = held_s + self._rest_s
         try:
             async with asyncio.timeout(began_s + self._renew_s - self._clock.monotonic()):
@@ -176,7 +180,7 @@ class LeaderElector:
         return bool(holder) and holder != self._identity
 
     async def _pause(self, began_s: float) -> None:
-        """Wait until the retry period, and up to a fifth more, has passed since an attempt began."""
+        """Sleep until `retry_s`, plus up to 20% jitter, has passed since `began_s`."""
         most_s = min(self._retry_s * JITTER, (self._retry_s + self._renew_s) / 2)
         due_s = began_s + self._rng.uniform(self._retry_s, most_s)
         await asyncio.sleep(max(0.0, due_s - self._clock.monotonic()))
@@ -226,7 +230,7 @@ class LeaderElector:
             return False
 
     def _annotated(self, meta: dict[str, Any]) -> dict[str, Any]:
-        """Return the metadata with this holder's own entries."""
+        """Return the Lease's metadata `meta` with this elector's annotations; "" removes one."""
         told = {**(meta.get("annotations") or {}), **self._annotations}
         kept = {key: value for key, value in told.items() if value}
         return {**meta, "annotations": kept} if kept or "annotations" in meta else meta

@@ -20,17 +20,17 @@ def is_endpoint(text: str) -> bool:
 
 
 def format_endpoints(endpoints: Sequence[str]) -> bytes:
-    """Return the content of the file."""
+    """Return the content of an API server address file: one HOST:PORT per line."""
     return "".join(f"{endpoint}\n" for endpoint in endpoints).encode()
 
 
 def parse_endpoints(text: str) -> list[str]:
-    """Read the file; lines that are no endpoints are left out."""
+    """Parse an API server address file, skipping lines that are not HOST:PORT."""
     return [line for line in map(str.strip, text.splitlines()) if is_endpoint(line)]
 
 
 def expand(endpoints: Sequence[str]) -> list[str]:
-    """Return all endpoints without repetitions, files replaced by their content."""
+    """Return the distinct API server addresses, with each `file://` entry read from disk."""
     found: list[str] = []
     for endpoint in endpoints:
         found += _read(Path(endpoint[len(FILE) :])) if endpoint.startswith(FILE) else [endpoint]

@@ -62,7 +62,10 @@ class _Recorded:
 
 
 def _object_key(ref: dict[str, Any]) -> int:
-    """Return a hash: names and messages as keys would keep megabytes of deleted objects alive."""
+    """Hash an Event's `involvedObject` into a small key for rate limiting and counting.
+
+    Names and messages as keys would keep megabytes of deleted objects' strings alive.
+    """
     return hash(tuple(ref.get(part, "") for part in ("kind", "namespace", "name", "uid")))
 
 
@@ -130,7 +133,7 @@ class EventRecorder:
         self._wake.set()
 
     def _allowed(self, ref: dict[str, Any], type_: str) -> bool:
-        """Take one event from the object's rate limit; `_allowances` holds the rest and its time."""
+        """Take a token from the Event rate limit of (`ref`, `type_`); False if none is left."""
         key = hash((_object_key(ref), type_))  # many warnings must not hide what the node did
         now_s = self._clock.monotonic()
         left, since_s = self._allowances.pop(key, (float(_OBJECT_BURST), now_s))

@@ -52,7 +52,7 @@ class FakeApi:
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
-        """Return the object."""
+        """Return the stored object as JSON, or raise `NotFoundError`; `subresource` is ignored."""
         return orjson.dumps(self._existing(kind, namespace, name))
 
     async def list(
@@ -97,7 +97,7 @@ class FakeApi:
     async def create(
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> bytes:
-        """Create, or act on `name` with subresource binding or eviction."""
+        """Create an object, or bind or evict the pod `name` if `subresource` says so."""
         given: Json = orjson.loads(body)
         if subresource:
             return await self._act(kind, namespace, name, subresource, given)
@@ -179,7 +179,7 @@ class FakeApi:
         grace_s: int | None = None,
         propagation: str = "",
     ) -> bytes:
-        """Delete at once, unless finalizers or a pod's node have to agree first."""
+        """Delete an object; with finalizers, or as a bound pod, it only becomes terminating."""
         old = self._existing(kind, namespace, name)
         if (uid or old["metadata"]["uid"]) != old["metadata"]["uid"]:
             raise _conflict(kind, name)
@@ -208,7 +208,7 @@ class FakeApi:
         continue_token: str = "",
         propagation: str = "",
     ) -> str:
-        """Delete all of a namespace; never pages."""
+        """Delete all objects of `kind` in `namespace` at once, and return an empty token."""
         for obj in self.objects(kind, namespace):
             await self.delete(kind, obj["metadata"]["name"], namespace, propagation=propagation)
         return ""

@@ -131,7 +131,7 @@ class GrpcApi:
         continue_token: str = "",
         cached: bool = False,
     ) -> ObjectList:
-        """Return a page of objects; without a limit all, which arrive in messages of 4 MiB."""
+        """Return a page of objects, or without `limit` all of them, fetched in 4 MiB messages."""
         request = pb.ListRequest(
             resource=_resource(kind),
             namespace=namespace,
@@ -207,7 +207,7 @@ class GrpcApi:
     async def update(
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
-        """Replace the object."""
+        """Replace an object or its subresource, and return it as stored."""
         request = pb.UpdateRequest(
             resource=_resource(kind),
             namespace=namespace,
@@ -263,7 +263,7 @@ class GrpcApi:
         grace_s: int | None = None,
         propagation: str = "",
     ) -> bytes:
-        """Delete; returns the object as it was, or is while it is being deleted."""
+        """Delete an object; return its last state, or its current one if it is terminating."""
         request = pb.DeleteRequest(
             resource=_resource(kind),
             namespace=namespace,
@@ -316,7 +316,10 @@ class GrpcApi:
         return answers
 
     async def _call(self, method: str, request: Any, *, again: bool) -> Any:
-        """Perform a call; `again` allows to repeat it after it may have been performed."""
+        """Call a gRPC `method`, failing over to other API servers until the timeout.
+
+        A request that may have reached a server is sent again only if `again` is True.
+        """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._timeout_s
         backoff = Backoff(self._rng, first_s=0.05, most_s=1.0)
@@ -352,7 +355,10 @@ class GrpcApi:
     async def _open_watch(
         self, request: pb.WatchRequest
     ) -> tuple[Server, Link, "grpc.aio.UnaryStreamCall[pb.WatchRequest, pb.WatchBatch]"]:
-        """Begin a watch on the first server that can be reached; the link is to be released."""
+        """Open a watch on the first reachable API server; return (server, link, call).
+
+        The caller must release the link.
+        """
         tried = 0
         while True:
             server = self._servers.current
@@ -390,7 +396,7 @@ class GrpcApi:
 
 
 async def _outdated(server: Server, link: Link) -> bool:
-    """Tell whether there are newer certificates than those of the link."""
+    """Tell whether `link` has been retired, retiring it first if certificates were renewed."""
     return link.given_up or await server.renew()
 
 

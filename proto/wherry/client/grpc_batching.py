@@ -31,7 +31,7 @@ _Waiting = tuple[Any, asyncio.Future[Outcome]]
 
 
 class WriteBatcher:
-    """Collects the writes of one turn of the event loop."""
+    """Combines the API writes of one event loop iteration into `WriteMany` gRPC calls."""
 
     def __init__(self, send: Callable[[pb.WriteManyRequest], Awaitable[Sequence[Outcome]]]) -> None:
         self._send = send
@@ -89,7 +89,7 @@ class WriteBatcher:
 
 
 def outcomes(reply: pb.WriteManyReply) -> list[Outcome]:
-    """Return each write's object or error, as from a call of its own."""
+    """Split a `WriteMany` reply into each write's stored object or error."""
     return [_error(one.status) if one.status else one.object for one in reply.replies]
 
 

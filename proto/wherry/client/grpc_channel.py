@@ -63,9 +63,9 @@ class Files:
         self._unfit: tuple[int, ...] = ()
 
     def renewed(self) -> bool:
-        """Tell whether the files were written since `credentials`, and can be used.
+        """Tell whether the PEM files have changed since they were last read, and are usable.
 
-        They cannot while they do not belong together, as between two renames.
+        They are unusable while certificate and key do not match, as between two renames.
         """
         with suppress(OSError):
             times = self._times()
@@ -83,7 +83,7 @@ class Files:
         return True
 
     def credentials(self) -> grpc.ChannelCredentials:
-        """Read the files.
+        """Read the CA, certificate and key files, and return gRPC channel credentials.
 
         Raises:
             ConfigError: one of them cannot be read.
@@ -103,7 +103,10 @@ class Files:
 
 
 class Link:
-    """A channel and its calls; each call lasts from `Server.acquire` to `release`."""
+    """A gRPC channel to an API server that counts its calls, so that it can close gracefully.
+
+    Each call lasts from `Server.acquire` to `release`.
+    """
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._channel = channel
@@ -119,11 +122,11 @@ class Link:
         return self._calls > 0
 
     def enter(self) -> None:
-        """Count a call."""
+        """Count one more call as running on this channel, until `release`."""
         self._calls += 1
 
     async def release(self, watch: grpc.aio.Call | None = None) -> None:
-        """End a call; the last call on a link that was given up closes it."""
+        """Count a call as finished; close the channel if it is retired and no call is left."""
         self._calls -= 1
         if watch is not None:
             self._watches.discard(watch)
@@ -131,13 +134,13 @@ class Link:
             await self.close()
 
     def follow(self, watch: grpc.aio.Call) -> None:
-        """Have a call cancelled when the link is given up."""
+        """Register a `watch` call to be cancelled when this channel is retired by `give_up`."""
         self._watches.add(watch)
         if self.given_up:
             watch.cancel()
 
     async def give_up(self) -> None:
-        """Take no more calls."""
+        """Retire the channel: cancel its watches, and close it once its other calls end."""
         self.given_up = True
         for watch in self._watches:
             watch.cancel()
@@ -150,7 +153,7 @@ class Link:
 
 
 class Server:
-    """One API server: its link, made when it is first needed, and again when files are renewed."""
+    """The gRPC channel to one API server, opened on demand and replaced for new certificates."""
 
     def __init__(self, address: str, files: Files) -> None:
         self.address = address
@@ -162,7 +165,7 @@ class Server:
         self._pong_s = PONG_S
 
     async def acquire(self) -> Link:
-        """Return the link for one more call, to be released after it; it connects with the first.
+        """Return this server's channel for one call, opening it if needed; `release` it after.
 
         Raises:
             ConfigError: a file cannot be read.
@@ -177,14 +180,14 @@ class Server:
         return self._link
 
     async def look(self) -> None:
-        """Give the link up if the files were renewed; checks them at most every few seconds."""
+        """Retire the channel if the certificate files were renewed; check at most once a second."""
         now_s = asyncio.get_running_loop().time()
         if now_s - self._looked_s >= LOOK_S:
             self._looked_s = now_s
             await self.renew()
 
     async def renew(self) -> bool:
-        """Give the link up if its certificate files were renewed; return True if so."""
+        """Retire the channel if its certificate files were renewed; return True if so."""
         link = self._link
         if link is None or not self._files.renewed():
             return False
@@ -193,7 +196,7 @@ class Server:
         return True
 
     async def allow_more_time(self, link: Link) -> None:
-        """Make the next link with twice the time to connect, after a handshake that was not finished.
+        """Double the connect timeout, and retire `link`, after a TLS handshake timed out.
 
         When many clients connect at once, a slow server is busy with all their handshakes. If each
         client began again after two seconds, none might ever come to its end.
@@ -203,13 +206,13 @@ class Server:
             await self.give_up()
 
     async def wait_for_pongs(self, seconds: float) -> None:
-        """Make the next link with this time for the answer to a ping."""
+        """Set the HTTP/2 ping timeout to `seconds`, replacing the channel if that is a change."""
         if seconds != self._pong_s:
             self._pong_s = seconds
             await self.give_up()
 
     async def give_up(self) -> None:
-        """Take no more calls over the link that there is; those under way come to their end."""
+        """Retire the current channel: running calls finish, and new calls get a new channel."""
         link, self._link = self._link, None
         if link is not None:
             self._given_up = [one for one in (*self._given_up, link) if one.busy]

@@ -1,4 +1,4 @@
-"""Tells a refusal of the API server from a server that does not answer."""
+"""Maps gRPC errors to API errors, distinguishing a refusal from an unreachable API server."""
 
 from typing import Any, Final
 
@@ -40,7 +40,7 @@ class UnimplementedError(InternalError):
 
 
 def translate(failure: grpc.aio.AioRpcError, address: str) -> WherryError | LostError:
-    """Return the Status that the server sent, or gRPC's own error."""
+    """Convert a gRPC error to the server's StatusError, or LostError if it is unavailable."""
     code, details = failure.code(), failure.details() or ""
     trailers: Any = failure.trailing_metadata()  # typed wrongly: it is a sequence of pairs
     for name, value in trailers or ():
@@ -63,5 +63,5 @@ def was_never_sent(failure: grpc.aio.AioRpcError) -> bool:
 
 
 def was_too_slow(failure: grpc.aio.AioRpcError) -> bool:
-    """Tell whether the server took the connection and had no time for its handshake."""
+    """Tell whether the server accepted the TCP connection but the TLS handshake timed out."""
     return was_never_sent(failure) and _UNFINISHED in (failure.details() or "")

@@ -1,4 +1,4 @@
-"""Sends writes of Leases by a method of their own, so that they pass the calls that wait.
+"""Sends Lease writes through a separate gRPC method, so they do not queue behind other writes.
 
 A gRPC server on asyncio keeps a queue for each method, across all connections, and accepts one call
 of each queue in two or three turns of its event loop. If a turn takes 20 ms, a `Patch` behind 200
@@ -23,7 +23,10 @@ _METHODS: Final = ("Update", "Patch")
 
 
 class Renewals:
-    """Takes over `Update` and `Patch` of a stub; callers see the same replies and errors."""
+    """Wraps a gRPC stub's `Update` and `Patch` to send Lease writes through `Batch`.
+
+    Callers see the same replies and errors.
+    """
 
     def __init__(self, stub: Any) -> None:
         self._batch = stub.Batch

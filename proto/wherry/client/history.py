@@ -26,17 +26,17 @@ T = TypeVar("T")
 
 
 def past_path(path: str, at: float) -> str:
-    """Return the path that reads `path` as it was at a time."""
+    """Return the `/history/at/` path that reads the API `path` as of epoch seconds `at`."""
     return f"{HISTORY}/at/{at:.6f}{path}"
 
 
 def past(config: ClientConfig, at: float) -> ClientConfig:
-    """Return the configuration of a client that sees the cluster as it was at a time."""
+    """Return a client configuration that reads the cluster as of epoch seconds `at`."""
     return replace(config, server=config.server.rstrip("/") + past_path("", at))
 
 
 async def span(api: RestApi) -> Span | None:
-    """Return the recorded times; None if the server keeps no history, or is not Wherry."""
+    """Return the period of recorded history; None if the server has none or forbids it."""
     try:
         return await _read(api, HISTORY, {}, Span)
     except (NotFoundError, ForbiddenError):
@@ -44,7 +44,7 @@ async def span(api: RestApi) -> Span | None:
 
 
 async def required_span(api: RestApi) -> Span:
-    """Return the recorded times; raises `ConfigError` if the server keeps no history."""
+    """Return the period of recorded history; raise `ConfigError` if the server has none."""
     if (found := await span(api)) is None:
         raise ConfigError(
             f"{api.config.server} keeps no history: it is not Wherry, is an older release, or runs "

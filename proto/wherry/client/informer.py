@@ -53,17 +53,19 @@ class _Named(msgspec.Struct):
 
 
 class Informer(Generic[T]):
-    """Keeps `items`: views by `namespace/name`, or by name for cluster-scoped kinds.
+    """A cache of one kind's objects, kept current by list and watch.
+
+    `items` holds the decoded views by `namespace/name`, or by name for cluster-scoped kinds.
 
     Args:
         api: Where to list and watch.
-        kind: What.
+        kind: The kind to list and watch.
         view_type: The msgspec Struct to decode into; must have `metadata: ObjectMeta`.
         namespace: One namespace, or "" for all.
         labels: Label selector, as text.
         fields: Field selector, as text.
         rng: Jitter of the back-off.
-        page: Objects a list call.
+        page: The page size of list calls.
         decode: Makes the view, where it has more than the object's fields.
     """
 
@@ -96,7 +98,7 @@ class Informer(Generic[T]):
         self.synced = asyncio.Event()
 
     def get(self, key: str) -> T | None:
-        """Return the object of that key as last seen."""
+        """Return the cached object with `key` (`namespace/name` or name), or None."""
         return self.items.get(key)
 
     def values(self) -> list[T]:
@@ -108,7 +110,7 @@ class Informer(Generic[T]):
         self._listeners.append(listener)
 
     def add_index(self, name: str, keys_of: Callable[[T], Iterable[str]]) -> None:
-        """Keep objects findable by the values that `keys_of` gives."""
+        """Add the index `name`, which files each object under the values `keys_of` returns."""
         table: dict[str, dict[str, T]] = {}
         for obj in self.items.values():
             for value in keys_of(obj):

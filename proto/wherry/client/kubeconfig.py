@@ -59,7 +59,7 @@ class ClientConfig:
 
 
 def user_files(environment: Mapping[str, str], home: Path) -> list[Path]:
-    """Return the files that kubectl reads."""
+    """Return the kubeconfig paths in $KUBECONFIG, or else `~/.kube/config`."""
     listed = environment.get("KUBECONFIG", "").split(os.pathsep)
     return [Path(name).absolute() for name in listed if name] or [home / ".kube" / "config"]
 
@@ -116,7 +116,7 @@ def load(
 def in_pod(
     environment: Mapping[str, str] = os.environ, account: Path = SERVICE_ACCOUNT
 ) -> ClientConfig:
-    """Return the configuration of a pod; `account` has `ca.crt`, `token` and `namespace`.
+    """Return the in-cluster configuration, from the ServiceAccount directory `account`.
 
     Raises:
         ConfigError: the process is in no pod.
@@ -209,7 +209,7 @@ def _read(path: Path) -> _Entry:
 
 
 def _find(files: Sequence[_Entry], section: str, name: str) -> _Entry | None:
-    """Return the first cluster, user or context of this name."""
+    """Return the first cluster, user or context called `name` in the kubeconfigs, or None."""
     named = (each for file in files for each in file.entries(section) if each.text("name") == name)
     return next((each.entry(_SECTIONS[section]) for each in named), None)
 

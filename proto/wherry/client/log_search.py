@@ -85,7 +85,7 @@ async def search(
 
 
 class Cursor:
-    """How far one node's answer was read, so that a new request repeats no line."""
+    """The read position in one node's log stream, used to skip repeats after a reconnect."""
 
     def __init__(self, since_ns: int) -> None:
         self.since_ns = since_ns
@@ -94,11 +94,11 @@ class Cursor:
         self._repeated: dict[tuple[str, str, int, str], tuple[int, int]] = {}
 
     def reconnect(self) -> None:
-        """Expect an answer that begins at `since_ns`."""
+        """Prepare to skip the lines already seen, as the next request restarts at `since_ns`."""
         self._repeated = dict(self._last)
 
     def take(self, batch: Batch) -> Batch:
-        """Return the batch without the lines of earlier answers."""
+        """Advance the cursor, and return `batch` without the lines seen before a reconnect."""
         new = []
         for line in batch.lines:
             key = (line.uid, line.container, line.restart, line.stream)
@@ -117,7 +117,7 @@ class Cursor:
 
 
 async def merge(answers: Sequence[asyncio.Queue[Batch]], show: Show) -> None:
-    """Show the lines of all answers in the order of time, up to the first complete batch of each."""
+    """Pass the nodes' log lines to `show` in time order, until each node's batch is complete."""
     reached = dict.fromkeys(answers, 0)
     waiting: list[LogLine] = []
     while reached:
@@ -216,7 +216,11 @@ class _Search:
                 await asyncio.sleep(NODES_S)
 
     async def _batches(self, node: str, since_ns: int) -> AsyncGenerator[Batch, None]:
-        """Yield a node's answer; its end is an error, since the reader stops at the last batch."""
+        """Yield the log batches that `node` streams, from the time `since_ns` on.
+
+        The end of the stream raises `UnavailableError`, since the caller stops by itself after the
+        last batch.
+        """
         parameters = {"node": node, **replace(self._query, since_ns=since_ns).parameters()}
         await self._connecting.acquire()
         connected = False

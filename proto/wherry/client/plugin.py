@@ -24,7 +24,10 @@ class PluginError(WherryError):
 
     @property
     def final(self) -> bool:
-        """Whether the call has ended; after the other codes the plugin may still be at work."""
+        """Whether the gRPC code proves that the operation has ended in the plugin.
+
+        After a timeout, a cancellation and similar codes, the plugin may still be at work.
+        """
         return self.code not in (
             "Cancelled",
             "DeadlineExceeded",

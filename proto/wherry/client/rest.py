@@ -184,7 +184,7 @@ class RestApi:
         continue_token: str = "",
         cached: bool = False,
     ) -> ObjectList:
-        """Return a page of objects; without a limit all, which arrive in pages of `PAGE_SIZE`."""
+        """Return a page of objects, or without `limit` all of them, fetched page by page."""
 
         async def page(size: int, token: str) -> ObjectList:
             query = {"labelSelector": labels, "fieldSelector": fields, "limit": size}
@@ -238,7 +238,7 @@ class RestApi:
     async def update(
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
-        """Replace the object."""
+        """Replace an object or its subresource, and return it as stored."""
         return await self._call("PUT", _object(kind, namespace, name, subresource), body)
 
     async def patch(
@@ -274,7 +274,7 @@ class RestApi:
         grace_s: int | None = None,
         propagation: str = "",
     ) -> bytes:
-        """Delete; returns the object, or for most kinds a Status if the object is gone at once."""
+        """Delete an object; return it, or for most kinds a Status if it is gone at once."""
         options = {
             "preconditions": {"uid": uid or None, "resourceVersion": revision or None},
             "gracePeriodSeconds": grace_s,
@@ -348,7 +348,7 @@ def _with_kind(kind: Kind, item: msgspec.Raw) -> bytes:
 
 
 def _events(lines: Sequence[bytearray]) -> tuple[list[WatchEvent], StatusError | None]:
-    """Return the events in lines of a watch up to the first ERROR, and that error."""
+    """Parse watch lines up to the first ERROR; return (events, that error or None)."""
     events: list[WatchEvent] = []
     for line in filter(bytearray.strip, lines):
         event = msgspec.json.decode(line, type=_Event)
@@ -360,7 +360,7 @@ def _events(lines: Sequence[bytearray]) -> tuple[list[WatchEvent], StatusError |
 
 
 def _refusal(response: Response, body: bytes) -> StatusError:
-    """Return the error for the Status in a response, or for its text if a proxy wrote it."""
+    """Build the StatusError for a failed response, from its Status or its plain text."""
     try:
         status = msgspec.json.decode(body)
     except (msgspec.DecodeError, ValueError):

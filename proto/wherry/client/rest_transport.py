@@ -61,7 +61,7 @@ class Response:
         return next((value for key, value in self.headers if key.lower() == name.lower()), "")
 
     async def read(self, most_bytes: int | None = None) -> bytes:
-        """Return the whole body."""
+        """Return the whole body; raise `UnavailableError` if it exceeds `most_bytes`."""
         try:
             return await self._answer.read(most_bytes)
         except BadGatewayError as error:
@@ -172,7 +172,7 @@ class Transport:
     async def _send(
         self, method: str, path: str, headers: Headers, body: bytes, credential: Credential
     ) -> tuple[Answer, ssl.SSLContext | None]:
-        """Return the beginning of the answer, and the TLS context of its connection."""
+        """Send a request; return the response, body unread, and its connection's TLS context."""
         if not _HEADER_NAME.fullmatch(method) or not path.startswith("/"):
             raise ValueError(f"cannot send {method!r} {path!r}: expected a method and /PATH")
         own = [("Host", self._authority), *self._config.headers]

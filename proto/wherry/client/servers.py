@@ -12,7 +12,10 @@ log = logging.getLogger(__name__)
 
 
 class Servers:
-    """One server is used until it fails; `make` returns the server at an address."""
+    """The API servers of a gRPC client, of which one is used until it fails.
+
+    `make` creates the `Server` for an address.
+    """
 
     def __init__(
         self, endpoints: Sequence[str], make: Callable[[str], Server], rng: Random
@@ -39,10 +42,10 @@ class Servers:
             await server.close()
 
     async def leave(self, server: Server, *, silent: bool = False) -> None:
-        """Use the next server from now on, if nobody has switched already.
+        """Fail over from `server` to the next API server, unless another call has done so.
 
-        The only server gets more time after it was `silent` to a ping: if it is overloaded, new
-        handshakes and watches of all its clients would keep it so.
+        A sole server that was `silent` to a ping gets a longer ping timeout: if it is overloaded,
+        new handshakes and watches from all its clients would keep it so.
         """
         if self.current is not server:
             return
@@ -58,9 +61,9 @@ class Servers:
             await one.give_up()
 
     def _look(self) -> Sequence[Server]:
-        """Take the servers that the endpoints name now; return those that are not among them.
+        """Reload the API server addresses, and return the servers that are no longer listed.
 
-        `_at` is then the place before that of the server to use next.
+        Afterwards `_at` is the index before that of the server to use next.
         """
         addresses = expand(self._endpoints)
         known = {server.address: server for server in self._servers}

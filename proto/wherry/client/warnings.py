@@ -24,11 +24,11 @@ def collected() -> Iterator[list[str]]:
 
 
 def are_collected() -> bool:
-    """Tell whether the caller wants warnings."""
+    """Tell whether the current task runs inside a `collected()` block for API warnings."""
     return _COLLECTED.get() is not None
 
 
 def report(warnings: Iterable[str]) -> None:
-    """Pass on the warnings of an answer."""
+    """Add a response's API warnings to the list of the enclosing `collected()`, if any."""
     if (found := _COLLECTED.get()) is not None:
         found.extend(warnings)

@@ -23,10 +23,10 @@ _KEYS_PER_TURN: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class _Timer:
-    """A key that is added later.
+    """A pending delayed add of a workqueue key, with its due time on the loop's clock.
 
-    The time is kept here: uvloop's `call_at` returns a plain `Handle`, which has no `when()`,
-    where the delay rounds to 0 ms.
+    The time is stored because uvloop's `call_at` returns a plain `Handle`, which has no `when()`,
+    if the delay rounds to 0 ms.
     """
 
     due_s: float
@@ -50,7 +50,7 @@ class WorkQueue:
         return self._queue.qsize()
 
     def add(self, key: str) -> None:
-        """Queue `key`."""
+        """Queue `key` unless it is queued already, and cancel any delayed add of it."""
         timer = self._timers.pop(key, None)
         if timer is not None:
             timer.handle.cancel()

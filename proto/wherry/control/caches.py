@@ -43,7 +43,7 @@ class InformerSet:
         self.want(kind).add_listener(listener)
 
     def want_index(self, index: Index) -> None:
-        """Keep an index; asking twice is harmless."""
+        """Add `index` to the informer of its kind, unless it has been added before."""
         if (index.kind, index.name) not in self._indices:
             self._indices.add((index.kind, index.name))
             self.want(index.kind).add_index(index.name, index.keys_of)
@@ -72,7 +72,7 @@ class InformerSet:
             await informer.synced.wait()
 
     async def run(self) -> None:
-        """Keep all copies current until cancelled."""
+        """Run all informers until cancelled."""
         async with self._tasks:
             for informer in self._informers.values():
                 self._start(informer)

@@ -69,7 +69,7 @@ _decode = Decoder(Meta)
 
 @dataclass(frozen=True, slots=True)
 class Pass:
-    """`framework.Environment` for one pass."""
+    """The input of one `reconcile` call: caches, time and live reads (`framework.Environment`)."""
 
     caches: Caches
     now: float
@@ -129,7 +129,7 @@ async def _read_all(
 
 
 class Driver:
-    """Runs one controller.
+    """Runs one controller: queues keys, calls `reconcile`, and performs the returned actions.
 
     Args:
         controller: Decides the actions.
@@ -171,7 +171,7 @@ class Driver:
             caches.listen(source.kind, self._listener(source))
 
     async def run(self) -> None:
-        """Work until cancelled; the caches must be synced."""
+        """Start the workers that reconcile keys, until cancelled; the caches must be synced."""
         async with asyncio.TaskGroup() as group:
             for n in range(self._workers):
                 group.create_task(self._work(), name=f"{self._controller.name} {n}")
@@ -228,9 +228,10 @@ class Driver:
         self.queue.add_after(key, UNAVAILABLE_S * (1 + self._rng.random()))
 
     async def _settle(self, key: str) -> None:
-        """Find out whether creations without an answer happened, before any is repeated.
+        """List the kinds whose create calls for `key` got no response, before any is repeated.
 
-        Whatever the server has now must be in the caches before the next pass is `current`.
+        The listed objects become expectations, so the next pass is not `current` until the caches
+        show them.
         """
         for kind, namespace in sorted(self._uncertain.get(key, ()), key=repr):
             for obj in await fetch_all(self._api, kind, namespace):
@@ -239,7 +240,7 @@ class Driver:
         self._uncertain.pop(key, None)
 
     async def _pass(self, key: str) -> float:
-        """Reconcile a key once, and return how long it pauses."""
+        """Reconcile `key` once and perform the actions; return the seconds the key must pause."""
         await self._settle(key)
         current = self._expectations.current(key, now_s=self._clock.monotonic())
         failure = self._failures.get(key, "")
@@ -392,7 +393,7 @@ def _tells_failure(telling: Telling | None) -> bool:
 
 
 def _batches(actions: Sequence[Action]) -> Iterator[list[Action]]:
-    """Split into single actions, and runs of those that may go in parallel."""
+    """Split `actions`, in order, into batches whose members may run in parallel."""
     run: list[Action] = []
     patched: set[tuple[str, str]] = set()
     for action in actions:
@@ -408,7 +409,10 @@ def _batches(actions: Sequence[Action]) -> Iterator[list[Action]]:
 
 
 def _parallel(one: Action, other: Action) -> bool:
-    """Tell whether the order does not matter: of deletions, creations of one kind, patches of pods."""
+    """Tell whether two actions may run concurrently.
+
+    That holds for deletions that are not `ordered`, creations of one kind, and patches of pods.
+    """
     if isinstance(one, Create) and isinstance(other, Create):
         return one.kind == other.kind
     if isinstance(one, Patch) and isinstance(other, Patch):
@@ -417,7 +421,7 @@ def _parallel(one: Action, other: Action) -> bool:
 
 
 async def _each(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
-    """Make all calls, `PARALLEL` at once; a conflict about one object leaves the others alone.
+    """Run all `calls`, up to `PARALLEL` at once; a refusal of one does not stop the rest.
 
     Raises:
         WherryError: the first failure, after all calls; at once if no server answers.
@@ -432,7 +436,7 @@ async def _each(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
 
 
 async def _slow_start(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
-    """Make 1, 2, 4, ... calls at once; where one fails the rest would too and is left.
+    """Run `calls` in batches of 1, 2, 4, ...; stop after a failure, as the rest would fail too.
 
     Raises:
         WherryError: the first failure, after the calls of its batch have ended.
@@ -448,10 +452,10 @@ async def _slow_start(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
 
 
 async def _together(calls: Sequence[Callable[[], Awaitable[None]]]) -> list[BaseException | None]:
-    """Make calls at once and return how each ended.
+    """Run `calls` concurrently; return for each its exception, or None on success.
 
-    Cancellation waits for them, because the Lease is released after it: the next leader must find
-    whatever was sent.
+    Cancellation waits up to `FINISH_S` for the calls, because the Lease is released afterwards and
+    the next leader must see every write that was sent.
     """
     work = asyncio.gather(*(call() for call in calls), return_exceptions=True)
     try:

@@ -25,7 +25,7 @@ TIMEOUT_S: Final = 300.0
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """One write; `revision` 0 means that the object should go."""
+    """A write that the informer cache should show by `until_s`; `revision` 0 is a deletion."""
 
     kind: Kind
     key: str
@@ -58,7 +58,7 @@ def is_met(expected: Expected, seen: Seen) -> bool:
 
 
 class Expectations:
-    """Unmet writes by the key whose pass made them.
+    """The writes that the informer caches do not show yet, by the reconcile key that made them.
 
     Args:
         look: Reads a cache: (kind, object key) -> `Seen`; None where the kind is not cached,
@@ -77,7 +77,7 @@ class Expectations:
             self._add(key, Expected(kind, meta.key, meta.uid, revision, now_s + TIMEOUT_S))
 
     def deleted(self, key: str, kind: Kind, object_key: str, uid: str, *, now_s: float) -> None:
-        """Expect an object to go."""
+        """Expect the cache to show the deletion of `object_key`, made while reconciling `key`."""
         self._add(key, Expected(kind, object_key, uid, 0, now_s + TIMEOUT_S))
 
     def _add(self, key: str, expected: Expected) -> None:

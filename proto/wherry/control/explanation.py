@@ -29,7 +29,7 @@ SEVERITY: Final[tuple[State, ...]] = (FINE, HINT, WAITING, BROKEN)
 
 
 def worst(*states: State) -> State:
-    """Return the worst of the states; `fine` of none."""
+    """Return the most severe of `states`, or `fine` if there are none."""
     return max(states, key=SEVERITY.index, default=FINE)
 
 
@@ -44,7 +44,7 @@ class Ref:
 
     @classmethod
     def of(cls, kind: Kind, meta: ObjectMeta) -> Self:
-        """Return the reference to an object that was read."""
+        """Build the reference to an object of `kind` from its metadata."""
         return cls(kind, meta.name, meta.namespace, meta.uid)
 
     def __str__(self) -> str:
@@ -53,7 +53,7 @@ class Ref:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One place on a connection's way. A broken step is the last of its branch.
+    """One stage of a connection that `wherry why` traces; a broken step ends its branch.
 
     Attributes:
         stage: `client`, `dns`, `service`, `egress`, `overlay`, `ingress`, `port`, or an add-on's word.
@@ -82,16 +82,16 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """What the user asks about, with whole objects.
+    """The connection that `wherry why --from --to` explains, with its objects as JSON.
 
     Attributes:
         client: The pod that connects.
         service: The Service that it names, None if it names a pod or an address.
         port: The port that it names.
         protocol: `TCP`, `UDP` or `SCTP`.
-        method: Of the HTTP request, for those who look into it.
-        path: Of that request.
-        headers: Of that request, with names in lower case.
+        method: The method of the HTTP request, for proxies that inspect it.
+        path: The path of the HTTP request.
+        headers: The headers of the HTTP request, with names in lower case.
         server: The pod that is reached; set for `arrive` only.
         server_port: The port there; set for `arrive` only.
     """
@@ -118,14 +118,20 @@ class Destination:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """What a proxy in the client's pod does. With `destinations`, the Service's rules are not used."""
+    """How a proxy in the client's pod routes a connection that `wherry why` traces.
+
+    If `destinations` are given, they replace the Service's own rules.
+    """
 
     steps: tuple[Step, ...]
     destinations: tuple[Destination, ...] = ()
 
 
 class Read(Protocol):
-    """Lists objects with the user's rights, at the moment that the user asks about."""
+    """The function with which an add-on lists objects for `wherry why`.
+
+    It reads with the user's permissions, as of the time that the user asks about.
+    """
 
     def __call__(self, kind: Kind, namespace: str = "") -> Sequence[Json]:
         """List a kind's objects; none if it is not served.

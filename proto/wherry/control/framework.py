@@ -20,7 +20,7 @@ Json = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Emit:
-    """Record an event about `ref` (an `involvedObject`)."""
+    """A controller action: record an Event about `ref` (an `involvedObject`)."""
 
     ref: Json
     type: str
@@ -115,10 +115,10 @@ Action = Create | Patch | Apply | Delete | Finalize | Emit
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The decision of one pass: actions in order, and when to run again at the latest.
+    """The result of a `reconcile` call: the actions to perform, in order, and when to requeue.
 
-    The key is not worked on for `pause_s`: a pass over thousands of pods must not follow each
-    change of one of them.
+    The key is reconciled again within `again_s` seconds, if set, but not before `pause_s`: a pass
+    over thousands of pods must not follow each change of one of them.
     """
 
     actions: Sequence[Action] = ()
@@ -126,7 +126,7 @@ class Result:
     pause_s: float = 0.0
 
     def paced(self, objects: int) -> "Result":
-        """Add the pause after a pass that read so many objects: 10 ms for each full hundred."""
+        """Return the result with a pause of at least 10 ms for each full 100 `objects` read."""
         return Result(self.actions, self.again_s, max(self.pause_s, objects // 100 * 0.01))
 
 
@@ -134,11 +134,11 @@ NOTHING = Result()
 
 
 class Cache(Protocol):
-    """The reading half of an informer."""
+    """The read-only interface of an informer's cache that controllers see."""
 
     @property
     def revision(self) -> int:
-        """The store's revision up to which the cache has followed."""
+        """The resourceVersion up to which the cache has followed its watch."""
         ...
 
     def get(self, key: str) -> Any:
@@ -146,7 +146,7 @@ class Cache(Protocol):
         ...
 
     def values(self) -> Sequence[Any]:
-        """Return all views."""
+        """Return all cached objects, as typed views."""
         ...
 
     def by_index(self, name: str, value: str) -> Sequence[Any]:
@@ -155,10 +155,10 @@ class Cache(Protocol):
 
 
 class Caches(Protocol):
-    """All caches, by kind."""
+    """A controller's informer caches, indexed by kind."""
 
     def __getitem__(self, kind: Kind) -> Cache:
-        """Return the cache of a kind that some source names."""
+        """Return the informer cache of `kind`, which must be one of a controller's sources."""
         ...
 
     def __contains__(self, kind: object) -> bool:
@@ -167,16 +167,16 @@ class Caches(Protocol):
 
 
 class Environment(Protocol):
-    """The input of a pass besides its key."""
+    """The input of a `reconcile` call besides its key: caches, time and live API reads."""
 
     @property
     def caches(self) -> Caches:
-        """The local copies."""
+        """The informer caches, by kind."""
         ...
 
     @property
     def now(self) -> float:
-        """The date, epoch seconds."""
+        """The current time in seconds since the epoch."""
         ...
 
     @property
@@ -193,17 +193,17 @@ class Environment(Protocol):
         ...
 
     async def fetch(self, kind: Kind, name: str, namespace: str = "") -> Meta | None:
-        """Read an object's metadata past the cache, None if there is none."""
+        """Get an object's metadata from the API server, not the cache; None if not found."""
         ...
 
     async def fetch_all(self, kind: Kind, namespace: str) -> Sequence[Meta]:
-        """Read the metadata of all objects of a namespace past the cache."""
+        """List the metadata of all objects of `kind` in `namespace` from the API server."""
         ...
 
     async def fetch_object(
         self, kind: Kind, name: str, namespace: str, *, subresource: str = ""
     ) -> Json:
-        """Read an object, or a subresource of it, past the cache.
+        """Get an object or its subresource as JSON from the API server, not the cache.
 
         Raises:
             StatusError: the API server refuses, or there is none.
@@ -213,7 +213,7 @@ class Environment(Protocol):
     async def fetch_objects(
         self, kind: Kind, namespace: str, *, labels: str = "", fields: str = ""
     ) -> Sequence[Json]:
-        """Read all objects of a namespace that a label selector matches past the cache, whole."""
+        """List from the API server, as JSON, the objects that match the selectors."""
         ...
 
 
@@ -223,7 +223,10 @@ Keys = Callable[[Caches, Any, Any], Iterable[str]]
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A kind that a controller looks at; `delay_s` lets a burst of changes become one pass."""
+    """A kind that a controller watches; `keys` maps each change to the keys to reconcile.
+
+    `delay_s` lets a burst of changes become one pass.
+    """
 
     kind: Kind
     keys: Keys
@@ -240,21 +243,21 @@ class Index:
 
 
 class Controller(Protocol):
-    """One control loop."""
+    """The interface of a controller: the kinds that it watches, and its `reconcile`."""
 
     @property
     def name(self) -> str:
-        """Name in logs and metrics, as in kube-controller-manager."""
+        """The controller's name in logs and metrics, as in kube-controller-manager."""
         ...
 
     @property
     def sources(self) -> Sequence[Source]:
-        """Kinds whose changes wake keys."""
+        """The kinds that the controller watches, each with its mapping to reconcile keys."""
         ...
 
     @property
     def indices(self) -> Sequence[Index]:
-        """Indices that `reconcile` asks."""
+        """The informer indexes that `reconcile` looks up."""
         ...
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -263,22 +266,25 @@ class Controller(Protocol):
 
 
 def own_key(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the object itself."""
+    """Map a watch event to the changed object's own key, for reconciling."""
     return (_any(old, new).metadata.key,)
 
 
 def nobody(_caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
-    """Wake no key: the controller only reads this kind's cache."""
+    """Map a watch event to no key, for a kind whose cache the controller only reads."""
     return ()
 
 
 def namespace_key(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the namespace that the object lies in."""
+    """Map a watch event to the changed object's namespace as the key to reconcile."""
     return (_any(old, new).metadata.namespace,)
 
 
 def controller_keys(kind: Kind) -> Keys:
-    """Wake the controlling owners, before and after the change, that are of `kind`."""
+    """Return a function that maps a watch event to its object's controllers of `kind`.
+
+    The keys of both the old and the new object's controller are returned.
+    """
 
     def keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
         found = set()
@@ -313,7 +319,7 @@ def orphan_index(obj: Any) -> Iterable[str]:
 
 
 def namespace_index(obj: Any) -> Iterable[str]:
-    """Index by namespace."""
+    """Return an object's namespace as its value in an informer index."""
     return (obj.metadata.namespace,)
 
 
@@ -323,7 +329,7 @@ NAMESPACE_INDEX = "namespace"
 
 
 def reference(kind: Kind, meta: ObjectMeta) -> Json:
-    """Return the `involvedObject` of an object."""
+    """Return the reference to an object for an Event's `involvedObject`."""
     ref = {
         "apiVersion": kind.api_version,
         "kind": kind.kind,

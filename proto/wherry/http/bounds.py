@@ -50,7 +50,7 @@ class Deadlines:
         self._handled_since: float | None = None
 
     def reading(self, now: float, *, in_headers: bool, in_body: bool) -> None:
-        """Note received bytes, after which a request's headers or body may be incomplete."""
+        """Start or clear the header and body timers, by the parser's state after a read."""
         if not in_headers:
             self._headers_since = None
         elif self._headers_since is None:
@@ -61,36 +61,39 @@ class Deadlines:
             self._body_since = now
 
     def request_complete(self) -> None:
-        """Note a complete request; the deadline of the next one begins anew."""
+        """Clear the header and body timers, after a request has been fully received."""
         self._headers_since = self._body_since = None
 
     def answered(self, now: float) -> None:
-        """Note the end of an answer."""
+        """Start the connection's idle timer, after a response has been sent."""
         self._answered = True
         self._sending = False
         self._idle_since = now
         self._handled_since = None
 
     def sending(self) -> None:
-        """Note that a large answer begins: the server waits for its client only while that stalls."""
+        """Mark a large response as begun; its memory then counts as held only during stalls."""
         self._sending = True
 
     def stalled(self, now: float) -> None:
-        """Note that the client does not read its answer."""
+        """Start the write-stall timer, because the client has stopped reading its response."""
         self._stalled_since = now
 
     def flowing(self) -> None:
-        """Note that the client reads its answer again."""
+        """Clear the write-stall timer, because the client reads its response again."""
         self._stalled_since = None
 
     def holding_since(self) -> float:
-        """Return since when the connection's memory is held for its client."""
+        """Return the monotonic time since which a slow client has tied up buffer memory.
+
+        The result is infinity while a large response is being read without a stall.
+        """
         begun = (self._stalled_since, self._headers_since, self._body_since)
         otherwise = math.inf if self._sending else self._idle_since
         return min((at for at in begun if at is not None), default=otherwise)
 
     def waiting_since(self) -> float:
-        """Return since when a client without a pending answer has sent nothing complete."""
+        """Return the monotonic time since which the server has waited for a complete request."""
         begun = self._headers_since if self._body_since is None else self._body_since
         return self._idle_since if begun is None else begun
 
@@ -109,7 +112,7 @@ class Deadlines:
         return _before(self._handled_since, now - self._limits.request_s)
 
     def idle_too_long(self, now: float) -> bool:
-        """Tell whether an idle connection is closed: sooner if it has never sent a request."""
+        """Tell whether the idle timeout has passed; before a first request, `header_s` applies."""
         patience_s = self._limits.idle_s if self._answered else self._limits.header_s
         return self._idle_since < now - patience_s
 
@@ -133,7 +136,7 @@ class Lane:
 
 
 class Flight:
-    """All requests being answered."""
+    """Counts the HTTP requests in flight, with separate limits for reads and writes."""
 
     def __init__(self, limits: Limits, is_long_running: Callable[[Request], bool]) -> None:
         self._is_long_running = is_long_running
@@ -141,7 +144,7 @@ class Flight:
         self.writes = Lane(limits.mutating_in_flight)
 
     def lane(self, request: Request) -> Lane | None:
-        """Return where a request is counted; None if it is not."""
+        """Return the in-flight counter, reads or writes, for `request`; None if long-running."""
         if self._is_long_running(request):
             return None
         return self.reads if request.method in _READS else self.writes
@@ -154,7 +157,7 @@ class Holder(Protocol):
     """The bytes that the connection holds; `Holdings` sets it."""
 
     def holding_since(self) -> float:
-        """Return since when the connection's memory is held."""
+        """Return the monotonic time since which the client has tied up buffer memory."""
         ...
 
     def cut(self) -> None:
@@ -163,7 +166,10 @@ class Holder(Protocol):
 
 
 class Holdings:
-    """The bytes that the server holds for all connections together."""
+    """Limits the buffer memory of all HTTP connections together.
+
+    Large responses queue for memory, and the connections of slow clients are closed.
+    """
 
     def __init__(self, most_bytes: int) -> None:
         self._most = most_bytes
@@ -193,7 +199,10 @@ class Holdings:
             self._wake_first()
 
     def enqueue(self, wake: Callable[[], None], size: int) -> bool:
-        """Let a large answer wait until `is_due`; False if too many wait. It must `leave`."""
+        """Queue a large response of `size` bytes for memory; return False if the queue is full.
+
+        After True, the caller waits until `is_due`, and must then call `leave`.
+        """
         size = min(size, self.largest)
         if sum(self._queue.values()) + size > _QUEUED * self._most:
             return False
@@ -201,7 +210,10 @@ class Holdings:
         return True
 
     def is_due(self, wake: Callable[[], None], now: float) -> bool:
-        """Tell whether a waiting answer is the first and has room; closes stalled connections."""
+        """Tell whether the response queued as `wake` is first in line and fits into memory.
+
+        If it is first and does not fit, stalled connections are closed to make room.
+        """
         first, size = next(iter(self._queue.items()))
         if first != wake:
             return False
@@ -210,7 +222,7 @@ class Holdings:
         return self._fits(size)
 
     def leave(self, wake: Callable[[], None]) -> None:
-        """End the wait of an answer."""
+        """Remove the response queued as `wake`, and wake the next one if it fits into memory."""
         del self._queue[wake]
         if self._queue:
             self._wake_first()

@@ -1,4 +1,4 @@
-"""The client's side: a request over a connection, and the answer as it arrives.
+"""A minimal HTTP/1.1 client: sends a request on a connection, and streams the response.
 
 An answer is either the head of an upgrade (101), after which the connection is raw, or an
 ordinary response.
@@ -35,7 +35,10 @@ class Connection:
 
 @dataclass(slots=True)
 class Answer:
-    """The beginning of an answer. `head` is the raw status line and headers, with the empty line."""
+    """An HTTP response whose body is still unread; `head` is the raw status line and headers.
+
+    `head` includes the empty line that ends the headers.
+    """
 
     connection: Connection
     status: int
@@ -109,7 +112,7 @@ class _Body:
     parser: Any = None
 
     def on_header(self, name: bytes, _value: bytes) -> None:
-        """Note how the body ends."""
+        """Set `framed` if the header is Content-Length or Transfer-Encoding."""
         if name.lower() in (b"content-length", b"transfer-encoding"):
             self.framed = True
 
@@ -117,7 +120,7 @@ class _Body:
         self.parts.append(data)
 
     def on_message_complete(self) -> None:
-        """Note the end of the body."""
+        """Mark the body as complete, and record whether the connection can be reused."""
         self.done = True
         self.keep_alive = self.parser.should_keep_alive()
 

@@ -1,4 +1,4 @@
-"""One client's connection: requests and answers in order.
+"""The server side of one HTTP/1.1 connection: answers its requests in order.
 
     IDLE --request--> BUSY --Response written--> IDLE
                         |---Stream-----> STREAMING --> IDLE      (watch, logs)
@@ -62,12 +62,12 @@ class _Wakeup:
         self._future: asyncio.Future[None] | None = None
 
     def wake(self) -> None:
-        """Let the task go on, if it waits."""
+        """Resume the task that is blocked in `wait`, if there is one."""
         if self._future is not None and not self._future.done():
             self._future.set_result(None)
 
     async def wait(self) -> None:
-        """Wait to be woken."""
+        """Block until the next call of `wake`."""
         self._future = self._loop.create_future()
         try:
             await self._future
@@ -76,7 +76,7 @@ class _Wakeup:
 
 
 class Output:
-    """The sending half: writes to the transport; a writer waits while its client does not keep up."""
+    """The sending half of an HTTP connection, which blocks writers while the client is slow."""
 
     def __init__(self, transport: asyncio.Transport, deadlines: Deadlines) -> None:
         self._transport = transport
@@ -93,35 +93,35 @@ class Output:
 
     @property
     def held(self) -> int:
-        """Bytes that wait for the client: what remains of an answer, or of a stream's last piece."""
+        """The bytes of a response or stream that are buffered because the client is slow."""
         if self._writable is None and not self._unsent:
             return 0
         return self._unsent + self._transport.get_write_buffer_size()
 
     def reserve(self, size: int) -> None:
-        """Count an answer as held before it is sent."""
+        """Count `size` bytes of a response as buffered memory before sending begins."""
         self._unsent = size
 
     def pause(self, now: float) -> None:
-        """Note that the client does not keep up."""
+        """Block writers and start the stall timer, because the transport's buffer is full."""
         if self._writable is None:
             self._writable = asyncio.get_running_loop().create_future()
             self._deadlines.stalled(now)
 
     def resume(self) -> None:
-        """Note that the client has caught up."""
+        """Unblock writers and clear the stall timer, because the client has caught up."""
         if self._writable is not None and not self._writable.done():
             self._writable.set_result(None)
         self._writable = None
         self._deadlines.flowing()
 
     def end(self) -> None:
-        """Note that the client is gone; the next write raises."""
+        """Mark the connection as lost and unblock writers; the next write raises."""
         self.lost = True
         self.resume()
 
     async def write(self, data: bytes | memoryview) -> None:
-        """Send; returns when the client keeps up.
+        """Write `data` to the client, and wait while the transport's buffer is full.
 
         Raises:
             ConnectionResetError: it is gone.
@@ -133,7 +133,7 @@ class Output:
             await self._writable
 
     async def send(self, head: bytes, body: bytes | Pieces) -> None:
-        """Send an answer's head and body; returns when the client keeps up."""
+        """Send a response's head and body, a large body in slices, waiting for a slow client."""
         if isinstance(body, bytes) and len(body) < _SMALL_BYTES:
             await self.write(head + body)
             return
@@ -170,7 +170,7 @@ class Upgraded:
         self._wakeup = _Wakeup()
 
     def feed(self, data: bytes) -> None:
-        """Take bytes from the client, or b"": its end."""
+        """Queue bytes from the client for `read`; b"" wakes the reader at the connection's end."""
         if data:
             self._inbox.append(data)
             self._inbox_bytes += len(data)
@@ -180,7 +180,7 @@ class Upgraded:
         self._wakeup.wake()
 
     async def read(self) -> bytes:
-        """Return the next bytes, b"" at the end."""
+        """Return the next bytes from the client; b"" once the connection has closed."""
         while not self._inbox:
             if self._output.closing:
                 return b""
@@ -194,7 +194,7 @@ class Upgraded:
         return data
 
     async def write(self, data: bytes) -> None:
-        """Send; returns when the client keeps up. Raises `ConnectionError` when it is gone."""
+        """Send `data`, waiting for a slow client; raise `ConnectionError` if it is gone."""
         await self._output.write(data)
 
 
@@ -212,16 +212,16 @@ class Handling:
         """Whether the handler runs now."""
 
     def check(self, now: float, task: asyncio.Task[None]) -> None:
-        """Cancel the task that waits for the handler, if that takes too long.
+        """Cancel `task`, which runs the handler, if the request timeout has passed.
 
-        Called about every second: a timer for each request cost more than all of this.
+        This is called about once a second, which costs less than a timer for each request.
         """
         if self._deadlines.handled_too_long(now) and self._late is None:
             self._late = task
             task.cancel()
 
     async def reply(self, request: Request) -> Reply:
-        """Return the handler's reply, or the Status that says why there is none."""
+        """Call the handler; return its reply, or a Status response for an error or overload."""
         lane = self._flight.lane(request)
         if lane is not None and lane.full:
             busy = TooManyRequestsError(
@@ -280,11 +280,11 @@ class Host(Protocol):
     rng: Random
 
     def opened(self, connection: "Connection") -> asyncio.Task[None]:
-        """Start the connection's task."""
+        """Register a new connection with the server, and return the task that serves it."""
         ...
 
     def closed(self, connection: "Connection") -> None:
-        """Forget the connection."""
+        """Remove a connection that has ended from the server's set of connections."""
         ...
 
 
@@ -312,7 +312,7 @@ class Connection(asyncio.Protocol):
     # The transport's side
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin (after the TLS handshake)."""
+        """Set up the parser and start serving, after the TLS handshake; abort if draining."""
         self._transport = cast("asyncio.Transport", transport)
         self._output = Output(self._transport, self._deadlines)
         if self._host.draining:  # a handshake that ended after everything else did
@@ -327,7 +327,7 @@ class Connection(asyncio.Protocol):
         self._task = self._host.opened(self)
 
     def data_received(self, data: bytes) -> None:
-        """Take bytes from the client."""
+        """Pass bytes from the client to the request parser, or to the upgraded tunnel."""
         if self._phase is Phase.CLOSED or self._parser.refused is not None:
             return
         if self._upgraded is not None:
@@ -341,17 +341,17 @@ class Connection(asyncio.Protocol):
         """Let the transport close: HTTP does not use half-closed connections."""
 
     def pause_writing(self) -> None:
-        """Note that the client does not keep up."""
+        """Block writers and count the buffered memory, as the transport's buffer is full."""
         self._output.pause(self._host.now)
         self._hold()
 
     def resume_writing(self) -> None:
-        """Note that the client has caught up."""
+        """Unblock writers and recount the buffered memory, as the client has caught up."""
         self._output.resume()
         self._hold()
 
     def connection_lost(self, _exc: Exception | None) -> None:
-        """The connection has ended."""
+        """Release the connection's resources, and cancel a running handler or stream."""
         self._output.end()
         if self._task is None:
             return
@@ -435,7 +435,7 @@ class Connection(asyncio.Protocol):
             self._transport.close()
 
     def end(self) -> None:
-        """Drain: close when idle, end a stream properly, let anything else finish."""
+        """Drain the connection: close it if idle, end a stream, let other requests finish."""
         self._ending = True
         if self._phase is Phase.IDLE and not self._requests:
             self._transport.close()
@@ -443,23 +443,23 @@ class Connection(asyncio.Protocol):
             self._task.cancel()
 
     def waiting_since(self) -> float | None:
-        """Return since when the server waits for the client; None while it answers."""
+        """Return since when (monotonic) the server awaits a request; None while answering."""
         if self._phase is not Phase.IDLE or self._requests:
             return None
         return self._deadlines.waiting_since()
 
     def refuse(self, error: StatusError) -> None:
-        """Answer every request with this refusal."""
+        """Make the connection answer with the Status of `error` and close, parsing no request."""
         self._parser.refused = status_response(error)
 
     def abort(self) -> None:
-        """Cut the connection now."""
+        """Close the connection at once, discarding unsent data."""
         self._transport.abort()
 
     # Holder, to the server's holdings
 
     def holding_since(self) -> float:
-        """Return since when this connection's memory is held."""
+        """Return the monotonic time since which the client has tied up buffer memory."""
         return self._deadlines.holding_since()
 
     def cut(self) -> None:
@@ -468,7 +468,7 @@ class Connection(asyncio.Protocol):
         self._hold()
 
     async def serve(self) -> None:
-        """Answer until either side is done."""
+        """Answer the connection's requests in order, until the client or the server ends it."""
         try:
             while (request := await self._next()) is not None:
                 self._phase = Phase.BUSY
@@ -515,7 +515,7 @@ class Connection(asyncio.Protocol):
             pass
 
     async def _answer(self, request: Request) -> bool:
-        """Handle one request; False ends the connection."""
+        """Handle one request and send the response; return whether the connection stays open."""
         request.audit_id = request.headers.get("audit-id") or new_uid(self._host.rng)
         reply = await self._handling.reply(request)
         if not isinstance(reply, Response):
@@ -550,7 +550,10 @@ class Connection(asyncio.Protocol):
         return not close
 
     async def _when_there_is_room(self, response: Response) -> Response:
-        """Return a large answer once it may be sent, or 429 after the time-out of a request."""
+        """Wait for buffer memory for a large `response`, and return it.
+
+        Return a 429 response instead if too many wait, or the request timeout passes.
+        """
         host, wake = self._host, self._wakeup.wake
         until = host.now + self._limits.request_s
         if not host.holdings.enqueue(wake, len(response.body)):

@@ -156,7 +156,7 @@ class PersistentVolume(View, frozen=True, kw_only=True):
         return policy == "Delete" and self.status.phase == "Released" and bool(ref and ref.uid)
 
     def names(self, claim: ObjectMeta) -> bool:
-        """Tell whether `claimRef` means this claim; a user who reserves a volume gives no uid."""
+        """Tell whether `claimRef` refers to `claim`; a reference without uid matches by name."""
         ref = self.spec.claim_ref
         return ref is not None and self.claim_key == claim.key and ref.uid in ("", claim.uid)
 

@@ -1,1 +1,1 @@
-"""What a tool that stays open needs of `RestApi`: logs, terminals, and another API server."""
+"""Additions to `RestApi` for long-running tools: log streams, exec terminals and failover."""

@@ -35,7 +35,10 @@ _LIST_EVERY: Final = 15
 async def follow_masters(
     api: RestApi, reload: Callable[[], ClientConfig] | None = None, *, period_s: float = 1.0
 ) -> None:
-    """Probe the server of `api` until cancelled; `reload` reads the kubeconfig again."""
+    """Probe `/readyz` of `api`'s server until cancelled, and fail over if it is not ready.
+
+    `reload` reads the kubeconfig again, for a new server address or new credentials.
+    """
     first = api.config
     listed: list[ClientConfig] = []
     for probe in count():
@@ -85,7 +88,7 @@ def _rewritten(
 
 
 def _renewed(first: ClientConfig, reload: Callable[[], ClientConfig] | None) -> ClientConfig | None:
-    """Return the kubeconfig if it has other credentials for the same server."""
+    """Reload the kubeconfig; return it if only the credentials have changed, else None."""
     with suppress(ConfigError):
         now = reload() if reload else first
         if now != first and replace(now, credentials=first.credentials) == first:

@@ -1,4 +1,4 @@
-"""A container's log, and a command in a container on a terminal, over `RestApi`.
+"""Streams container logs, and runs commands in containers (`exec`), over `RestApi`.
 
 `terminal` speaks the WebSocket subprotocol `v4.channel.k8s.io`, which every Kubernetes and
 containerd 1.6 have. The first byte of a message is its channel: 0 is the input, 1 and 2 the output,
@@ -52,7 +52,7 @@ async def read_log(
 
 
 class Terminal:
-    """A running command.
+    """A command running in a container, attached over the `exec` WebSocket.
 
     Attributes:
         exit_code: Known when `output` has ended; None if the command did not start or end.
@@ -68,7 +68,7 @@ class Terminal:
         self._socket = Connection(CLIENT)
 
     def type(self, keys: bytes) -> None:
-        """Send input; inputs arrive in the order of the calls."""
+        """Send `keys` to the command's standard input, in the order of the calls."""
         for start in range(0, len(keys), _CHUNK):
             self._send(BytesMessage(bytes([_STDIN]) + keys[start : start + _CHUNK]))
 
@@ -106,7 +106,7 @@ class Terminal:
             self.failure = status.get("message", "")
 
     async def _messages(self) -> AsyncGenerator[tuple[int, bytes], None]:
-        """Yield the pieces of each message with its channel."""
+        """Yield (channel number, data) for each fragment of the exec WebSocket's messages."""
         channel: int | None = None
         while received := await _read(self._connection.reader):
             self._socket.receive_data(received)
@@ -170,7 +170,7 @@ def _path(namespace: str, pod: str, subresource: str) -> str:
 
 
 async def _read(reader: asyncio.StreamReader) -> bytes:
-    """Return the next bytes; none at the end, however the connection has ended."""
+    """Read the next bytes from `reader`; b"" once the connection has closed or failed."""
     try:
         return await reader.read(_CHUNK)
     except OSError:

@@ -28,20 +28,20 @@ class CopyError(WherryError):
 
 
 class Batch(msgspec.Struct, tag=True):
-    """The next entries of a tree."""
+    """A volume transfer message with the next entries of a file tree."""
 
     entries: list[Entry]
 
 
 class Progress(msgspec.Struct, tag=True):
-    """What the agent does now, and how far it is."""
+    """A volume transfer message with the agent's current step and its counts so far."""
 
     step: str
     tally: Tally
 
 
 class Done(msgspec.Struct, tag=True):
-    """The end of a tree, or of the agent's work."""
+    """The volume transfer message that ends a file tree, or the agent's whole job."""
 
     tally: Tally = msgspec.field(default_factory=Tally)
     node: str = ""
@@ -50,7 +50,7 @@ class Done(msgspec.Struct, tag=True):
 
 
 class Failed(msgspec.Struct, tag=True):
-    """The agent has given up."""
+    """A volume transfer message that says why the agent has aborted the job."""
 
     message: str
 
@@ -60,7 +60,10 @@ _decode: Final[Callable[[bytearray], Message]] = msgspec.msgpack.Decoder(Message
 
 
 class Channel:
-    """Sends and receives messages; raises `UnavailableError` when the connection breaks."""
+    """Sends and receives the length-prefixed MessagePack messages of a volume transfer.
+
+    The methods raise `UnavailableError` when the connection breaks.
+    """
 
     def __init__(
         self, read: Callable[[], Awaitable[bytes]], write: Callable[[bytes], Awaitable[None]]
@@ -72,7 +75,7 @@ class Channel:
 
     @classmethod
     def over(cls, connection: Connection) -> Self:
-        """Return the channel of a client's connection."""
+        """Create a Channel on a client's upgraded HTTP connection."""
 
         async def write(data: bytes) -> None:
             connection.writer.write(data)
@@ -81,13 +84,16 @@ class Channel:
         return cls(lambda: connection.reader.read(_MAX_MESSAGE_BYTES), write)
 
     async def send(self, message: Message) -> None:
-        """Send one message."""
+        """Send one message as MessagePack, after its length in four bytes."""
         data = msgspec.msgpack.encode(message)
         async with self._sending, _watched():
             await self._write(len(data).to_bytes(4) + data)
 
     async def receive(self) -> Batch | Done:
-        """Return the next message but `Progress`; raise `CopyError` for `Failed`."""
+        """Return the next Batch or Done; pass Progress to `on_progress`.
+
+        Raise `CopyError` if the peer sends Failed.
+        """
         while True:
             await self._fill(4)
             end = 4 + int.from_bytes(self._received[:4])
@@ -106,7 +112,7 @@ class Channel:
             self.on_progress(message)
 
     async def done(self) -> Done:
-        """Wait for the end of the agent's work."""
+        """Wait for the agent's Done message and return it, discarding any batches."""
         while not isinstance(message := await self.receive(), Done):
             pass
         return message
@@ -130,7 +136,7 @@ class Channel:
             thread.submit(batches.close)
 
     async def receive_tree(self, write: Callable[[list[Entry]], None], thread: Executor) -> Done:
-        """Give each batch to `write`, up to the sender's `Done`."""
+        """Pass each received batch of files to `write` in `thread`; return the final Done."""
         writing = thread.submit(write, [])
         while True:
             message = await self.receive()
