@@ -1,4 +1,4 @@
-"""The steps between authentication and a verb, which both listeners take in kube-apiserver's order.
+"""The request filters that REST and gRPC apply after authentication, in kube-apiserver's order.
 
     authentication -> audit -> impersonation -> priority and fairness -> authorization -> the verb
 
@@ -26,7 +26,10 @@ _LONG_RUNNING: Final = frozenset({"attach", "exec", "log", "portforward", "proxy
 
 
 class Filters:
-    """The filters of one API server; audit and flow control are optional."""
+    """The audit, impersonation, flow control and authorization steps for each request.
+
+    Audit and flow control (API Priority and Fairness) are optional.
+    """
 
     def __init__(
         self, gate: Gate, audit: AuditLog | None = None, flows: FlowControl | None = None
@@ -46,13 +49,16 @@ class Filters:
         headers: Iterable[tuple[str, str]],
         request: ApiRequest | None,
     ) -> Flow | None:
-        """Begin an authenticated request, and return the seat that the listener must `leave`.
+        """Audit an authenticated request, apply impersonation, and wait for a flow control seat.
 
         Args:
-            record: The request for the audit log; it gets the user.
+            record: The request's audit record; its user is set.
             user: The authenticated user.
-            headers: They may impersonate another user.
-            request: None if the request names no resource that is served; it gets the user.
+            headers: The request's headers, which may impersonate another user.
+            request: The parsed request, whose user is set; None if it names no served resource.
+
+        Returns:
+            The seat, which the caller must pass to `leave`; None if the request needs no seat.
 
         Raises:
             StatusError: the user may not impersonate, or gets no seat.
@@ -75,16 +81,16 @@ class Filters:
         return await self._flows.enter(acts_as, asked)
 
     def leave(self, seat: Flow | None) -> None:
-        """Give up a seat."""
+        """Release the flow control seat that `enter` returned, if it returned one."""
         if seat is not None and self._flows is not None:
             self._flows.leave(seat)
 
     def classified(self, seat: Flow | None) -> list[tuple[str, str]]:
-        """Return the headers that tell a client its FlowSchema and priority level."""
+        """Return the response headers with the UIDs of the FlowSchema and priority level."""
         return self._flows.headers(seat) if seat is not None and self._flows is not None else []
 
     def authorize(self, record: Record, attributes: Attributes) -> None:
-        """Raise as `gate.authorize` does, and note the decision for the audit log."""
+        """Raise a 403 unless the request is authorized, and annotate its audit record."""
         if self.audited:
             decision = self._gate.decide(record.acts_as, attributes)
             record.annotations[DECISION] = "allow" if decision.allowed else "forbid"

@@ -24,19 +24,19 @@ _STEP_ITEMS: Final = 50
 
 
 def is_large(text: bytes) -> bool:
-    """Tell whether JSON or YAML has so many values that a walk through them is long work."""
+    """Tell whether JSON or YAML text has so many values that it should be processed in a thread."""
     return len(text) > 2 * _MANY_VALUES and text.count(b",") + text.count(b"\n") > _MANY_VALUES
 
 
 async def computed(work: Callable[[], T], *, long: bool = True) -> T:
-    """Return the result of `work`: from the thread if it is `long`, else at once."""
+    """Return `work()`, run in the worker thread if `long`, else directly on the event loop."""
     return await asyncio.get_running_loop().run_in_executor(_THREAD, work) if long else work()
 
 
 async def validated(
     validate: Callable[[], T], strategy: Strategy, new: Object, old: Object | None = None
 ) -> T:
-    """Return the result of `validate`, after the strategy has done its long work in steps."""
+    """Run a kind's slow checks (`work_ahead`) in steps that yield, then return `validate()`."""
     with remembering():
         for _ in strategy.work_ahead(new, old):
             await asyncio.sleep(0)

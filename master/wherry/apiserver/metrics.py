@@ -49,7 +49,10 @@ Address = tuple[str, str, str, str, str]
 
 
 def address_of(asked: Attributes) -> Address:
-    """Return the label values of a request for a resource; the scope is upstream's `CleanScope`."""
+    """Return a request's metric labels: (group, version, resource, subresource, scope).
+
+    The scope is "resource", "namespace" or "cluster", as upstream's `CleanScope` gives it.
+    """
     if not asked.resource:
         return NO_RESOURCE
     scope = "namespace" if asked.namespace else "cluster"
@@ -71,10 +74,10 @@ class _Answers:
 
 
 class Metrics(Collector):
-    """Requests by verb, resource, scope, listener and code; one instance for each API server.
+    """The API server's request metrics, by verb, resource, scope, listener and status code.
 
-    They are counted here and become prometheus_client's values at each scrape, because its own
-    counters cost more than all else that a listener does with a request.
+    Requests are counted in plain dicts and converted at each scrape, because prometheus_client's
+    own counters cost more than everything else that a listener does with a request.
     """
 
     def __init__(self, registry: CollectorRegistry | None = REGISTRY) -> None:
@@ -87,7 +90,7 @@ class Metrics(Collector):
             registry.register(self)
 
     def count(self, listener: str, verb: str, address: Address, code: int, seconds: float) -> None:
-        """Count one answered request; verbs are authorization's, and `apply`."""
+        """Count one answered request and its duration; `verb` is an RBAC verb, or `apply`."""
         key = (listener, verb, address)
         answers = self._answers.get(key)
         if answers is None:
@@ -97,16 +100,16 @@ class Metrics(Collector):
         answers.total_s += seconds
 
     def certified(self, left_s: float) -> None:
-        """Count a request whose client certificate is valid for so long."""
+        """Record the remaining lifetime, in seconds, of a request's client certificate."""
         self._lifetimes[bisect_left(_LIFETIMES, left_s)] += 1
         self._lifetimes_s += left_s
 
     def opened(self, listener: str, asked: Attributes = _SOMETHING) -> None:
-        """Count a stream that begins."""
+        """Count the start of a long-running request, such as a watch or exec."""
         self._open[listener, asked.verb, address_of(asked)] += 1
 
     def closed(self, listener: str, asked: Attributes = _SOMETHING) -> None:
-        """Count a stream that ends."""
+        """Count the end of a long-running request, such as a watch or exec."""
         self._open[listener, asked.verb, address_of(asked)] -= 1
 
     def keep_only(self, served: Container[tuple[str, ...]]) -> None:

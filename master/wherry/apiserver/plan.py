@@ -19,11 +19,14 @@ from wherry.store.kv import Compare, KeyValue, Op, Put
 
 
 class Stale(KeyValue, frozen=True, gc=False):
-    """Stored with another encryption key than a write would use: an update writes it even unchanged."""
+    """A stored value that was not encrypted with the current write key.
+
+    An update rewrites such a value even if the object does not change.
+    """
 
 
 class Current(msgspec.Struct, frozen=True):
-    """An object as the store has it (`fresh`), or as the cache believes."""
+    """An object's stored value and revision: from the store if `fresh`, else from the cache."""
 
     key: bytes
     value: bytes
@@ -32,7 +35,7 @@ class Current(msgspec.Struct, frozen=True):
     stale: bool = False
 
     def decode(self) -> dict[str, Any]:
-        """Return a fresh dict with the resourceVersion in it."""
+        """Decode the value into a new dict, with `metadata.resourceVersion` set."""
         obj = decode(self.value)
         obj["metadata"]["resourceVersion"] = str(self.revision)
         return obj
@@ -42,7 +45,7 @@ Lost = Callable[[], StatusError]
 
 
 class Guard(msgspec.Struct, frozen=True):
-    """A condition of a plan besides the object's own revision.
+    """A further condition of a write's transaction, besides the object's own revision.
 
     If the condition fails, the writer raises `lost()`, or without `lost` makes a new plan. `put` is
     written if all conditions hold.
@@ -54,7 +57,10 @@ class Guard(msgspec.Struct, frozen=True):
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """`value` is written, None deletes; `also` is done in the same transaction."""
+    """One write of an object as a store transaction: put `value`, or delete if it is None.
+
+    The transaction requires all `guards` to hold, and also performs the operations in `also`.
+    """
 
     value: bytes | None
     guards: Sequence[Guard] = ()

@@ -25,19 +25,19 @@ class StoreDiskError(UnavailableError):
 
 
 def not_found(resource: Resource, name: str) -> NotFoundError:
-    """Say `pods "x" not found`."""
+    """Return the 404 error `pods "x" not found`."""
     kind = resource.kind
     message = f'{kind.qualified} "{name}" not found'
     return NotFoundError(message, name=name, kind=kind.plural, group=kind.group)
 
 
 def not_defined() -> NotFoundError:
-    """Say that the kind is not served, for example since its definition was deleted."""
+    """Return the 404 for a resource that is not served, as after its CRD was deleted."""
     return NotFoundError("the server could not find the requested resource")
 
 
 def already_exists(resource: Resource, name: str) -> AlreadyExistsError:
-    """Say `pods "x" already exists`."""
+    """Return the 409 error `pods "x" already exists`."""
     kind = resource.kind
     message = f'{kind.qualified} "{name}" already exists'
     return AlreadyExistsError(message, name=name, kind=kind.plural, group=kind.group)
@@ -58,7 +58,7 @@ def not_generated(resource: Resource, name: str) -> AlreadyExistsError:
 def conflict(
     resource: Resource, name: str, why: str = MODIFIED, subresource: str = ""
 ) -> ConflictError:
-    """Say `Operation cannot be fulfilled on pods "x": why`."""
+    """Return the 409 error `Operation cannot be fulfilled on pods "x": why`."""
     kind = resource.kind
     part = f"{kind.plural}/{subresource}" if subresource else kind.plural
     qualified = f"{part}.{kind.group}" if kind.group else part
@@ -67,14 +67,14 @@ def conflict(
 
 
 def forbidden(resource: Resource, name: str, why: str) -> ForbiddenError:
-    """Say `pods "x" is forbidden: why`."""
+    """Return the 403 error `pods "x" is forbidden: why`."""
     kind = resource.kind
     message = f'{kind.qualified} "{name}" is forbidden: {why}'
     return ForbiddenError(message, name=name, kind=kind.plural, group=kind.group)
 
 
 def invalid(resource: Resource, name: str, causes: Sequence[Cause]) -> InvalidError:
-    """Say `Pod "x" is invalid: field: message`, or `[a, b]` where there are several."""
+    """Return the 422 error `Pod "x" is invalid: field: message`; several causes form a list."""
     return invalid_kind(resource.kind.kind, resource.kind.group, name, causes)
 
 
@@ -93,7 +93,7 @@ def internal(why: str) -> InternalError:
 
 
 def unknown_outcome(resource: Resource, name: str, cause: UnavailableError) -> TimeoutStatusError:
-    """Say that a write may or may not have happened."""
+    """Return the 504 for a write that the store did not confirm, and that may have happened."""
     kind = resource.kind
     message = f'the store did not confirm the write of {kind.qualified} "{name}" in time; it may have happened'
     if isinstance(cause, StoreDiskError):

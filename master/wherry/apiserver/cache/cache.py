@@ -67,7 +67,7 @@ class Entries:
         return self._sorted[:]
 
     def put(self, entry: Entry) -> Entry | None:
-        """Add or replace; return what was replaced."""
+        """Add or replace the entry at its key; return the replaced entry, or None."""
         at = bisect_left(self._keys, entry.key)
         old = self._by_key.get(entry.key)
         if old is None:

@@ -127,7 +127,7 @@ def decode(value: bytes) -> dict[str, Any]:
 
 
 class Codec:
-    """Reads one resource's stored values into entries, and fields out of entries."""
+    """Decodes one resource's stored values into cache entries, and reads selectable fields."""
 
     def __init__(self, resource: Resource) -> None:
         self.resource = resource

@@ -78,7 +78,10 @@ class _Entry(_Strict, frozen=True):
     providers: Annotated[list[_Provider], _SOME]
 
     def __post_init__(self) -> None:
-        """Refuse a name that matches nothing: `secret` would leave all Secrets in clear."""
+        """Refuse duplicate key names, and a name in `resources` that is no stored resource.
+
+        The typo `secret` would leave all Secrets unencrypted.
+        """
         groups = {kind.group for kind in BUILT_IN}
         stored = {name for row in _ROWS for name in _names(row.kind.group, row.kind.plural)}
         for name in self.resources:
@@ -105,12 +108,12 @@ class _File(_Strict, frozen=True):
 
 
 def _names(group: str, plural: str) -> set[str]:
-    """Return the names in a file that match a resource."""
+    """Return the names, with wildcards, by which an EncryptionConfiguration can list a resource."""
     return {f"{plural}.{group}".rstrip("."), f"*.{group}", "*.*"}
 
 
 def resource_at(key: bytes) -> tuple[str, str] | None:
-    """Return group and plural of the object at a key, None if the key is not an object's."""
+    """Return (API group, plural) of the object at a store key; None if the key holds no object."""
     for row in _ROWS:
         if key.startswith(row.prefix()):
             return row.kind.group, row.kind.plural
@@ -121,7 +124,9 @@ def resource_at(key: bytes) -> tuple[str, str] | None:
 
 
 def listed_keys(path: Path) -> list[tuple[list[str], list[tuple[str, bytes]]]]:
-    """Return the resources of each entry of a file, with the name and secret of each of its keys.
+    """Return (resources, keys) for each entry of an EncryptionConfiguration file.
+
+    Each key is a pair of a description, such as `aesgcm key "key1"`, and its secret.
 
     Raises:
         ConfigError: the file cannot be used.
@@ -133,7 +138,9 @@ def listed_keys(path: Path) -> list[tuple[list[str], list[tuple[str, bytes]]]]:
 
 
 class Encryption:
-    """The providers of each key. Without a file nothing is encrypted.
+    """The encryption providers for each key of the store, from an EncryptionConfiguration.
+
+    Without a `path` nothing is encrypted.
 
     Raises:
         ConfigError: the file cannot be used.
@@ -147,11 +154,14 @@ class Encryption:
         self._in_directory = lru_cache(4096)(self._find)
 
     def providers(self, key: bytes) -> Sequence[Provider]:
-        """Return those that may read a key, of which the first writes; none if it is not listed."""
+        """Return the providers that may decrypt the store key `key`; the first one encrypts.
+
+        The result is empty if the configuration does not list the key's resource.
+        """
         return self._in_directory(key[: key.rfind(b"/") + 1]) if self._entries else ()
 
     def wanted(self, key: bytes) -> bytes:
-        """Return the prefix of a value that is written now."""
+        """Return the provider prefix that a new value at `key` gets; b"" if not encrypted."""
         providers = self.providers(key)
         return providers[0].prefix if providers else b""
 

@@ -22,28 +22,32 @@ _BLOCK_BYTES: Final = 16
 
 
 class Provider(Protocol):
-    """One algorithm with one key. `key` is that of the store; `data` is without the `prefix`."""
+    """An encryption provider: one algorithm with one secret.
+
+    In the methods, `key` is the value's key in the store, and `data` is the stored value without
+    `prefix`.
+    """
 
     prefix: bytes
 
     def encrypt(self, key: bytes, value: bytes, /) -> bytes:
-        """Return the data to store."""
+        """Return the ciphertext of `value` for the store key `key`, without the prefix."""
         ...
 
     def decrypt(self, key: bytes, data: bytes, /) -> bytes:
-        """Return the value; raises ValueError for the wrong secret or damaged data."""
+        """Return the plaintext of `data`; raise ValueError for a wrong secret or damaged data."""
         ...
 
 
 def prefix_of(stored: bytes) -> bytes:
-    """Return the `prefix` of the provider that wrote a value."""
+    """Return a stored value's prefix, such as `k8s:enc:aesgcm:v1:key1:`; b"" if not encrypted."""
     if not stored.startswith(ENCRYPTED):
         return b""
     return b":".join(stored[:256].split(b":")[:5]) + b":"
 
 
 def describe(prefix: bytes) -> str:
-    """Return `in clear`, or `with the aesgcm key "key1"`."""
+    """Describe a provider prefix for a message: `in clear`, or `with the aesgcm key "key1"`."""
     if not prefix:
         return "in clear"
     parts = prefix.decode(errors="replace").split(":")
@@ -51,7 +55,7 @@ def describe(prefix: bytes) -> str:
 
 
 class Identity:
-    """No encryption."""
+    """The provider `identity`, which stores values unencrypted."""
 
     prefix = b""
 
@@ -80,7 +84,7 @@ class AesGcm:
 
 
 class AesCbc:
-    """AES-CBC, which many existing files name. It does not detect changed data."""
+    """The provider `aescbc`, which many existing configurations use; it cannot detect tampering."""
 
     def __init__(self, name: str, secret: bytes) -> None:
         self.prefix = ENCRYPTED + f"aescbc:v1:{name}:".encode()

@@ -1,4 +1,6 @@
-"""Finds values that are not stored as the configuration asks, in the store and in its files.
+"""Finds and rewrites values that are not encrypted as the EncryptionConfiguration asks.
+
+The search covers the store's current values, and its log and snapshot files.
 
 Objects are rewritten through an API server and never directly. So the store gets no value that the
 running servers cannot read, and a server that has not been restarted with the new file is noticed.
@@ -33,7 +35,7 @@ def _is_stale(encryption: Encryption, key: bytes, value: bytes) -> bool:
 
 
 async def stale_values(store: Store, encryption: Encryption) -> AsyncIterator[KeyValue]:
-    """Yield the current values that another provider would write now."""
+    """Yield the stored objects that are not encrypted with the configuration's first provider."""
 
     async def as_now(request: Range) -> RangeResult:
         """Read each page at the current revision: a rewrite may outlast a compaction."""
@@ -46,10 +48,12 @@ async def stale_values(store: Store, encryption: Encryption) -> AsyncIterator[Ke
 
 
 async def rewrite(store: Store, api: Api, encryption: Encryption) -> int:
-    """Have the API server write each stale object again, unchanged; return how many there were.
+    """Re-encrypt each stale object by an empty patch through `api`; return their number.
+
+    An object is stale if it is not stored with the configuration's first provider.
 
     Raises:
-        ConfigError: it refuses, or writes with another provider.
+        ConfigError: the API server refuses the patch, or encrypts with another provider.
     """
     count = 0
     async for kv in stale_values(store, encryption):
@@ -73,10 +77,10 @@ async def rewrite(store: Store, api: Api, encryption: Encryption) -> int:
 
 
 def stale_in_file(data: bytes | mmap, encryption: Encryption) -> Counter[bytes]:
-    """Count the stale values in a log segment or snapshot, by their providers' prefixes.
+    """Count the values in a store's log segment or snapshot that need re-encryption.
 
-    It searches the bytes instead of replaying the file, so it also finds what a replay would skip:
-    entries that were cut off, and unfinished or damaged files.
+    The counts are by provider prefix. The bytes are searched and not replayed, which also finds
+    truncated entries and values in unfinished or damaged files.
     """
     found = Counter[bytes]()
     at = 2

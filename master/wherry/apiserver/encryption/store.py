@@ -1,7 +1,7 @@
-"""A `Store` whose values are encrypted and compressed on their way to another one.
+"""A `Store` wrapper that encrypts and compresses values.
 
-Everything above it sees JSON. An API server that cannot read a value stops with a `ConfigError`
-from its watch of the store: to go on would tell every watcher that the object was deleted (ADR 84).
+Its callers see plain JSON. An API server that cannot read a value stops with a `ConfigError` from
+its watch of the store: to go on would tell every watcher that the object was deleted (ADR 84).
 
 Only ConfigMaps are compressed, and only those that would not fit otherwise. They may hold 1 MiB of
 text; JSON writes a quote as two bytes and a control character as six, and the store takes 1.5 MiB.
@@ -51,10 +51,12 @@ to the most JSON that 1 MiB of data can become."""
 
 
 def decode(encryption: Encryption, kv: KeyValue) -> KeyValue:
-    """Return a stored value as JSON; as `Stale` if another provider would write it now.
+    """Decrypt and decompress a stored value to JSON.
+
+    The result is a `Stale` if a write would now use another provider.
 
     Raises:
-        ConfigError: no provider can read it.
+        ConfigError: no configured provider can read the value.
     """
     providers, value = encryption.providers(kv.key), kv.value
     if not value or not (providers or value.startswith((ENCRYPTED, COMPRESSED))):
@@ -83,7 +85,10 @@ def _unreadable(kv: KeyValue, why: str) -> ConfigError:
 
 
 class TransformingStore:
-    """Wraps a store. A comparison of values would see ciphertext; the API server compares revisions."""
+    """A `Store` that encrypts and compresses values on write, and reverses both on read.
+
+    A transaction that compares values would see ciphertext; the API server compares only revisions.
+    """
 
     def __init__(
         self, store: Store, encryption: Encryption, *, skip_unreadable: bool = False

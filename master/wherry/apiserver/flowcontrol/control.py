@@ -41,13 +41,15 @@ _GAUGES: Final = (
 
 
 class FlowControl(Collector):
-    """API Priority and Fairness for both listeners. Missing default objects count as present.
+    """API Priority and Fairness for REST and gRPC requests.
+
+    The default FlowSchemas and priority levels apply even if their objects are missing.
 
     Args:
-        registry: Has the objects.
+        registry: Holds the FlowSchemas and PriorityLevelConfigurations.
         seats: How many requests run at once.
-        wait_s: How long a request waits in a queue.
-        clock: For conditions.
+        wait_s: How long a request may wait in a queue.
+        clock: Gives the `lastTransitionTime` of conditions.
     """
 
     def __init__(self, registry: Registry, *, seats: int, wait_s: float, clock: Clock) -> None:
@@ -60,7 +62,7 @@ class FlowControl(Collector):
         self._configure()
 
     async def enter(self, user: User, asked: Attributes) -> Flow:
-        """Wait for a seat; the caller must `leave` it.
+        """Wait for a seat at the request's priority level; return its flow, for `leave`.
 
         Raises:
             TooManyRequestsError: the queue is full, or no seat became free in time.
@@ -87,13 +89,17 @@ class FlowControl(Collector):
         return flow
 
     def leave(self, flow: Flow) -> None:
-        """Give a seat to the next request."""
+        """Release a finished request's seat, and wake the queued requests that can now run."""
         self._seats.release(flow)
         if self._seats.waiting:
             self._dispatch()
 
     def headers(self, flow: Flow) -> list[tuple[str, str]]:
-        """Return the uids of a flow's objects, if both are stored: the names may be secret."""
+        """Return the `X-Kubernetes-PF-*` headers with the FlowSchema's and level's UIDs.
+
+        UIDs are sent because the names may be secret. The result is [] unless both objects are
+        stored.
+        """
         schema, level = self._schema_uids.get(flow.schema), self._level_uids.get(flow.level)
         if schema is None or level is None:
             return []
@@ -130,7 +136,10 @@ class FlowControl(Collector):
         self._dispatch()
 
     async def run(self) -> None:
-        """Create missing default objects and keep the condition Dangling, until cancelled."""
+        """Create missing default FlowSchemas and priority levels, until cancelled.
+
+        Also keep the condition Dangling of each FlowSchema up to date.
+        """
         await self._registry.synced.wait()
         synced = None
         while True:
@@ -164,7 +173,7 @@ class FlowControl(Collector):
         await self._registry.patch(request, config, PatchType.APPLY)
 
     async def _ensure(self, resource: Resource, specs: Mapping[str, Object]) -> list[Object]:
-        """Create the objects that are missing, and return all of their kind."""
+        """Create the objects in `specs` that are missing; return all objects of `resource`."""
         for name, spec in specs.items():
             if self._registry.caches[resource].get(resource.key("", name)) is None:
                 obj = {"metadata": {"name": name}, "spec": deepcopy(spec)}
@@ -174,7 +183,7 @@ class FlowControl(Collector):
         return [orjson.loads(raw) for raw in page.items]
 
     def collect(self) -> Iterable[Metric]:
-        """Return the state of each level, and the rejections."""
+        """Yield the `apiserver_flowcontrol_*` metrics: seats, queues and rejected requests."""
         for name, attribute, about in _GAUGES:
             gauge = GaugeMetricFamily(
                 f"apiserver_flowcontrol_{name}", about, labels=["priority_level"]

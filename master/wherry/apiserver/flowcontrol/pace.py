@@ -23,7 +23,7 @@ _SHORT_TURNS: Final = 8
 
 
 def goes_first(asked: Attributes) -> bool:
-    """Tell whether a request is about one Lease, or the status of a node."""
+    """Tell whether a request skips pacing: it is for a single Lease, or a Node's status."""
     if asked.resource == LEASE.plural:
         return asked.group == LEASE.group and bool(asked.name or asked.verb == "create")
     return asked.resource == "nodes" and asked.subresource == "status"
@@ -46,7 +46,7 @@ class Pace:
         return 1 if self._short_turns else PER_TURN
 
     async def begin(self) -> None:
-        """Return when the request may begin."""
+        """Wait for an event loop turn in which the request may start, in order of arrival."""
         if self._begun >= self._most:
             self._waiting.append(turn := asyncio.get_running_loop().create_future())
             await turn

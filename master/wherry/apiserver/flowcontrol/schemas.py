@@ -17,7 +17,10 @@ _USERS = 8192
 
 
 class Flow(msgspec.Struct, frozen=True):
-    """Requests that wait in one queue of a priority level."""
+    """An API Priority and Fairness flow: priority level, FlowSchema and flow distinguisher.
+
+    The requests of a flow wait in one queue.
+    """
 
     level: str
     schema: str
@@ -30,7 +33,10 @@ def level_of(spec: Object) -> str:
 
 
 class Schemas:
-    """The specs of FlowSchemas by name; one whose level is not among `levels` matches nothing."""
+    """Classifies requests into flows by the FlowSchemas whose `specs` are given by name.
+
+    A FlowSchema whose priority level is not in `levels` matches nothing.
+    """
 
     def __init__(self, specs: Mapping[str, Object], levels: Container[str]) -> None:
         ordered = sorted(specs.items(), key=lambda one: (one[1]["matchingPrecedence"], one[0]))
@@ -93,7 +99,10 @@ def _matches_resource(rules: Object, asked: Attributes) -> bool:
 
 
 def _matches_path(rules: Object, asked: Attributes) -> bool:
-    """A URL also matches the paths below it, with or without `/*`."""
+    """Tell whether a FlowSchema rule's `nonResourceRules` match the request's verb and path.
+
+    A URL also matches the paths below it, with or without `/*`.
+    """
     return any(
         url == asked.path or asked.path.startswith(url.removesuffix("*").removesuffix("/") + "/")
         for rule in rules.get("nonResourceRules", ())

@@ -39,7 +39,7 @@ class Level(Generic[T]):
 
 
 class Seats(Generic[T]):
-    """All levels; a T stands for a request that waits."""
+    """The seats and queues of all priority levels; `T` is the type of a waiting request."""
 
     def __init__(self, total: int) -> None:
         self._total = total
@@ -47,7 +47,10 @@ class Seats(Generic[T]):
         self.waiting = 0
 
     def configure(self, specs: Mapping[str, Object]) -> None:
-        """Take the specs of all levels. A deleted level still serves the requests that it has."""
+        """Divide the seats by `specs`, the PriorityLevelConfigurations' specs by name.
+
+        A deleted level stays until its running and queued requests are done.
+        """
         self.levels = {n: one for n, one in self.levels.items() if one.executing or one.waiting}
         for level in self.levels.values():
             level.lendable = 0
@@ -68,7 +71,10 @@ class Seats(Generic[T]):
             level.most_waiting = length * queuing.get("queues", 0)
 
     def take(self, flow: Flow) -> bool:
-        """Give a new request a seat, if one is free and no request of its level waits."""
+        """Try to give a new request a seat, and tell whether it got one.
+
+        It gets none if its priority level is full or has queued requests.
+        """
         level = self.levels[flow.level]
         if level.waiting or not self._has_room(level):
             return False
@@ -76,11 +82,11 @@ class Seats(Generic[T]):
         return True
 
     def release(self, flow: Flow) -> None:
-        """Take a seat back."""
+        """Free the seat that a request of `flow` held."""
         self.levels[flow.level].executing -= 1
 
     def enqueue(self, flow: Flow, request: T) -> str:
-        """Let a request wait; return upstream's reason if it is rejected instead."""
+        """Queue a request and return "", or reject it: `queue-full` or `concurrency-limit`."""
         level = self.levels[flow.level]
         if not level.most_waiting:
             return "concurrency-limit"
@@ -102,7 +108,7 @@ class Seats(Generic[T]):
         self.waiting -= 1
 
     def dispatch(self) -> Iterator[T]:
-        """Give free seats to waiting requests, and yield these."""
+        """Give free seats to queued requests, one flow after another, and yield each request."""
         for level in self.levels.values():
             while level.waiting and self._has_room(level):
                 flow = next(iter(level.queues))

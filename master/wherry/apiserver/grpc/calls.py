@@ -41,7 +41,10 @@ class Caller(NamedTuple):
 
 
 def caller_of(call: Call) -> Caller:
-    """Return the caller's credentials. A token counts before the certificate, which every connection has."""
+    """Return a gRPC call's credentials: its bearer token, or else the client certificate.
+
+    The token takes precedence because every connection has a certificate.
+    """
     metadata = [(k, v) for k, v in call.invocation_metadata() or () if isinstance(v, str)]
     if token := bearer(dict(metadata).get("authorization", "")):
         return Caller(None, token, metadata, call.peer())
@@ -51,7 +54,10 @@ def caller_of(call: Call) -> Caller:
 
 
 class Calls:
-    """Carries out requests; each write of a batch is one. With `usage`, metrics.k8s.io is served."""
+    """Authenticates, filters, performs and counts gRPC requests.
+
+    Each write of a batch is a request of its own. With `usage`, metrics.k8s.io is served.
+    """
 
     def __init__(
         self,
@@ -79,7 +85,7 @@ class Calls:
         message: Any,
         perform: Callable[[ApiRequest], Awaitable[T]],
     ) -> T:
-        """Return the result of `perform`, if the caller is authorized.
+        """Authenticate and authorize a gRPC request, then return the result of `perform`.
 
         Raises:
             StatusError: the request is refused or fails; a bug ends as InternalError.
@@ -129,7 +135,7 @@ class Calls:
             self._metrics.count("grpc", verb, address, record.code, self._clock.monotonic() - began)
 
     async def accept(self, caller: Caller, method: str) -> None:
-        """Authenticate a call with many writes, before any of them is read.
+        """Authenticate a Batch or WriteMany call before any of its writes is read.
 
         Raises:
             StatusError: the credentials name no user.
@@ -145,7 +151,7 @@ class Calls:
             raise
 
     def _parse(self, verb: str, message: Any) -> ApiRequest | None:
-        """Return the request of a message, None if there is no such resource."""
+        """Build the `ApiRequest` for a gRPC message; None if its resource is not served."""
         asked = message.resource
         address = asked.group, asked.version, asked.plural
         resource = self._catalogue.at(*address) or self._catalogue.at(*address, by="reviews")
@@ -164,7 +170,7 @@ class Calls:
 
 
 def _checked(request: ApiRequest | None, message: Any) -> ApiRequest:
-    """Refuse a request that REST would refuse or could not express."""
+    """Return a gRPC request, or raise if REST would refuse it or could not express it."""
     if request is None:
         raise NotFoundError("the server could not find the requested resource")
     check_segment("Namespace", message.namespace)
@@ -176,9 +182,10 @@ def _checked(request: ApiRequest | None, message: Any) -> ApiRequest:
 
 
 def _attributes(request: ApiRequest) -> Attributes:
-    """Return the attributes to authorize. Over REST a create goes to the collection, and has no name.
+    """Return the authorization attributes of a gRPC request; those of a create have no name.
 
-    With its name, a rule with `resourceNames` would allow it, and for a Namespace a RoleBinding.
+    Over REST a create goes to the collection. With the name, a rule with `resourceNames` could
+    allow the create, and a RoleBinding could allow creating its own Namespace.
     """
     if request.verb == "create" and request.name and not request.subresource:
         return replace(request, name="").attributes
@@ -193,7 +200,7 @@ def _unknown(verb: str, message: Any) -> Attributes:
 
 
 def _describe(record: Record, caller: Caller) -> None:
-    """Note for the audit log where a request comes from."""
+    """Add a gRPC call's audit ID, user agent and source IP to its audit record."""
     metadata = dict(caller.metadata)
     record.audit_id, record.user_agent = (
         metadata.get("audit-id", ""),
@@ -204,7 +211,7 @@ def _describe(record: Record, caller: Caller) -> None:
 
 
 def _uri(asked: Attributes, message: Any) -> str:
-    """Return the URI of the same request over REST, so that one search finds both."""
+    """Return the REST URI that equals a gRPC request, so one audit log search finds both."""
     prefix = ("apis", asked.group) if asked.group else ("api",)
     within = ("namespaces", message.namespace) if message.namespace else ()
     parts = (*prefix, asked.version, *within, asked.resource, asked.name, asked.subresource)

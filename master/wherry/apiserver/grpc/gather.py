@@ -1,8 +1,8 @@
-"""Decides when a watch waits for more events before its next message. Pure.
+"""Decides when a gRPC watch waits to batch more events into its next message. Pure.
 
 A message costs both sides as much as ten events in it. A watch with few events sends each at once.
-After a burst of events it waits `GATHER_S` for more. It also waits while messages keep following each
-other faster than that: one client that writes as fast as it can makes no burst, only such a row.
+After a burst of events it waits `GATHER_S` for more. It also waits during a long run of messages
+that are less than `GATHER_S` apart, which is what one client causes that writes as fast as it can.
 """
 
 from typing import Final
@@ -15,12 +15,12 @@ rollout are not delayed."""
 
 
 class Gatherer:
-    """Counts the messages of one watch."""
+    """Tracks the message rate of one gRPC watch, to decide when to batch its events."""
 
     def __init__(self) -> None:
         self._due = float("-inf")  # when those so far would have been sent, one every `GATHER_S`
 
     def waits_after(self, events: int, now: float) -> bool:
-        """Note a message with so many events; tell whether the watch now waits."""
+        """Record a sent message of `events` events; tell whether to wait `GATHER_S` for more."""
         self._due = max(self._due, now) + GATHER_S
         return events >= _BURST or self._due - now > _ROW * GATHER_S

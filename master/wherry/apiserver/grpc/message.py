@@ -43,10 +43,10 @@ JSON = "application/json"
 
 
 def batches(events: Sequence[WatchEvent]) -> Iterator[pb.WatchBatch]:
-    """Cut events into messages of at most 100 events and about 64 KB.
+    """Split watch events into gRPC messages of at most 100 events and about 64 KB.
 
-    One at a time: a watcher that does not read costs a copy of one of them, not of all that
-    waits for it.
+    Messages are built lazily, so a watcher that does not read costs a copy of one message, and not
+    of its whole queue.
     """
     batch, size = pb.WatchBatch(), 0
     for event in events:
@@ -62,7 +62,7 @@ def batches(events: Sequence[WatchEvent]) -> Iterator[pb.WatchBatch]:
 
 
 def check_asked(*texts: str) -> None:
-    """Limit selectors and tokens to the size of a REST request's URL.
+    """Limit a gRPC request's selectors and continue token to the size of a REST URL.
 
     Raises:
         TooLargeError: they are longer; parsing a million requirements would block all clients.
@@ -74,13 +74,13 @@ def check_asked(*texts: str) -> None:
 
 
 def object_of(request: ApiRequest, message: Any) -> dict[str, Any]:
-    """Return the object of a create or update; JSON, held to the bounds of REST's bodies.
+    """Decode the JSON object of a gRPC create or update, with the limits of a REST body.
 
-    Repeated fields are looked for only where the client names a validation: it costs as much
-    as reading the object, and our own processes do not repeat themselves.
+    Duplicate fields are looked for only if the client sets `field_validation`: the search costs as
+    much as decoding, and Wherry's own components send none.
 
     Raises:
-        BadRequestError: the body is no object, or of another kind.
+        BadRequestError: the body is not an object, or is of another kind.
     """
     part = request.served
     body = part.body if part is not None else None
@@ -93,7 +93,7 @@ def object_of(request: ApiRequest, message: Any) -> dict[str, Any]:
 
 
 def patch_of(request: ApiRequest, message: pb.PatchRequest) -> Any:
-    """Return the decoded patch, as `object_of`.
+    """Decode the JSON patch of a gRPC PatchRequest; warnings are added to `request`.
 
     Raises:
         BadRequestError: the patch cannot be decoded.
@@ -117,10 +117,10 @@ def manager(user: User, message: Any) -> str:
 
 
 def patch_type(text: str) -> PatchType:
-    """Return which patch a request is.
+    """Return the `PatchType` for a patch's media type.
 
     Raises:
-        UnsupportedMediaError: none that we know.
+        UnsupportedMediaError: the media type is unknown.
     """
     try:
         return PatchType(text)
@@ -129,9 +129,9 @@ def patch_type(text: str) -> PatchType:
 
 
 def refusal(error: StatusError) -> tuple[grpc.StatusCode, str, bytes]:
-    """Return the code, the details and the Status that tell a client of `error`.
+    """Return the gRPC status code, message and JSON Status for an API error.
 
-    Metadata is bounded: a Status too large for it does without its causes.
+    The Status travels in metadata of limited size, so a large one is sent without its causes.
     """
     status = orjson.dumps(error.to_status())
     if len(status) > _STATUS_BYTES:

@@ -49,9 +49,9 @@ class _Accepted(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generi
 
 
 class GrpcServer:
-    """Listens, reloads its certificate when the files change, and drains.
+    """The gRPC listener, which reloads renewed certificates and drains calls at shutdown.
 
-    It calls `accepted` for each call that the library hands over.
+    `accepted` is called for each incoming call.
     """
 
     def __init__(
@@ -74,7 +74,7 @@ class GrpcServer:
         self.listening = asyncio.Event()
 
     async def set_serving(self, *, serving: bool) -> None:
-        """Say by `grpc.health.v1` whether requests make sense here."""
+        """Set the `grpc.health.v1` status to SERVING or NOT_SERVING."""
         states = health_pb2.HealthCheckResponse
         state = states.SERVING if serving else states.NOT_SERVING
         for name in ("", SERVICE):

@@ -56,7 +56,7 @@ T = TypeVar("T")
 
 
 class ClusterService(ClusterServicer):
-    """The service; each call is authenticated, authorized, performed and counted."""
+    """The gRPC service `Cluster`; each call is authenticated, authorized and counted."""
 
     def __init__(
         self,
@@ -89,7 +89,7 @@ class ClusterService(ClusterServicer):
         self.turnover = Turnover()
 
     def drain(self) -> None:
-        """End every watch and read no more of any batch; their clients go to another server."""
+        """End all Watch and Batch streams at shutdown, so that clients go to another server."""
         self._draining = True
         for task in self._streams:
             task.cancel()
@@ -104,7 +104,7 @@ class ClusterService(ClusterServicer):
         return await self._call(context, "get", message, perform)
 
     async def List(self, message: pb.ListRequest, context: Call) -> pb.ListReply:
-        """Return a page."""
+        """Return one page of the objects that match the request's selectors."""
 
         async def perform(request: ApiRequest) -> pb.ListReply:
             options = ListOptions(
@@ -141,7 +141,7 @@ class ClusterService(ClusterServicer):
     async def DeleteCollection(
         self, message: pb.DeleteCollectionRequest, context: Call
     ) -> pb.DeleteCollectionReply:
-        """Delete a page of a collection."""
+        """Delete one page of the selected objects, and return the continue token."""
 
         async def perform(request: ApiRequest) -> pb.DeleteCollectionReply:
             selection = ListOptions(
@@ -160,7 +160,7 @@ class ClusterService(ClusterServicer):
     async def Watch(  # type: ignore[override]  # a coroutine that writes: it can be ended cleanly
         self, message: pb.WatchRequest, context: Call
     ) -> None:
-        """Stream changes until the client goes or this server drains."""
+        """Stream watch events until the client disconnects or this server shuts down."""
 
         async def perform(request: ApiRequest) -> None:
             options = WatchOptions(
@@ -179,7 +179,7 @@ class ClusterService(ClusterServicer):
     async def Batch(  # type: ignore[override]  # as Watch
         self, request_iterator: AsyncIterator[pb.BatchRequest], context: Call
     ) -> None:
-        """Perform writes as they come, some at once, and answer each by its id."""
+        """Perform a stream of writes, up to 32 at a time; each reply has its request's id."""
         caller = await self._accepted(context, "Batch")
         writing = asyncio.Lock()
         slots = asyncio.Semaphore(_BATCH_WRITES)
@@ -205,7 +205,7 @@ class ClusterService(ClusterServicer):
                 reader.add_done_callback(self._streams.discard)
 
     async def WriteMany(self, message: pb.WriteManyRequest, context: Call) -> pb.WriteManyReply:
-        """Perform independent writes at once, and answer them in their order."""
+        """Perform independent writes concurrently, and return the replies in request order."""
         caller = await self._accepted(context, "WriteMany")
         if len(message.writes) > MAX_WRITES:
             await abort(context, BadRequestError(f"a call takes at most {MAX_WRITES} writes"))
@@ -214,7 +214,7 @@ class ClusterService(ClusterServicer):
         return pb.WriteManyReply(replies=[write.result() for write in writes])
 
     async def _accepted(self, context: Call, method: str) -> Caller:
-        """Return the credentials of a call with many writes, or end the call."""
+        """Authenticate a Batch or WriteMany call and return its credentials, or abort it."""
         caller = caller_of(context)
         try:
             await self._calls.accept(caller, method)
@@ -237,7 +237,7 @@ class ClusterService(ClusterServicer):
     # How a call is carried out
 
     def _reads(self, request: ApiRequest) -> Verbs | NodeUsage:
-        """Return the component that answers a read: usage is not stored."""
+        """Return the backend for a get or list: `NodeUsage` for metrics.k8s.io, else storage."""
         measured = request.resource.answered_by == "metrics"
         return self._usage if measured and self._usage is not None else self._verbs
 
@@ -268,7 +268,7 @@ class ClusterService(ClusterServicer):
         return self._draining  # asked anew after each wait
 
     def _writer(self, message: Any) -> Callable[[ApiRequest], Awaitable[pb.ObjectReply]]:
-        """Return the function that performs a write."""
+        """Return the coroutine function that performs a create, update, patch or delete."""
 
         async def perform(request: ApiRequest) -> pb.ObjectReply:
             options = message.options
@@ -322,7 +322,7 @@ def _delete_options(message: Any, uid: str = "", revision: str = "") -> DeleteOp
 
 
 async def _closable(events: AsyncIterator[T]) -> AsyncGenerator[T, None]:
-    """Make a generator of any iterator, so that it is closed with the stream."""
+    """Wrap an async iterator in a generator whose `aclose()` also closes the iterator."""
     try:
         async for event in events:
             yield event
@@ -333,6 +333,6 @@ async def _closable(events: AsyncIterator[T]) -> AsyncGenerator[T, None]:
 
 
 async def abort(context: Call, error: StatusError) -> NoReturn:
-    """End a call with an error's code, message and Status."""
+    """Abort a gRPC call with an API error; the Status goes into the trailing metadata."""
     code, details, status = refusal(error)
     await context.abort(code, details, ((STATUS_KEY, status),))

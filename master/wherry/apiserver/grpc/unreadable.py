@@ -1,4 +1,4 @@
-"""Refuses messages that are not protobuf as a client's error.
+"""Answers gRPC messages that are not valid protobuf with INVALID_ARGUMENT.
 
 By default, grpc answers UNKNOWN with the text of a Python exception and logs a traceback for every
 such message, so any client could fill the log.
@@ -23,7 +23,7 @@ class _Unreadable:
 
 
 class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # stubs only
-    """Makes a service refuse undecodable messages as the client's error instead of raising."""
+    """Makes a gRPC service answer undecodable request messages with INVALID_ARGUMENT."""
 
     def __init__(self, service: str) -> None:
         self._prefix = f"/{service}/"
@@ -34,7 +34,10 @@ class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-ar
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Handler]],
         details: grpc.HandlerCallDetails,
     ) -> Handler:
-        """Return the wrapped handler of a method; only existing methods are cached."""
+        """Return a method's handler, wrapped to refuse undecodable messages.
+
+        Only the handlers of methods that exist are cached.
+        """
         method = str(details.method)
         known = self._methods.get(method)
         if known is not None:

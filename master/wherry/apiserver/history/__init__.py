@@ -3,5 +3,5 @@
     store --watch, every few seconds--> recorder --> database <-- past <-- rest/history.py
 
 `keys` decides what is recorded, `block` packs and encrypts versions, and `difference` names the
-fields that a change touched. No request on the present waits for any of this (ADR 127).
+fields that a change touched. Ordinary API requests never wait for the history (ADR 127).
 """

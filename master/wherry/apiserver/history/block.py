@@ -1,6 +1,6 @@
 """Packs versions of one resource's objects into a block: compressed together, then encrypted.
 
-Versions that follow each other differ in a few bytes. Compressing them together costs a fraction
+Consecutive versions of an object differ in a few bytes. Compressing them together costs a fraction
 of compressing each against its predecessor, and reading one needs no chain of older ones.
 """
 
@@ -24,7 +24,11 @@ class DamagedError(Exception):
 
 
 class Block(NamedTuple):
-    """`resource` is the prefix of the objects' keys, `provider` that of the encryption key."""
+    """A compressed, possibly encrypted group of object versions in the history database.
+
+    `resource` is the objects' key prefix in the store, and `provider` the encryption provider's
+    prefix.
+    """
 
     id: int
     resource: str
@@ -38,7 +42,7 @@ def pack(encryption: Encryption, number: int, resource: str, versions: Sequence[
 
 
 def unpack(encryption: Encryption, block: Block) -> list[Version]:
-    """Return the versions in a block; raises `DamagedError`."""
+    """Decrypt and decompress the object versions of a history block, or raise `DamagedError`."""
     try:
         return _decode(zlib.decompress(_opened(encryption, block)))
     except (zlib.error, msgspec.DecodeError) as error:
@@ -46,12 +50,12 @@ def unpack(encryption: Encryption, block: Block) -> list[Version]:
 
 
 def encrypt_again(encryption: Encryption, block: Block) -> Block:
-    """Return a block as the configuration would store it now; raises `DamagedError`."""
+    """Re-encrypt a history block with the current provider, or raise `DamagedError`."""
     return _sealed(encryption, block.id, block.resource, _opened(encryption, block))
 
 
 def is_stale(encryption: Encryption, resource: str, provider: str) -> bool:
-    """Tell whether another provider would write such a block now."""
+    """Tell whether new history blocks of `resource` use another encryption than `provider`."""
     return provider.encode() != encryption.wanted(resource.encode())
 
 

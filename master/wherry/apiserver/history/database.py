@@ -9,8 +9,8 @@ Times are microseconds, and each row has its own. The state at time T is each ke
 T, unless that is a deletion. So dropping the past before T keeps one row for each living object.
 
 Every call runs in the file's own thread, so a disk that hangs stalls nothing else. Python's sqlite3
-gives up the interpreter at each row, and gets it back from a busy event loop only after 5 ms.
-Statements therefore insert many rows at once, and return many as one JSON array.
+releases the GIL at each row, and gets it back from a busy event loop only after 5 ms. Statements
+therefore insert many rows at once, and return many as one JSON array.
 """
 
 import asyncio
@@ -66,11 +66,11 @@ _LOCK_S: Final = 0.05
 
 
 class DiskError(Exception):
-    """The file cannot be used now; the message says why."""
+    """The history's SQLite file cannot be used for now, as on a full disk; the message says why."""
 
 
 class TooSmallError(Exception):
-    """The current objects alone exceed the bound."""
+    """The current objects alone need more space than `--history-max-bytes` allows."""
 
 
 class Type(IntEnum):
@@ -96,21 +96,22 @@ class Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def deleted(self) -> bool:
-        """Whether the object is gone."""
+        """Whether the recorded change is a deletion."""
         return self.type & ~FOUND == Type.DELETED
 
 
 class State(msgspec.Struct, frozen=True):
-    """How far the recorder has come.
+    """The history recorder's progress, as saved in the database. Times are in microseconds.
 
     Attributes:
-        since, until: The times that can be read; 0 before the first objects are complete.
-        last: The latest time that a row or `until` has had.
-        revision: The store's at `until`.
-        author: What the store had as the last author then; another store has another.
-        gaps: Since, until and reason.
-        interrupted: The reason of a gap that begins at `until` and has not ended.
-        foreign: Its reason is another store, whose revisions say nothing about the recorded ones.
+        since, until: The time span that can be read; 0 until the first full copy is complete.
+        last: The latest time that any row or `until` has had.
+        revision: The store's revision at `until`.
+        author: The store's `/wherry/author` value at `revision`, to detect a replaced store.
+        gaps: The unrecorded spans, each as (start, end, reason).
+        interrupted: The reason for a gap that begins at `until` and has not ended.
+        foreign: That gap is due to another store, whose revisions cannot be compared with the
+            recorded ones.
     """
 
     since: _Time = 0
@@ -124,7 +125,7 @@ class State(msgspec.Struct, frozen=True):
 
 
 class Batch(msgspec.Struct):
-    """What one transaction appends: the fields of rows, blocks, and name, uid, time of namespaces."""
+    """The change rows, blocks and namespaces (name, uid, time) that one transaction appends."""
 
     rows: list[tuple[int, str, int, int, int, int]] = []
     blocks: list[Block] = []
@@ -149,7 +150,10 @@ class Tables:
         return msgspec.json.decode(self._one("SELECT json FROM state") or "{}", type=State)
 
     def at(self, time: int, first: str, end: str, limit: int = -1, floor: int = 0) -> list[Row]:
-        """Return the objects in [first, end) that lived at `time`, by their rows from `floor` on."""
+        """Return the last row up to `time` of each object that existed then, sorted by key.
+
+        Only keys in [`first`, `end`) and rows from the time `floor` on are considered.
+        """
         query = (
             "SELECT own.* FROM (SELECT max(time) AS last FROM changes INDEXED BY by_key"
             "  WHERE key >= ? AND key < ? AND time BETWEEN ? AND ? GROUP BY key ORDER BY key)"
@@ -158,14 +162,17 @@ class Tables:
         return sorted(self._rows(query, first, end, floor, time, limit), key=lambda row: row.key)
 
     def of_key(self, key: str, after: int, until: int, limit: int) -> list[Row]:
-        """Return one key's rows in (after, until], the oldest first."""
+        """Return up to `limit` changes of `key` with a time in (after, until], oldest first."""
         query = (
             "SELECT * FROM changes WHERE key = ? AND time > ? AND time <= ? ORDER BY time LIMIT ?"
         )
         return self._rows(query, key, after, until, limit)
 
     def between(self, after: int, until: int, part: str, limit: int) -> list[Row]:
-        """Return the rows in (after, until] whose key contains `part`, the oldest first."""
+        """Return up to `limit` changes in the time (after, until] whose key contains `part`.
+
+        The oldest change comes first.
+        """
         query = (
             "SELECT * FROM changes WHERE time > ? AND time <= ? AND instr(key, ?) "
             "ORDER BY time LIMIT ?"
@@ -173,7 +180,7 @@ class Tables:
         return self._rows(query, after, until, part, limit)
 
     def before(self, rows: Iterable[Row]) -> list[Row]:
-        """Return the previous row of the same key, for each of these that has one."""
+        """Return the preceding change of the same key for each of `rows` that has one."""
         previous = (
             "SELECT (SELECT max(time) FROM changes WHERE key = own.key AND time < own.time) "
             "FROM json_each(?) JOIN changes own ON own.time = value"
@@ -182,22 +189,25 @@ class Tables:
         return self._rows(f"SELECT * FROM changes WHERE time IN ({previous})", times)  # noqa: S608
 
     def block(self, number: int) -> Block:
-        """Return a block."""
+        """Return the block of object versions whose id is `number`."""
         found = self._execute("SELECT * FROM blocks WHERE id = ?", (number,)).fetchone()
         return Block(*msgspec.convert(found, tuple[int, str, str, bytes]))
 
     def namespace(self, name: str) -> tuple[str, int]:
-        """Return the last uid of a namespace and its first time; "" if it was never seen."""
+        """Return a namespace's latest uid and the time it was first recorded, or ("", 0)."""
         found = self._execute("SELECT uid, time FROM namespaces WHERE name = ?", (name,)).fetchone()
         return msgspec.convert(found or ("", 0), tuple[str, int])
 
     def providers(self) -> list[tuple[str, str, int]]:
-        """Return how many blocks there are of each resource and provider."""
+        """Return (resource, encryption provider prefix, number of blocks) for each such pair."""
         query = "SELECT resource, provider, count(*) FROM blocks GROUP BY resource, provider"
         return msgspec.convert(self._execute(query).fetchall(), list[tuple[str, str, int]])
 
     def rewrite(self, resource: str, provider: str, change: Callable[[Block], Block]) -> bool:
-        """Replace some blocks of a resource and provider; return whether there were any."""
+        """Replace up to 100 blocks of a resource and provider by `change(block)`.
+
+        Return whether there were any such blocks.
+        """
         query = "SELECT id FROM blocks WHERE resource = ? AND provider = ? LIMIT 100"
         found = self._execute(query, (resource, provider)).fetchall()
         for (number,) in found:
@@ -205,10 +215,13 @@ class Tables:
         return bool(found)
 
     def append(self, batch: Batch, state: State, *, oldest: int, most_bytes: int) -> State:
-        """Add a batch, and drop what is before `oldest` or does not fit; return the new state.
+        """Append `batch`, save `state`, drop old history, and return the new state.
+
+        Changes before the time `oldest` are dropped, and further old changes until the file fits in
+        `most_bytes`.
 
         Raises:
-            TooSmallError: nothing more can be dropped.
+            TooSmallError: the file is too large, and nothing more can be dropped.
         """
         self._insert("changes", batch.rows)
         self._insert("blocks", batch.blocks)
@@ -228,7 +241,7 @@ class Tables:
         return self._saved(state)
 
     def cut(self, time: int, reason: str) -> State:
-        """Drop what is after `time`, and begin a gap at the last change that is left."""
+        """Delete the changes after `time`, and open a gap at the last remaining change."""
         state = self.state()
         until = max(
             state.since, self._one("SELECT max(time) FROM changes WHERE time <= ?", time) or 0
@@ -288,9 +301,10 @@ class Tables:
 
 
 class Database:
-    """The file in `directory`; without one the history is in memory, and there is no thread.
+    """The history's SQLite file in `directory`, used from a thread of its own.
 
-    Every call raises `DiskError` or `DamagedError`. A file that was deleted is made anew.
+    With a `directory` of None the history is in memory, and there is no thread. Every call may
+    raise `DiskError` or `DamagedError`. A deleted file is created again.
     """
 
     def __init__(self, directory: Path | None) -> None:
@@ -300,11 +314,11 @@ class Database:
         self._inode = 0
 
     async def read(self, work: Callable[[Tables], T]) -> T:
-        """Return the result of `work` on one state of the file."""
+        """Run `work` in a read transaction, and return its result."""
         return await self._run(lambda: self._transact("BEGIN", work))
 
     async def write(self, work: Callable[[Tables], T]) -> T:
-        """Perform `work` whole or not at all."""
+        """Run `work` in a write transaction; raise `DiskError` if the disk is nearly full."""
 
         def checked() -> T:
             self._connect()
@@ -315,7 +329,7 @@ class Database:
         return await self._run(checked)
 
     async def discard(self) -> None:
-        """Delete everything."""
+        """Delete the history's database file and its journal."""
 
         def delete() -> None:
             self._disconnect()
@@ -346,7 +360,7 @@ class Database:
             os.close(descriptor)
 
     def close(self) -> None:
-        """Close the file after the work that has begun."""
+        """Close the database once the work that is already queued has finished."""
         if self._thread is None:
             self._disconnect()
         else:
@@ -419,7 +433,10 @@ def _mapped(path: Path | None) -> Iterator[None]:
 
 
 def providers_in(path: Path) -> list[tuple[str, str, int]]:
-    """Return `Tables.providers` of a file that a server may be using, or raise as `Database` does."""
+    """Return the history file's block counts as (resource, encryption provider, count).
+
+    A running server may be using the file. Raises `DiskError` or `DamagedError`.
+    """
     uri = f"{path.absolute().as_uri()}?mode=rw"
     with _mapped(path), closing(sqlite3.connect(uri, uri=True)) as connection:
         return Tables(connection).providers() if path.stat().st_size else []

@@ -17,7 +17,7 @@ _BOOKKEEPING: Final = frozenset(
 
 
 def changed_fields(old: Any, new: Any) -> tuple[str, ...]:
-    """Return the first paths that differ, as `spec.containers[0].image`."""
+    """Return up to eight paths, like `spec.containers[0].image`, at which two objects differ."""
     return tuple(islice(_paths(old, new, "", _DEEPEST), _MAX_PATHS))
 
 

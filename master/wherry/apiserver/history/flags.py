@@ -27,7 +27,7 @@ def _bytes(_context: click.Context, _parameter: click.Parameter, text: str) -> i
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryFlags:
-    """The oldest changes are dropped when either bound is reached."""
+    """The flags that limit the history's age and size; the oldest changes are dropped first."""
 
     history_max_age: Annotated[
         int,
@@ -42,7 +42,7 @@ class HistoryFlags:
 
     @property
     def enabled(self) -> bool:
-        """Whether anything is kept."""
+        """Whether the history is on: neither its maximum age nor its maximum size is 0."""
         return bool(self.history_max_age and self.history_max_bytes)
 
     def arguments(self) -> tuple[str, ...]:

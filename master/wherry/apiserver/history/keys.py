@@ -1,4 +1,4 @@
-"""Decides which keys of the store are recorded, and what is left out of a Secret. Pure."""
+"""Decides which store keys the history records, and removes the data from Secrets. Pure."""
 
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -26,7 +26,7 @@ class Place(NamedTuple):
 
 
 def place_of(key: bytes) -> Place | None:
-    """Return where a key's object belongs; None if the key is not recorded."""
+    """Return the resource and namespace of a store key; None if the history does not record it."""
     return _place(key[: key.rfind(b"/") + 1])
 
 
@@ -45,7 +45,10 @@ def _place(directory: bytes) -> Place | None:
 
 
 def without_data(secret: bytes) -> bytes:
-    """Return a stored Secret with empty values and without copies; b"" if the bytes are no Secret."""
+    """Return a stored Secret with its data values, and annotations that may copy them, emptied.
+
+    Return b"" if the bytes are not a Secret.
+    """
     try:
         obj = orjson.loads(secret)
         for field in ("data", "stringData"):

@@ -1,11 +1,11 @@
 """Reads the history: objects at a time, one object's changes, and the changes of a span.
 
-Roles are those of today, and whoever gets a namespace's name next must not read its predecessor.
-So a request in a namespace sees only rows from the time at which that namespace was first recorded
-with the uid that it has now (its *floor*). Requests across namespaces need a right in all of them,
-and see everything.
+Authorization uses the current roles, and users of a re-created namespace must not read its
+predecessor's history. So a request in a namespace sees only rows from the time at which that
+namespace was first recorded with the uid that it has now (its *floor*). Requests across namespaces
+need a right in all of them, and see everything.
 
-Callers authorize; only `timeline`, which crosses kinds, asks about each.
+Callers authorize the request; only `timeline`, which spans all kinds, checks each kind itself.
 """
 
 import asyncio
@@ -97,7 +97,7 @@ class _Versions:
 
 @dataclass(frozen=True, slots=True)
 class _Step:
-    """A row with its version, and the value before it (empty if there is none to be seen)."""
+    """A history row with the object's version, and the previous value (b"" if none is visible)."""
 
     row: Row
     place: Place
@@ -113,7 +113,7 @@ class Past:
         self.registry = registry
 
     async def span(self) -> Span:
-        """Return the times that can be read."""
+        """Return the time span that the history covers, with its gaps and any recorder problem."""
         state = await self.read(Tables.state)
         if not state.since:
             state = await self._recorded_until(_NEVER)
@@ -125,7 +125,7 @@ class Past:
         return Span((state.since or now) / 1e6, until / 1e6, gaps, problem, max(now, until) / 1e6)
 
     async def at(self, time: int) -> "Moment":
-        """Return the cluster at a time."""
+        """Return a reader for the cluster's objects as of `time`, in Unix microseconds."""
         now = self.recorder.now()
         if time > now + _AHEAD_US:
             raise BadRequestError(f"{_shown(time)} is in the future: it is {_shown(now)}")
@@ -157,7 +157,10 @@ class Past:
     async def timeline(
         self, namespace: str, window: Window, may_list: Callable[[Place], bool]
     ) -> Changes:
-        """Return the changes in one namespace or in all, of the places that the user may list."""
+        """Return a page of the changes in `namespace` ("": all) that the user may see.
+
+        `may_list` tells whether the user may list a resource in a namespace.
+        """
         after, until, limit = await self._bounds(window)
         part = f"/{namespace}/" if namespace else "/"
         uids: dict[Place, str | None] = {}  # of the allowed places; None: in every namespace
@@ -195,7 +198,10 @@ class Past:
     def _steps(
         self, tables: Tables, rows: Sequence[Row], floor: Callable[[Place], int]
     ) -> tuple[list[_Step], int]:
-        """Return the visible rows with their versions, and the last time if not all have fitted."""
+        """Return the `rows` from their namespace's `floor` time on, with their object versions.
+
+        The second value is the time of the last row if the page's size limit was reached, else 0.
+        """
         versions, steps = _Versions(self.recorder, tables), []
         ordered = sorted({*rows, *tables.before(rows)}, key=lambda row: (row.key, row.time))
         earlier = {new: old for old, new in pairwise(ordered) if old.key == new.key}
@@ -227,12 +233,12 @@ class Past:
         return state
 
     def uid_of(self, namespace: str) -> str:
-        """Return the uid of a namespace as authorization knows it now; "" if there is none."""
+        """Return a namespace's current uid from the watch cache; "" if it does not exist."""
         entry = self.registry.caches[_NAMESPACE].get(_NAMESPACE.key("", namespace))
         return entry.index.metadata.uid if entry else ""
 
     async def read(self, work: Callable[[Tables], T]) -> T:
-        """Return the result of `work` on the database."""
+        """Run `work` in a read transaction of the history database; its errors become 503."""
         try:
             return await self.recorder.database.read(work)
         except DamagedError as error:
@@ -264,7 +270,11 @@ class Moment:
         return page.items[0]
 
     async def list(self, request: ApiRequest, options: ListOptions) -> Page:
-        """Return a page of the past; it is bounded even without a limit, and may be short."""
+        """Return a page of the objects as they were at the past time.
+
+        The page size is bounded even without a `limit`, and a page may be short although more
+        follow.
+        """
         check_recorded(request.resource)
         prefix = request.resource.prefix(request.namespace)
         time, rest = (
@@ -307,7 +317,10 @@ class Moment:
     async def _step(
         self, namespace: str, time: int, first: str, end: str
     ) -> tuple[Sequence[tuple[Row, bytes]], str]:
-        """Return some objects from the key `first` on, and the key to go on with ("": none)."""
+        """Read one batch of the objects that existed at `time`, from the key `first` on.
+
+        Return (row, value) pairs, and the key to continue with, which is "" at the end.
+        """
         uid = self._past.uid_of(namespace)
 
         def read(tables: Tables) -> tuple[Sequence[tuple[Row, bytes]], str]:
@@ -334,7 +347,11 @@ def check_recorded(resource: Resource) -> None:
 
 
 def floor_of(tables: Tables, namespace: str, uid: str) -> int:
-    """Return the first time that a request in a namespace may see; `uid` is the namespace's now."""
+    """Return the earliest history time that a request in `namespace` may see, in microseconds.
+
+    That is when the namespace was first recorded with `uid`, its current uid. A request across all
+    namespaces gets 0.
+    """
     if not namespace:
         return 0
     recorded, time = tables.namespace(namespace)

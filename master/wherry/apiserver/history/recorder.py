@@ -4,12 +4,12 @@ The store keeps old revisions for five minutes or more, so the recorder needs no
 in a write: every few seconds, and before a read, it watches from the revision in the file up to
 the current one. A restart, or a disk that was full for a minute, therefore loses nothing.
 
-If those revisions are compacted, or the store is another one, a *gap* begins. The recorder then
+If those revisions are compacted, or the store was replaced, a *gap* begins. The recorder then
 compares all objects with their last recorded versions, and records the differences as "found". An
 empty file begins the same way.
 
-A change gets its author's time, but never one before the previous change or the previous round,
-and none in the future: what could be read once must not change, and masters' clocks differ.
+A change gets its author's time, but never one before the previous change or the previous round, and
+none in the future: history that was already served must not change, and masters' clocks differ.
 """
 
 import asyncio
@@ -87,7 +87,7 @@ class _ClockError(Exception):
 
 @dataclass(slots=True)
 class _OpenBlock:
-    """The versions of one resource that are not packed yet; `id` is the time of the first."""
+    """A history block that is still being filled; `id` is the time of its first version."""
 
     id: int
     size_bytes: int = 0
@@ -105,7 +105,7 @@ class _Packer:
         self._open: dict[str, _OpenBlock] = {}  # by resource
 
     def add(self, kv: KeyValue, change: int, time: int, author: bytes = b"") -> None:
-        """Add a change, unless its key is not recorded."""
+        """Add a change of `kv` to the batch, unless the history does not record its key."""
         if (place := place_of(kv.key)) is None:
             return
         resource, value, key = place.prefix, kv.value, kv.key.decode(errors="replace")
@@ -128,7 +128,11 @@ class _Packer:
             self._close(resource)
 
     def add_events(self, events: Iterable[Event], until: int, revision: int) -> None:
-        """Add the events up to `revision`; a revision's author stands before its other events."""
+        """Add the store's watch events up to `revision`, each with its author and time.
+
+        Within a revision, the event of the author key comes first. No author's time is taken as
+        later than `until`.
+        """
         author, authored, time = b"", 0, 0
         for event in events:
             kv = event.kv
@@ -143,7 +147,7 @@ class _Packer:
                 author = by_server(author)  # the rest of this revision is the namespace's content
 
     def take(self) -> Batch:
-        """Return what was added, and begin anew."""
+        """Return the collected `Batch` with all its blocks packed, and start an empty one."""
         for resource in [*self._open]:
             self._close(resource)
         batch, self._batch, self.size_bytes = self._batch, Batch(), 0
@@ -155,7 +159,7 @@ class _Packer:
 
 
 class Recorder:
-    """`run()` records until cancelled, whatever happens to the file.
+    """Copies the store's changes into the history database; database errors do not stop it.
 
     Attributes:
         problem: Why the last round failed, with the remedy; "" if it did not.
@@ -189,19 +193,19 @@ class Recorder:
         return int(self._clock.now() * 1e6)
 
     async def catch_up(self, timeout_s: float) -> None:
-        """Wait for a round that begins after this call, or until the time is over."""
+        """Wait until a recording round that starts after this call ends, at most `timeout_s`."""
         self._wanted.set()
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._next_round.wait()
 
     def report(self, damage: DamagedError) -> None:
-        """Have the history begin anew, because a read has found it damaged."""
+        """Make the next round discard the history, because a read found the database damaged."""
         self._damage = str(damage)
         self._wanted.set()
 
     async def run(self) -> None:
-        """Do a round every few seconds, and whenever a reader asks for one."""
+        """Record the store's new changes every five seconds, and whenever a reader asks."""
         pause_s = ROUND_S
         try:
             while True:
@@ -224,7 +228,10 @@ class Recorder:
             self.database.close()
 
     async def _try_round(self, *, asked: bool) -> bool:
-        """Do a round and note its problem; return False if the objects exceed the bound."""
+        """Run one recording round, and set `problem` to its error or "".
+
+        Return False if the current objects alone exceed `--history-max-bytes`.
+        """
         problem, fits = "", True
         try:
             async with self.database.turn():
@@ -284,7 +291,11 @@ class Recorder:
         return monotonic - self._set_at
 
     async def _check_clock(self) -> None:
-        """Wait for a clock that is behind; if it stays so, the recorded times were wrong."""
+        """Handle a wall clock that is more than a minute behind the last recorded time.
+
+        Rounds fail for an hour. If the clock stays behind, the recorded times were wrong, and the
+        changes after the clock's time are dropped.
+        """
         steady_s, now, last = self._steady_s(), self.now(), self._reached.last
         if last <= now + _MINUTE_US:
             return
@@ -299,7 +310,7 @@ class Recorder:
         self._in_file = self._reached = await self.database.write(cut)
 
     async def _encrypt_again(self) -> None:
-        """Bring old blocks in line with the encryption configuration, once after a start."""
+        """Re-encrypt the history's blocks that use an old provider, once after a start."""
         if self._encrypted:
             return
         change = partial(encrypt_again, self.encryption)
@@ -315,12 +326,12 @@ class Recorder:
         return found.kvs[0].value if found.kvs else b""
 
     async def _current(self) -> tuple[int, bytes, int]:
-        """Return the store's revision and last author, and a time at which it had them."""
+        """Return the store's revision, its `/wherry/author` value, and the time of the read."""
         found = await self._store.range(Range(AUTHOR_KEY))
         return found.revision, found.kvs[0].value if found.kvs else b"", self.now()
 
     async def _follow(self, state: State, *, asked: bool) -> None:
-        """Record the changes up to now."""
+        """Watch the store from `state.revision` to its current revision, recording the changes."""
         revision, author, now = await self._current()
         packer = _Packer(self.encryption, state.last)
         if revision > state.revision:
@@ -346,7 +357,7 @@ class Recorder:
             self._reached = state
 
     async def _compare(self, state: State) -> None:
-        """Record how the store's objects differ from their last versions, and end the gap."""
+        """Record how the store's objects differ from their last recorded versions; end the gap."""
         revision, author, now = await self._current()
         if not state.since and state.last:  # half of a first comparison
             await self.database.discard()

@@ -53,7 +53,10 @@ Object = dict[str, Any]
 
 
 class Taken:
-    """The names below one prefix, kept up to date by the feed (a `Follower`)."""
+    """The allocated cluster IPs or node ports: the store's keys below one prefix.
+
+    The feed keeps the set up to date, as a `Follower`.
+    """
 
     def __init__(self, prefix: bytes) -> None:
         self._prefix = prefix
@@ -67,18 +70,18 @@ class Taken:
 
     @property
     def prefix(self) -> bytes:
-        """The keys that are followed."""
+        """The store prefix below which the allocated IPs or ports have their keys."""
         return self._prefix
 
     def owns(self, key: bytes) -> bool:
         return key.startswith(self._prefix)
 
     def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002
-        """Replace the allocated names by those of these keys."""
+        """Replace the set of allocated IPs or ports by the keys in `kvs`."""
         self._names = {kv.key[len(self._prefix) :].decode() for kv in kvs}
 
     def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
-        """Add and remove allocated names by the store's events."""
+        """Add and remove allocated IPs or ports according to the store's watch events."""
         for event in events:
             name = event.kv.key[len(self._prefix) :].decode()
             if event.deleted:
@@ -96,11 +99,14 @@ class Allocation:
 
 
 class _NeedsServiceCIDRsError(Exception):
-    """The flag's range cannot give the address, and the ServiceCIDRs have not been read."""
+    """`--service-cluster-ip-range` cannot supply the IP; the caller must read the ServiceCIDRs."""
 
 
 class ServiceAllocator:
-    """Fills `clusterIP`, `clusterIPs`, `nodePort` and `healthCheckNodePort`; keeps the keys in step."""
+    """Allocates a Service's `clusterIP`, `clusterIPs`, `nodePort` and `healthCheckNodePort`.
+
+    Each value in use has a key in the store, which is written in the Service's transaction.
+    """
 
     def __init__(
         self,
@@ -114,8 +120,8 @@ class ServiceAllocator:
         """Set up the ranges from which cluster IPs and node ports are allocated.
 
         Args:
-            resource: The row of Service, for messages.
-            cidr: The ClusterIPs of each family, with a comma; a range's ends are never used.
+            resource: The Service resource, for error messages.
+            cidr: One range per IP family, comma-separated; a range's ends are never used.
             node_ports: First and last node port.
             reserved: Addresses that only a Service that names them can get.
             rng: Chooses among the free addresses and ports.
@@ -131,12 +137,15 @@ class ServiceAllocator:
     def allocate(
         self, new: Object, old: Object | None, further: Sequence[ServiceCIDR] | None = None
     ) -> Allocation:
-        """Fill in missing addresses and ports, claim new ones, and release those that `new` lacks.
+        """Fill in the Service `new`'s missing cluster IPs and node ports.
+
+        Return the guards and writes that claim its new values, and release those that only `old`
+        had.
 
         Raises:
             InvalidError: a requested address or port is taken or out of range.
             InternalError: nothing is free, or the port of a health check is taken.
-            _NeedsServiceCIDRsError: call again with the usable ones in `further`.
+            _NeedsServiceCIDRsError: call again with the usable ServiceCIDRs in `further`.
         """
         allocation = Allocation()
         had_ips, had_ports = held(old)
@@ -221,7 +230,7 @@ class ServiceAllocator:
         return ""
 
     def _pick(self, network: IpNetwork, asked: str | None) -> str:
-        """Return the requested address, or without one a free one; "" if the range has none."""
+        """Return the IP `asked` if it is in `network`, or a free IP if none is asked; else ""."""
         if asked:
             return asked if offers(network, asked) else ""
         end = network.num_addresses - 1
@@ -246,7 +255,7 @@ class ServiceAllocator:
     # -- node ports -------------------------------------------------------------------------
 
     def _ports(self, new: Object, old: Object | None, allocation: Allocation) -> None:
-        """Claim node ports. Ports of one number, as of DNS, are made with one node port.
+        """Allocate the `nodePort`s of a Service; in a new one, equal `port`s share a node port.
 
         Source: service REST storage, `initNodePorts` and `updateNodePorts`.
         """
@@ -294,9 +303,11 @@ class ServiceAllocator:
         return self._invalid(new, fields.invalid(f"spec.ports[{index}].nodePort", asked, _TAKEN))
 
     def _health_check(self, new: Object, allocation: Allocation) -> None:
-        """Claim the port at which nodes tell a load balancer whether they have a pod of the Service.
+        """Allocate the `healthCheckNodePort`, where nodes tell whether they have an endpoint.
 
-        It is no port of the Service's own, also of none that this write takes or gives back.
+        The port must differ from the Service's own node ports, including those that this write
+        claims or releases.
+
         Source: service REST storage, `allocHealthCheckNodePort`.
         """
         spec = new["spec"]
@@ -372,7 +383,10 @@ class ServiceAddresses:
     async def allocate(
         self, resource: Resource, new: Object, old: Object | None, *, again: bool
     ) -> Allocation:
-        """Put addresses and ports into `new`; with `again`, let the caches catch up first."""
+        """Allocate the cluster IPs and node ports of `new` in place, if it is a Service.
+
+        With `again`, after a failed transaction, the caches catch up with the store first.
+        """
         if resource.kind != kinds.SERVICE:
             return Allocation()
         if again:
@@ -386,7 +400,7 @@ class ServiceAddresses:
         return self._allocator.allocate(new, old, further)
 
     def freed(self, resource: Resource, old: Object) -> Sequence[Op]:
-        """Return the writes that free the addresses of a removed object."""
+        """Return the writes that free a deleted Service's IPs and ports; () for other kinds."""
         return self._allocator.release(old) if resource.kind == kinds.SERVICE else ()
 
 

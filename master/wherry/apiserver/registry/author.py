@@ -1,7 +1,7 @@
 """Time and user of a write, which its transaction stores beside the object. Pure.
 
-A revision has neither, and only the API server that took the request knows them. It puts them
-under one key, so every master's history finds them in the same revision as the object:
+A store revision records neither, and only the API server that took the request knows them. It puts
+them under one key, so every master's history finds them in the same revision as the object:
 
     /wherry/author   1795143600123456 ["alice","","kubectl-set",""]
 
@@ -31,7 +31,7 @@ class Author(msgspec.Struct, frozen=True, array_like=True):
 
 
 def stamp(request: ApiRequest, now: float) -> Put:
-    """Return the operation that stores the author of a request."""
+    """Return the store Put that records a write's time and user under `/wherry/author`."""
     acts_as = request.user
     name = _ITSELF if acts_as is ANONYMOUS and not request.authenticated else acts_as.name
     who = _encoded(request.authenticated or name, name, request.field_manager, request.subresource)
@@ -47,12 +47,12 @@ def _encoded(user: str, acts_as: str, manager: str, subresource: str) -> bytes:
 
 
 def by_server(value: bytes) -> bytes:
-    """Return a stored author of the same time that names the API server itself."""
+    """Return a `/wherry/author` value with the time of `value`, and system:apiserver as user."""
     return b"%d %b" % (stamped_at(value), _encoded(_ITSELF, _ITSELF, "", ""))
 
 
 def stamped_at(value: bytes) -> int:
-    """Return the time of a stored author in microseconds, 0 if it has none."""
+    """Return the time in a `/wherry/author` value, in microseconds; 0 if it has none."""
     try:
         return int(value[: value.index(b" ")])
     except ValueError:
@@ -60,7 +60,7 @@ def stamped_at(value: bytes) -> int:
 
 
 def author_of(value: bytes) -> Author:
-    """Return a stored author; an empty one if the value is something else."""
+    """Decode a `/wherry/author` value; return an empty `Author` if it is malformed."""
     try:
         return msgspec.json.decode(value.partition(b" ")[2], type=Author)
     except (msgspec.DecodeError, ValueError):

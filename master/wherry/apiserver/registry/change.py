@@ -73,7 +73,7 @@ async def patch(parts: Parts, request: ApiRequest, patch: Any, patch_type: Patch
 
 
 async def _apply(parts: Parts, request: ApiRequest, patch: Any) -> Written:
-    """Apply a configuration; the object is created where it is missing."""
+    """Perform a server-side apply, creating the object if it does not exist."""
     now = parts.clock.now()
     check_subresource(request)
     large = _is_large(patch)
@@ -120,7 +120,7 @@ async def _change(parts: Parts, request: ApiRequest, edit: Edit) -> Written:
 async def _plan_part(
     parts: Parts, attempt: Attempt, current: Current, edit: Edit, now: float
 ) -> Plan:
-    """Plan a change of the subresource's fields only."""
+    """Plan the update of a subresource such as `status`, which changes only its own fields."""
     request, old = attempt.request, current.decode()
     edited = await edit(old)
     sent = await computed(partial(_checked, request, edited), long=is_large(current.value))
@@ -155,7 +155,7 @@ async def _plan_part(
 async def _plan_whole(
     parts: Parts, attempt: Attempt, current: Current, edit: Edit, now: float
 ) -> Plan:
-    """Plan to change the object itself, or by its scale."""
+    """Plan an update of the main resource, or of its `scale` subresource."""
     request = attempt.request
     resource, old = request.resource, current.decode()
 
@@ -196,7 +196,10 @@ def _is_large(value: Any) -> bool:
 
 
 def _update_status(request: ApiRequest, sent: Object, old: Object) -> Object:
-    """Validate a status update. For speed, the stored status is normalised only after a failure."""
+    """Validate a status update, and return the object with the sent status.
+
+    For speed, the stored status is normalised only if validation fails without that.
+    """
     try:
         return prepare.update_status(request, sent, old)
     except InvalidError:
@@ -209,8 +212,8 @@ def _update_status(request: ApiRequest, sent: Object, old: Object) -> Object:
 async def _comparable(request: ApiRequest, old: Object, new: Object, current: Current) -> Object:
     """Normalise the stored object as `new` is, so that only real changes count.
 
-    Another release may have stored `hostNetwork: false`, or a field that the schema does not have. What
-    equals `new` has today's form, so only the fields that differ are looked at.
+    Another release may have stored `hostNetwork: false`, or a field that the schema does not have.
+    Fields that equal `new`'s are normalised already, so only the others are examined.
     """
     resource = request.resource
     names = (old.keys() | new.keys()) - _APART
@@ -245,10 +248,11 @@ def _is_conformed(resource: Resource, name: str, old: Any, new: Any) -> bool:
 def _planned(
     request: ApiRequest, new: Object, old: Object, stored: Object, current: Current
 ) -> Plan:
-    """Plan the write; `old` is `_comparable` of `stored`.
+    """Return the `Plan` that stores `new`; `old` is the normalised form of `stored`.
 
-    A spec or pod template that has not changed keeps its stored form. While masters are upgraded one by one,
-    a controller of the earlier release would take another form for another template, and roll it out.
+    A spec or pod template that has not changed keeps its stored form. While masters are upgraded
+    one by one, a controller of the earlier release would take a new form for a new template, and
+    roll it out.
     """
     if request.applies and not request.resource.custom and managed.only_times_differ(new, old):
         return Plan(current.value)
@@ -272,14 +276,17 @@ async def _mutated(
 
 
 def _checked(request: ApiRequest, edited: Edited) -> Object:
-    """Return the edited object in the form of its schema, which for `scale` is that of a Scale."""
+    """Return the edited object after its schema check; for `scale` the schema is Scale's."""
     if request.subresource == "scale":
         request = msgspec.structs.replace(request, resource=SCALE_VIEW)
     return prepare.check_types(request, edited.object, edited.refuse)
 
 
 def plan_of(resource: Resource, new: Object, old: Object, current: Current) -> Plan:
-    """Plan to store `new`, to remove it where its last finalizer went, or to leave all as it is."""
+    """Return the `Plan` for an update: store `new`, or keep the value if nothing changed.
+
+    If the update removes the last finalizer of a terminating object, the plan deletes the object.
+    """
     if same(new, old) if resource.custom else new == old:
         return Plan(current.value)
     if deletion.released(resource.kind, new):

@@ -31,10 +31,10 @@ _KEY = b"compact_rev_key"
 
 
 class Compacted:
-    """Follows the key that holds the revision up to which the store is compacted.
+    """Follows `compact_rev_key`, which holds the revision up to which the store is compacted.
 
-    Caches hold objects of revisions that the store has compacted. They must not answer for them:
-    whoever lists in pages has to learn that the list it began is gone, as from kube-apiserver.
+    The watch caches may still have older revisions, but must not serve them: a paginated list at a
+    compacted revision has to get 410 Gone, as from kube-apiserver.
     """
 
     prefix = _KEY
@@ -58,7 +58,7 @@ class Compacted:
 
 
 class Compactor:
-    """`run()` compacts for ever."""
+    """Compacts the store's old revisions every `interval_s`, in turn with other API servers."""
 
     def __init__(self, store: Store, *, interval_s: float) -> None:
         self._store = store
@@ -67,7 +67,7 @@ class Compactor:
         self._revision = 0
 
     async def run(self) -> None:
-        """Do a round every interval; never returns."""
+        """Run a compaction round every `interval_s`; never returns."""
         while True:
             await asyncio.sleep(self._interval_s)
             try:
@@ -76,7 +76,7 @@ class Compactor:
                 _LOG.info("nothing compacted: %s", error)
 
     async def round(self) -> None:
-        """Advance the key and compact, unless another API server has done that."""
+        """Advance `compact_rev_key` and compact the store, unless another API server just did."""
         answer = await self._store.txn(
             [Compare(_KEY, Target.VERSION, "=", self._version), ESSENTIAL],
             [Put(_KEY, b"%d" % self._revision)],

@@ -3,7 +3,8 @@
     schema -> name -> uid and defaults -> field managers -> mutating admission -> validation
     -> validating admission -> addresses -> "put the object, if its key does not exist"
 
-If another writer makes the transaction fail, `_plan` repeats the steps of the second line.
+If another writer makes the transaction fail, `_plan` repeats the steps from validating admission
+on.
 """
 
 from collections.abc import Sequence
@@ -60,7 +61,10 @@ async def create_checked(
     *,
     generated: bool = False,
 ) -> Written:
-    """Create an object that fits its schema; a server-side apply brings its field `managers`."""
+    """Create an object that has passed its schema check.
+
+    `managers` are the `managedFields` that a server-side apply has computed.
+    """
     resource, now, uid = request.resource, parts.clock.now(), new_uid(parts.rng)
     revision = obj["metadata"].pop("resourceVersion", None)
     sent = intent.of_create(resource, obj, generated=generated)
@@ -96,7 +100,10 @@ async def create_checked(
 
 
 async def _plan(parts: Parts, attempt: Attempt, name: str, failures: int) -> Plan:
-    """Plan the transaction for an object that is mutated and valid."""
+    """Run validating admission on a new object, and return the `Plan` that creates it.
+
+    `failures` is the number of transactions that have already failed for the request.
+    """
     again = failures > 0
     if again:
         await parts.admission.mutate_again(attempt, parts)

@@ -1,4 +1,4 @@
-"""What a delete request does to an object: a pure decision.
+"""Decides whether a delete request removes an object or only marks it for deletion.
 
     finalizers, or a grace period still to run   ->  marked: deletionTimestamp is set
     nothing holds it                             ->  removed
@@ -46,21 +46,24 @@ Object = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """Keep the object and store `object`, marked for deletion; it may be the unchanged old one."""
+    """The decision to keep an object and store it as `object`, with a `deletionTimestamp`.
+
+    `object` may be unchanged, if it was already marked.
+    """
 
     object: Object
 
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """Remove the key."""
+    """The decision to remove an object from the store at once."""
 
 
 def decide(kind: Kind, old: Object, options: DeleteOptions, *, now: float) -> Mark | Remove:
     """Decide what a delete request does to `old`.
 
     Raises:
-        BadRequestError: the propagation policy is none.
+        BadRequestError: `propagationPolicy` has an unknown value.
     """
     if options.propagation not in _PROPAGATIONS:
         raise BadRequestError(
@@ -96,7 +99,7 @@ def decide(kind: Kind, old: Object, options: DeleteOptions, *, now: float) -> Ma
 
 
 def _terminating_definition(old: Object, now: str) -> Object:
-    """Mark a CustomResourceDefinition, which stays until its objects are deleted."""
+    """Return a CRD marked for deletion, with the finalizer that holds it until its objects go."""
     finalizers = list(dict.fromkeys([*old["metadata"].get("finalizers", ()), CLEANUP]))
     meta = {**old["metadata"], "deletionTimestamp": now, "finalizers": finalizers}
     status = old.get("status", {})
@@ -106,7 +109,10 @@ def _terminating_definition(old: Object, now: str) -> Object:
 
 
 def set_deadline(meta: Object, grace_s: int, now: float) -> None:
-    """Mark for deletion; a later request may shorten the grace period, never lengthen it."""
+    """Set `deletionTimestamp` and `deletionGracePeriodSeconds` in the metadata `meta`.
+
+    A later request may shorten the grace period, but never lengthen it.
+    """
     marked = meta.get("deletionTimestamp")
     if marked is None:
         meta["deletionTimestamp"] = format_time(now + grace_s)
@@ -127,7 +133,11 @@ def warnings(kind: Kind, options: DeleteOptions) -> tuple[str, ...]:
 
 
 def _finalizers(kind: Kind, finalizers: list[str], propagation: str) -> list[str]:
-    """Return the finalizers with the one that this propagation asks for, and no other."""
+    """Return `finalizers` with `orphan` or `foregroundDeletion` as `propagation` requires.
+
+    Without a policy, an existing choice stays; if there is none, Jobs and ReplicationControllers
+    get `orphan`.
+    """
     if kind == kinds.EVENT:  # nothing depends on one, and the garbage collector does not watch them
         return finalizers
     if not propagation:
@@ -139,7 +149,7 @@ def _finalizers(kind: Kind, finalizers: list[str], propagation: str) -> list[str
 
 
 def grace_of(kind: Kind, old: Object, options: DeleteOptions) -> int:
-    """Return the seconds that the object's processes get; only pods on a node have any."""
+    """Return a deletion's grace period in seconds; 0 except for unfinished pods on a node."""
     if kind != kinds.POD:
         return 0
     spec, status = old.get("spec", {}), old.get("status", {})
@@ -152,7 +162,7 @@ def grace_of(kind: Kind, old: Object, options: DeleteOptions) -> int:
 
 
 def may_run(kind: Kind, old: Object) -> bool:
-    """Tell whether this is a pod whose containers may run, and have time left to stop."""
+    """Tell whether `old` is an unfinished pod on a node whose grace period was not set to 0."""
     unhurried = old["metadata"].get("deletionGracePeriodSeconds") != 0
     return unhurried and grace_of(kind, old, DeleteOptions(grace_s=1)) > 0
 

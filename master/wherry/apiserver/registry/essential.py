@@ -1,7 +1,7 @@
-"""Decides which writes go on while the store is out of space (`store/quota/space.py`). Pure.
+"""Decides which writes are allowed while the store is out of space. Pure.
 
-They are those by which a cluster gets smaller, and those without which running workloads would
-suffer. None of them creates an object, except Leases.
+Allowed are the writes that free space, and those without which running workloads would suffer. None
+of them creates an object, except Leases. The limit itself is in `store/quota/space.py`.
 """
 
 from typing import Final

@@ -1,11 +1,9 @@
-"""Finds the fields that a writer owns: what it sent, with defaults, but not what the server adds.
+"""Finds the fields that a write's field manager owns: those it sent, and their defaults.
 
-No I/O.
-
-A writer owns its fields and their defaults, but not what the server chooses: a Job's selector, a
-Namespace's finalizer, a Service's IP families. The registry prepares an object in place, so this
-takes a copy. The common writes need none: their preparation touches only the status, which they
-never own.
+The manager does not own values that the server chooses: a Job's selector, a Namespace's finalizer,
+a Service's IP families. The registry prepares an object in place, so this module copies it first.
+The common writes need no copy: their preparation touches only the status, which they never own. No
+I/O.
 """
 
 from typing import Any, Final
@@ -24,7 +22,10 @@ _APP_ARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
 
 
 def of_create(resource: Resource, obj: Object, *, generated: bool) -> Object | None:
-    """Copy a new object as it was sent, for `managedFields`; None if the prepared one will do."""
+    """Copy a new object as the client sent it, for computing `managedFields`.
+
+    Return None if the server's preparation adds and drops no fields, so that no copy is needed.
+    """
     if not _is_rewritten(resource, obj, "prepare_create"):
         return None
     asked = _copy(obj)
@@ -36,17 +37,26 @@ def of_create(resource: Resource, obj: Object, *, generated: bool) -> Object | N
 
 
 def of_update(resource: Resource, new: Object) -> Object | None:
-    """Copy an updated object as it was sent, for `managedFields`; None if the prepared one will do."""
+    """Copy an updated object as the client sent it, for computing `managedFields`.
+
+    Return None if the server's preparation adds and drops no fields, so that no copy is needed.
+    """
     return _copy(new) if _is_rewritten(resource, new, "prepare_update") else None
 
 
 def of_status(resource: Resource, sent: Object) -> Object | None:
-    """Copy a status as it was sent, for `managedFields`; None for a custom kind, which drops none."""
+    """Copy `status` as the client sent it, for computing `managedFields`.
+
+    Return None for a custom resource, from whose status the server drops no fields.
+    """
     return None if resource.custom else dict(sent.get("status", ()))
 
 
 def with_dropped(status: Object | None, prepared: Object) -> Object:
-    """Return the object whose fields the writer of a status owns: also those that were dropped."""
+    """Return `prepared` plus the fields of the sent `status` that the server dropped.
+
+    The writer of a status owns the dropped fields too in `managedFields`.
+    """
     kept = prepared.get("status", {})
     if status is None or status.keys() <= kept.keys():
         return prepared
@@ -54,7 +64,10 @@ def with_dropped(status: Object | None, prepared: Object) -> Object:
 
 
 def defaulted(resource: Resource, asked: Object | None, prepared: Object) -> Object:
-    """Return the object whose fields the writer owns, from a copy and the prepared object."""
+    """Return the object whose fields a writer owns: `asked`, as it was sent, with defaults.
+
+    If `asked` is None, return `prepared`, the object after the server's preparation.
+    """
     if asked is None:
         return prepared
     sent = dict(asked.get("spec", ()))
@@ -66,7 +79,10 @@ def defaulted(resource: Resource, asked: Object | None, prepared: Object) -> Obj
 
 
 def _is_rewritten(resource: Resource, obj: Object, step: str) -> bool:
-    """Tell whether a step of the strategy may add or drop a field; in doubt, it may."""
+    """Tell whether the strategy's method `step` may add or drop fields of `obj`; True in doubt.
+
+    `step` is "prepare_create" or "prepare_update".
+    """
     strategy, kind = resource.strategy, resource.kind
     method = getattr(type(strategy), step)
     if method is getattr(Strategy, step) or resource.custom or kind is kinds.ENDPOINT_SLICE:

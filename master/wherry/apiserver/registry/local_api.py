@@ -1,4 +1,4 @@
-"""`LocalApi`: the client's interface over a registry in the same process, without a wire."""
+"""`LocalApi`: the client's `Api` interface, calling a registry in the same process directly."""
 
 from collections.abc import AsyncIterator, Sequence
 from typing import Any

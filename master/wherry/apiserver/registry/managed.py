@@ -1,4 +1,4 @@
-"""Field managers of the registry's writes: which manager a write counts for, and apply. No I/O.
+"""Maintains `managedFields` for the registry's writes, and runs server-side apply. No I/O.
 
 As upstream, a write is tracked with the object as it is after defaults (`intent`) and before
 admission, so fields that admission adds to a pod have no owner. A manager's fields have the names
@@ -75,9 +75,10 @@ def _conversions() -> dict[Resource, Conversion]:
 def on_create(
     request: ApiRequest, obj: Object, asked: Object | None, managers: Sequence[Object] | None
 ) -> None:
-    """Write the managers of a new object into it.
+    """Set `metadata.managedFields` of the new object `obj`, in place.
 
-    `asked` is from `intent.of_create`; `managers` are there if the object was applied.
+    `asked` is the result of `intent.of_create`. `managers` are given if a server-side apply has
+    already computed them.
     """
     metadata = obj["metadata"]
     if managers is None and request.field_manager:
@@ -98,7 +99,10 @@ def on_change(
     *,
     now: float,
 ) -> Object:
-    """Return `new` with its managers; `asked` is from `intent.of_update` or `of_status`."""
+    """Return the updated object `new` with its `metadata.managedFields` recomputed.
+
+    `asked` is the result of `intent.of_update` or `intent.of_status`.
+    """
     managers = edited.managers
     if managers is None:
         managers = old["metadata"].get("managedFields")
@@ -126,11 +130,11 @@ def of_review(kind: Kind, review: Object, manager: str, *, now: float) -> Object
 
 
 def apply(request: ApiRequest, old: Object, config: Object, *, now: float) -> Edited:
-    """Return `old` with a configuration applied.
+    """Server-side apply `config` to `old`; return the merged object and its managers.
 
     Raises:
         ConflictError: other managers own a field that changes, and the apply is not forced.
-        BadRequestError: its lists cannot be merged.
+        BadRequestError: the configuration's lists cannot be merged.
     """
     tracker = _tracker(request, format_time(now))
     applied = tracker.apply(old, config, force=request.force)
@@ -156,7 +160,9 @@ def check_absent(request: ApiRequest, config: Object) -> None:
 
 
 def configuration(request: ApiRequest, patch: Any) -> Object:
-    """Return the configuration of an apply, with its nulls and zero values: the applier owns them.
+    """Validate the body of a server-side apply, and return it as the configuration to merge.
+
+    Nulls and zero values are kept, because the applier owns them.
 
     Raises:
         InvalidError: the request names no field manager.

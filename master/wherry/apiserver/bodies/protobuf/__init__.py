@@ -239,7 +239,7 @@ def _json(raw: bytes) -> Any:
 
 
 def _strings(value: Wire) -> list[str]:
-    """Decode a message around a list: what JSON has as a list inside a map (`extra`)."""
+    """Decode the protobuf wrapper of a string list inside a map, as in a user's `extra`."""
     return [_string(item) for number, item in _fields(_bytes(value)) if number == 1]
 
 

@@ -146,5 +146,5 @@ _DOCUMENT = _message(
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
-    """Encode a document made by `v3.document`."""
+    """Encode an OpenAPI v3 document from `v3.document` as gnostic's protobuf."""
     return _DOCUMENT(document)

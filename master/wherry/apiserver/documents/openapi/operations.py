@@ -91,7 +91,10 @@ _ITEM = (("get", "get", "get"), ("update", "put", "put"), ("patch", "patch", "pa
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One method of one path; `body` and `response` are names of definitions."""
+    """An OpenAPI operation: one HTTP method on one path.
+
+    `body` and `response` are the names of OpenAPI definitions.
+    """
 
     path: str
     method: str
@@ -105,40 +108,40 @@ class Operation:
 
     @property
     def query(self) -> tuple[tuple[str, str], ...]:
-        """Return the query parameters, with their types."""
+        """Return the operation's query parameters as (name, OpenAPI type)."""
         return (*_PARAMETERS[self.action], *self.options)
 
     @property
     def path_parameters(self) -> list[str]:
-        """Return the names that stand in braces in the path."""
+        """Return the names of the path parameters, such as `namespace` for `{namespace}`."""
         return [part[1:-1] for part in self.path.split("/") if part.startswith("{")]
 
     @property
     def codes(self) -> tuple[tuple[str, str], ...]:
-        """Return the codes that a good answer may have, with their names."""
+        """Return the operation's success responses as (HTTP status code, reason phrase)."""
         return _CODES.get(self.action, (OK,))
 
     @property
     def needs_body(self) -> bool:
-        """Tell whether the body may not be left out; the options of a DELETE may."""
+        """Tell whether the operation requires a request body; DeleteOptions are optional."""
         return self.body is not None and self.body != DELETE_OPTIONS
 
     @property
     def consumes(self) -> tuple[str, ...]:
-        """Return the media types of the body; kubectl chooses its kind of patch by them."""
+        """Return the accepted media types of the body; kubectl picks its patch type by them."""
         if self.action == "patch":
             return tuple(each for each in PATCH_TYPES if not (self.custom and "strategic" in each))
         return JSON_TYPES if self.custom else BODY_TYPES
 
     @property
     def described_gvk(self) -> dict[str, str]:
-        """Return the address in the form of `x-kubernetes-group-version-kind`."""
+        """Return group, version and kind as the value of `x-kubernetes-group-version-kind`."""
         group, version, kind = self.gvk
         return {"group": group, "version": version, "kind": kind}
 
 
 def operations(row: Resource, definitions: Definitions) -> Iterator[Operation]:
-    """Yield the operations of a row and its subresources."""
+    """Yield the OpenAPI operations of the resource `row` and of its subresources."""
     found = _of_row(row, definitions)
     return (replace(each, custom=True) for each in found) if row.custom else found
 

@@ -1,4 +1,4 @@
-"""OpenAPI 2.0 (swagger): one document for everything."""
+"""Renders the OpenAPI 2.0 (Swagger) document, which covers all API groups."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -12,7 +12,7 @@ PREFIX = "#/definitions/"
 def document(
     ops: Sequence[Operation], types: dict[str, dict[str, Any]], version: str
 ) -> dict[str, Any]:
-    """Return the document of these operations and the types that they need."""
+    """Return the OpenAPI 2.0 document for `ops`, with the definitions that they refer to."""
     paths: dict[str, dict[str, Any]] = {}
     for op in ops:
         paths.setdefault(op.path, {})[op.method] = _operation(op)

@@ -21,7 +21,7 @@ _UNIONS: dict[str, dict[str, Any]] = {
 def document(
     ops: Sequence[Operation], types: dict[str, dict[str, Any]], version: str
 ) -> dict[str, Any]:
-    """Return the document of these operations and the types that they need."""
+    """Return the OpenAPI 3.0 document for `ops`, with the schemas that they refer to."""
     paths: dict[str, dict[str, Any]] = {}
     for op in ops:
         item = paths.setdefault(op.path, {})
@@ -65,7 +65,10 @@ def _parameter(name: str, place: str, kind: str) -> dict[str, Any]:
 
 
 def _schema(schema: dict[str, Any], name: str = "") -> dict[str, Any]:
-    """Rewrite references; one with a description must be wrapped, or readers lose the text."""
+    """Convert a definition to an OpenAPI 3.0 schema, with `$ref`s to `#/components/schemas/`.
+
+    A `$ref` with sibling keys is wrapped in `allOf`, or readers would drop its description.
+    """
     if name in _UNIONS:
         return _UNIONS[name] | {k: v for k, v in schema.items() if k == "description"}
     if "$ref" in schema:

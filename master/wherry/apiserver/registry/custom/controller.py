@@ -1,8 +1,8 @@
 """Writes the status of CustomResourceDefinitions, and deletes the objects of terminating ones.
 
-Every API server does so, without an election: each write names the resourceVersion that it was
-decided on. Definitions are taken in the order of their revisions, so that servers agree on which of
-two gets a name that both want.
+Every API server runs this controller, without leader election: each write is conditional on the
+resourceVersion that it was based on. Definitions are taken in the order of their revisions, so that
+servers agree on which of two gets a name that both want.
 """
 
 import asyncio
@@ -41,14 +41,17 @@ class DefinitionController:
         self._parts = parts
 
     async def run(self) -> None:
-        """Work until cancelled; a long deletion holds up no new definition."""
+        """Reconcile CRDs until cancelled; status and deletion run in separate loops.
+
+        So a long deletion does not delay a new CRD.
+        """
         await self._definitions.synced.wait()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._repeat(self._write_status))
             tasks.create_task(self._repeat(self._finalize))
 
     async def _repeat(self, step: Callable[[Definition], Awaitable[float | None]]) -> None:
-        """Call `step` for all definitions after each change, or after the seconds that it returns."""
+        """Call `step` for every CRD after each change, or after the seconds that `step` returns."""
         changed = asyncio.Event()
         self._definitions.listeners.append(changed.set)
         while True:
@@ -80,7 +83,11 @@ class DefinitionController:
             await self._definitions.follow()  # the next one must find these names taken
 
     async def _finalize(self, known: Definition) -> float | None:
-        """Delete the objects, then the finalizer. No object is created once it is terminating."""
+        """Delete a terminating CRD's custom resources, then remove its cleanup finalizer.
+
+        Return the seconds after which to retry, None if nothing is left to do. No custom resource
+        can be created once its CRD is terminating.
+        """
         meta = known.object["metadata"]
         if "deletionTimestamp" not in meta or status.CLEANUP not in meta.get("finalizers", ()):
             return None
@@ -102,9 +109,10 @@ class DefinitionController:
         return None
 
     async def _delete(self, stored: Resource, entry: Entry, unchanged: Guard) -> None:
-        """Delete without admission and conversion, since their webhooks may be uninstalled already.
+        """Delete a custom resource without admission or conversion, whose webhooks may be gone.
 
-        `unchanged` holds while the definition does: removing its finalizer keeps the objects.
+        The guard `unchanged` fails if the CRD has changed, so that removing the CRD's finalizer
+        stops the deletion of its objects.
         """
         meta = entry.index.metadata
         request, options = (
@@ -138,6 +146,6 @@ def _changed() -> ConflictError:
 
 
 def _taken(group: str, others: Iterable[Object]) -> Iterator[Object]:
-    """Yield the names of a group's built-in kinds and of its other definitions."""
+    """Yield the names in use in an API group: of built-in kinds, and of the CRDs in `others`."""
     yield from ({"plural": k.plural, "kind": k.kind} for k in BUILT_IN if k.group == group)
     yield from (o["status"]["acceptedNames"] for o in others if o["spec"]["group"] == group)

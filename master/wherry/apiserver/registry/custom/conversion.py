@@ -34,7 +34,10 @@ _REMEMBERED_BYTES: Final = 32 << 20
 
 
 class Converter:
-    """Converts objects. Every method raises `InternalError` if the webhook fails."""
+    """Converts custom resources between the versions of their CustomResourceDefinition.
+
+    Every method raises `InternalError` if the conversion webhook fails.
+    """
 
     def __init__(self, outbound: Outbound, rng: Random) -> None:
         self._outbound = outbound
@@ -43,7 +46,7 @@ class Converter:
         self._bytes = 0
 
     async def shown(self, version: CustomVersion, stored: Sequence[bytes]) -> list[bytes]:
-        """Return stored objects, which have their resourceVersion, in a version."""
+        """Convert stored custom resources, as JSON with resourceVersion, to `version`."""
         shown: list[bytes] = []
         sizes = (len(stored), _REVIEW_BYTES) if version.webhook else (_STEP_OBJECTS,)
         for portion in portions(stored, *sizes):
@@ -64,7 +67,7 @@ class Converter:
         return [found[raw] for raw in stored]
 
     async def stored(self, version: CustomVersion, value: bytes) -> bytes:
-        """Return an encoded object of a version in the storage version."""
+        """Convert the JSON of a custom resource from `version` to the CRD's storage version."""
         if version.api_version == version.storage:
             return value
         [obj] = await self.convert(version, [decode(value)], version.storage)
@@ -73,7 +76,7 @@ class Converter:
     async def convert(
         self, version: CustomVersion, objects: Sequence[Object], api_version: str
     ) -> list[Object]:
-        """Return objects of any versions of a definition in one of them."""
+        """Convert custom resources from any versions of their CRD to `api_version`."""
         others = [obj for obj in objects if obj["apiVersion"] != api_version]
         if others and version.webhook is not None:
             others = await self._ask(version.webhook, others, api_version)
@@ -109,7 +112,10 @@ class Converter:
 
 
 def _read(version: CustomVersion, raw: bytes) -> Object:
-    """Decode an object; one of a version that the definition no longer has is converted as it is."""
+    """Decode a stored custom resource, and prune and default it by its own version's schema.
+
+    An object of a version that the CRD no longer has is returned as it is.
+    """
     obj = decode(raw)
     if (schema := version.schemas.get(obj["apiVersion"])) is not None:
         obj = schema.default(schema.prune(obj, None, Report()))

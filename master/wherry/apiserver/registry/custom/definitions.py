@@ -1,8 +1,9 @@
-"""Keeps a watch cache and the catalogue's rows for each CustomResourceDefinition.
+"""Keeps a watch cache and the served resources for each CustomResourceDefinition.
 
-The cache is filled as soon as a definition exists, and its rows are served once it is established.
-So a client that has seen the condition need not wait for any server to read the store. All versions
-share the cache. A changed definition gets new rows, and its watches end; their clients resume.
+The cache is filled as soon as a CRD exists, and its resources are served once it is Established. So
+a client that has seen the condition need not wait for any server to read the store. All versions
+share the cache. A changed CRD gets new `Resource` rows in the catalogue, and its watches end; their
+clients resume.
 """
 
 import asyncio
@@ -38,7 +39,8 @@ _BUILT_IN: Final = frozenset(kind.qualified for kind in BUILT_IN)
 class Caches(dict[Resource, WatchCache]):
     """The watch cache of each resource.
 
-    Custom kinds are found by uid: a request may outlast a row.
+    A custom resource's cache is found by its CRD's uid, since a CRD change replaces the `Resource`
+    while requests still use the old one.
     """
 
     def __init__(self, caches: Iterable[WatchCache]) -> None:
@@ -53,7 +55,7 @@ class Caches(dict[Resource, WatchCache]):
 
 
 class Changes:
-    """A `Follower` that sets an event when any definition has changed."""
+    """A `Follower` that sets `event` whenever a CustomResourceDefinition changes."""
 
     prefix = DEFINITIONS.prefix()
     owns = staticmethod(DEFINITIONS.owns)
@@ -70,7 +72,10 @@ class Changes:
 
 @dataclass(slots=True)
 class Definition:
-    """A definition as it was last seen; one with the name of a built-in kind has no cache."""
+    """A CustomResourceDefinition as last seen, with its watch cache and served resources.
+
+    `follower` is None, and there is no cache, if the CRD has the name of a built-in kind.
+    """
 
     revision: int
     object: Object
@@ -79,7 +84,10 @@ class Definition:
 
 
 class Definitions:
-    """Follows the definitions. `known` has them by uid; `listeners` are called after each change."""
+    """Keeps the watch caches and the catalogue in step with the CustomResourceDefinitions.
+
+    `known` has the CRDs by uid. The `listeners` are called after each change.
+    """
 
     def __init__(
         self,
@@ -103,7 +111,7 @@ class Definitions:
         catalogue.complete = False
 
     async def run(self) -> None:
-        """Follow the definitions until cancelled."""
+        """Process changes of CustomResourceDefinitions until cancelled."""
         while True:
             await self._changed.wait()
             self._changed.clear()
@@ -120,7 +128,7 @@ class Definitions:
                 listener()
 
     async def follow(self) -> None:
-        """Bring `known`, the caches and the catalogue up to date with the cached definitions."""
+        """Update `known`, the caches and the catalogue from the CRDs in the watch cache."""
         async with self._following:
             await self._follow()
 
@@ -178,5 +186,5 @@ class Definitions:
 
 
 def _served(crd: Object) -> tuple[object, ...]:
-    """Return the parts of a definition whose change requires new catalogue rows."""
+    """Return the parts of a CRD whose change requires new `Resource` rows in the catalogue."""
     return crd["metadata"]["generation"], crd["status"].get("acceptedNames"), is_established(crd)

@@ -31,7 +31,7 @@ class _Review(View, frozen=True):
 
 
 def review_of(webhook: Object, objects: Sequence[Object], api_version: str, uid: str) -> Object:
-    """Return the request, in the first version of the review that both sides know."""
+    """Return a ConversionReview request, in the webhook's first version that is v1 or v1beta1."""
     version = next(
         each for each in webhook["conversionReviewVersions"] if each in ("v1", "v1beta1")
     )
@@ -43,7 +43,9 @@ def review_of(webhook: Object, objects: Sequence[Object], api_version: str, uid:
 
 
 def converted(review: Object, answer: bytes) -> list[Object]:
-    """Return the objects of an answer; of their metadata only labels and annotations may change.
+    """Return the converted objects in a conversion webhook's `answer` to the request `review`.
+
+    Of an object's metadata, the webhook can change only labels and annotations.
 
     Raises:
         ValueError: the answer is unusable; the text continues "conversion webhook for KIND".

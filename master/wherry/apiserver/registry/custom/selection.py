@@ -1,4 +1,4 @@
-"""Field selectors on `selectableFields`.
+"""Field selectors on the `selectableFields` of custom resources.
 
 Such fields belong to the version of the request, and the watch cache has objects as they are
 stored. So the cache selects by namespace and labels, and these fields are compared after conversion.
@@ -21,7 +21,9 @@ _decode = Decoder(Meta)
 
 
 def custom_terms(resource: Resource, selector: str) -> Sequence[FieldTerm]:
-    """Return the terms of a selector; none if the watch cache can serve all of them.
+    """Parse a custom resource's field selector; return () if the watch cache can evaluate it.
+
+    The cache can if the selector names only `metadata.name` and `metadata.namespace`.
 
     Raises:
         BadRequestError: the selector cannot be parsed, or names a field that is not selectable.
@@ -40,7 +42,7 @@ def custom_terms(resource: Resource, selector: str) -> Sequence[FieldTerm]:
 
 
 def matches(terms: Sequence[FieldTerm], raw: bytes) -> bool:
-    """Tell whether an object is selected; a field that is absent is empty."""
+    """Tell whether a custom resource matches all field selector `terms`; an absent field is ""."""
     obj = orjson.loads(raw)
     return all((_text(value_at(obj, term.path)) == term.value) != term.negate for term in terms)
 
@@ -52,9 +54,10 @@ def _text(value: object) -> str:
 
 
 class SelectedWatch:
-    """Filters a watch by field selector; changes into and out of it become ADDED and DELETED.
+    """Filters the watch events of a custom resource by a field selector.
 
-    `selected` has the objects that match at the start.
+    An object that starts or stops matching gives an ADDED or DELETED event. `selected` has the
+    objects that match at the start.
     """
 
     def __init__(self, terms: Sequence[FieldTerm], selected: Iterable[bytes]) -> None:

@@ -1,7 +1,7 @@
 """The registry's reader and writer, with the conversion of custom resources.
 
-Everything above them (patches, apply, admission, validation) sees objects in the version of the
-request. Built-in kinds pass through.
+Their callers (patches, apply, admission, validation) see objects in the version of the request.
+Built-in kinds pass through.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -48,9 +48,9 @@ class ConvertingReader(Reader):
         return raw
 
     async def list(self, resource: Resource, namespace: str, options: ListOptions) -> Page:
-        """Return a page.
+        """Return a page of objects, with custom resources converted to the request's version.
 
-        With a selector on `selectableFields` it may be short although more follow.
+        With a selector on `selectableFields`, a page may be short although more follow.
         """
         if resource.custom is None:
             return await super().list(resource, namespace, options)
@@ -90,7 +90,10 @@ class ConvertingReader(Reader):
     async def _beginning(
         self, resource: Resource, namespace: str, options: WatchOptions
     ) -> tuple[Sequence[bytes], str]:
-        """Return the objects that the client of a watch has already, and the revision to resume at."""
+        """Return the objects that match at a watch's start, and the revision to watch from.
+
+        The objects are () if the watch begins by sending initial events.
+        """
         since = "" if options.revision == "0" else options.revision
         if options.send_initial_events or (options.send_initial_events is None and not since):
             return (), options.revision
@@ -136,7 +139,10 @@ class ConvertingWriter(Writer):
         return Outcome(await self._shown(version, done), done.revision)
 
     async def change(self, request: ApiRequest, transform: Transform) -> Outcome:
-        """Update an object; even without a change, a custom one is rewritten in its storage version."""
+        """Update or delete an object by `transform`, converting a custom resource both ways.
+
+        Even an update without changes rewrites a custom resource in the current storage version.
+        """
         version = request.resource.custom
         if version is None:
             return await super().change(request, transform)
@@ -155,7 +161,11 @@ class ConvertingWriter(Writer):
         return Outcome(await self._shown(version, done), done.revision, done.deleted)
 
     def _defined(self, request: ApiRequest, version: CustomVersion) -> Guard:
-        """Return the condition that the definition is not terminating: no object may outlive it."""
+        """Return the guard that a new custom resource's CRD is unchanged, and not terminating.
+
+        No custom resource may outlive its CRD. Raises 404 or 403 if the CRD is already gone or
+        terminating.
+        """
         entry = self._caches[DEFINITIONS].get(DEFINITIONS.key("", request.resource.kind.qualified))
         if entry is None or entry.index.metadata.uid != version.uid:
             raise refusal.not_defined()
