@@ -15,7 +15,7 @@ from wherry.explain.references import references
 
 
 def explain_certificate(record: ManagedCertificate, _reader: CachedReader) -> Answer:
-    """Repeat what the controller has written into a record."""
+    """Explain a ManagedCertificate from its Ready and Failed conditions."""
     about = Ref.of(MANAGED_CERTIFICATE, record.metadata)
     ready, failed = (find(record.status.conditions, name) for name in ("Ready", "Failed"))
     if ready is None or failed is None:
@@ -33,7 +33,7 @@ def explain_certificate(record: ManagedCertificate, _reader: CachedReader) -> An
 
 
 def check(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield the certificates of an Ingress or a Gateway that are not in order."""
+    """Yield a finding for each ACME certificate of an Ingress or Gateway that is not issued."""
     if ISSUER_ANNOTATION not in (obj["metadata"].get("annotations") or {}):
         return
     secrets = {(it.name, it.namespace): None for it in references(kind, obj) if it.kind == SECRET}

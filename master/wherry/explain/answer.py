@@ -25,7 +25,10 @@ _LABELS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A table of details that only `-v` shows; title and headings are single words, as JSON keys."""
+    """A table of details in a `wherry why` answer, shown only with `-v`.
+
+    The title and the headings are single words, because they become JSON keys.
+    """
 
     title: str
     head: tuple[str, ...]
@@ -34,7 +37,10 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """A sentence about what was observed. It never has a line of a log or a value of a Secret."""
+    """An observation that supports a `wherry why` answer, such as a recent change or a socket.
+
+    The text never contains a log line or a Secret's value.
+    """
 
     source: Literal["sockets", "change", "connection", "output"]
     text: str
@@ -43,13 +49,13 @@ class Evidence:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The explanation of one object's state.
+    """The explanation that `wherry why` gives for one object's state: cause, remedy, evidence.
 
     Attributes:
         about: The object.
         state: Never better than that of any of `because`.
         reason: A word for programs, such as `ErrImagePull`; `docs/why.md` lists them.
-        cause: A sentence that begins with the object.
+        cause: The rest of a sentence that begins with the object's name.
         helps: What the user can do, "" for nothing.
         next: Which component acts next, and on what it waits; "" where all is done.
         because: The objects that are the cause.
@@ -89,20 +95,20 @@ class Answer:
 
 
 def deepest(answer: Answer) -> Answer:
-    """Return the answer at the end of the first chain of causes."""
+    """Return the root cause: follow the first `because` about another object to its end."""
     others = (each for each in answer.because if each.about != answer.about)
     return next(map(deepest, others), answer)
 
 
 def walk(answer: Answer) -> Iterator[Answer]:
-    """Yield an answer and all its causes."""
+    """Yield `answer` and, depth first, all the answers nested in its `because`."""
     yield answer
     for each in answer.because:
         yield from walk(each)
 
 
 def event_table(events: Sequence[Event]) -> tuple[Table, ...]:
-    """Show the newest events."""
+    """Return a tuple with the EVENTS table of the newest `events`; empty if there are none."""
     rows = [(e.date, e.reason, e.count or 1, e.message) for e in events[-MAX_EVENTS:]]
     return (Table("EVENTS", ("SEEN", "REASON", "COUNT", "MESSAGE"), rows),) if rows else ()
 
@@ -129,7 +135,7 @@ def _lines(answer: Answer, whole: Answer, *, verbose: bool, indent: str = "") ->
 
 
 def _is_advised(answer: Answer, whole: Answer) -> bool:
-    """Tell whether another part of the whole answer has the same remedy, nearer to the cause."""
+    """Tell whether `answer`'s remedy can be omitted, since a deeper cause in `whole` gives it."""
     if answer.reason == "CreateContainerConfigError":
         lacking = (each for each in walk(whole) if each.reason in ("NotFound", "KeyNotFound"))
         words = re.split(r'[\s"/]', answer.cause)
@@ -143,7 +149,7 @@ def _is_guess(answer: Answer) -> bool:
 
 
 def evidence_lines(answer: Answer) -> Iterator[str]:
-    """Yield what was observed for this answer, without its causes; each line is safe to print."""
+    """Yield printable lines for an answer's own container output, evidence and checks."""
     if answer.output:
         yield f"Output of container {plain(answer.container)}:"
         yield from (f"  | {plain(line)}" for line in answer.output)
@@ -163,7 +169,7 @@ def _table(table: Table) -> Iterator[str]:
 
 
 def sentence(text: str) -> str:
-    """Return text that is safe to print and ends like a sentence."""
+    """Escape `text` for the terminal, and add a full stop unless it ends like a sentence."""
     text = plain(text)
     return text if text.endswith((".", "!", "?")) else f"{text}."
 
@@ -182,7 +188,7 @@ def format_json(answer: Answer) -> str:
 
 
 def ref_json(ref: Ref) -> Json:
-    """Return a reference with the fields of Kubernetes' ObjectReference."""
+    """Convert `ref` to a dict with an ObjectReference's apiVersion, kind, namespace, name, uid."""
     kind = {"apiVersion": ref.kind.api_version, "kind": ref.kind.kind}
     namespace = ref.namespace if ref.kind.namespaced else ""
     return kind | {"namespace": namespace, "name": ref.name, "uid": ref.uid}

@@ -115,10 +115,10 @@ bound for ownership cycles."""
 
 
 def parse_object(words: tuple[str, ...]) -> tuple[str, str]:
-    """Return (type, name) of `pod/web` or `pod web`.
+    """Parse the command-line arguments `pod/web` or `pod web` into (type, name).
 
     Raises:
-        ConfigError: it is neither.
+        ConfigError: the arguments have neither form.
     """
     parts = words[0].split("/") if len(words) == 1 else list(words)
     if len(parts) != 2 or not all(parts) or "/" in "".join(parts):
@@ -127,7 +127,7 @@ def parse_object(words: tuple[str, ...]) -> tuple[str, str]:
 
 
 def ask(kind: Kind, name: str, namespace: str, reader: CachedReader) -> Answer:
-    """Explain one object, with the evidence.
+    """Return the full `wherry why` answer for one object, with logs and history as evidence.
 
     Raises:
         NotFoundError: there is none of that name.
@@ -136,7 +136,10 @@ def ask(kind: Kind, name: str, namespace: str, reader: CachedReader) -> Answer:
 
 
 def judge(kind: Kind, name: str, namespace: str, reader: CachedReader) -> Answer:
-    """Return state and causes of an object; `with_evidence` changes neither."""
+    """Explain one object's state and causes, without fetching evidence such as logs.
+
+    `with_evidence` can add that later, and changes neither the state nor the causes.
+    """
     return with_marks(_judge(kind, name, namespace, reader, MAX_OWNERS), reader)
 
 
@@ -161,7 +164,10 @@ def _judge(kind: Kind, name: str, namespace: str, reader: CachedReader, depth: i
 
 
 def _with_surroundings(answer: Answer, kind: Kind, whole: Json, reader: CachedReader) -> Answer:
-    """Add what the object names and lacks, the Services that it calls, and the kind's checks."""
+    """Add causes from the object's dangling references, backend Services and extra checks.
+
+    `whole` is the object's full JSON.
+    """
     known = set(_causes(answer))
     lacking = [
         each for each in missing(kind, whole, reader) if (each.about, each.reason) not in known
@@ -183,7 +189,11 @@ def _with_surroundings(answer: Answer, kind: Kind, whole: Json, reader: CachedRe
 
 
 def _with_causes(answer: Answer, causes: Sequence[Answer], reason: str, cause: str) -> Answer:
-    """Add causes; `reason` and `cause` are for an object that is otherwise fine."""
+    """Append `causes` to `answer.because`.
+
+    `reason` replaces the answer's own if the answer was fine, and `cause` replaces the default text
+    for an object on which nothing is reported.
+    """
     if not causes:
         return answer
     if answer.state == FINE and answer.cause.startswith(("is as it should be", "is served")):
@@ -205,7 +215,7 @@ def _causes(answer: Answer) -> Iterator[tuple[Ref, str]]:
 
 
 def _with_webhooks(answer: Answer, reader: CachedReader) -> Answer:
-    """Explain each webhook configuration that is blamed for a refusal."""
+    """Where an admission webhook is the culprit, add the problems of its configuration."""
     because = tuple(_with_webhooks(each, reader) for each in answer.because)
     if (ref := answer.culprit) is not None and ref.kind in WEBHOOK_KINDS:
         because += judge(ref.kind, ref.name, "", reader).because
@@ -213,7 +223,7 @@ def _with_webhooks(answer: Answer, reader: CachedReader) -> Answer:
 
 
 def _services(kind: Kind, whole: Json, reader: CachedReader) -> list[Answer]:
-    """Explain the Services that an object sends requests to, and that do not answer."""
+    """Return answers for the unhealthy Services that an Ingress, route or webhook calls."""
     found = []
     named = {(r.name, r.namespace): None for r in references(kind, whole) if r.kind == SERVICE}
     for name, namespace in named:
@@ -226,7 +236,7 @@ def _services(kind: Kind, whole: Json, reader: CachedReader) -> list[Answer]:
 
 
 def _held(kind: Kind, meta: ObjectMeta, reader: CachedReader, depth: int) -> Answer:
-    """Explain why an object is not deleted yet, down to its dependents."""
+    """Explain which finalizer keeps a deleted object, following dependents `depth` levels."""
     answer = held_by(kind, meta, reader)
     for other, below in dependents(kind, meta, reader)[:1] if depth else ():
         with suppress(NotFoundError):
@@ -236,7 +246,10 @@ def _held(kind: Kind, meta: ObjectMeta, reader: CachedReader, depth: int) -> Ans
 
 
 def _elsewhere(kind: Kind, name: str, reader: CachedReader) -> str:
-    """Name a namespace that has such an object: `-n` is easily forgotten."""
+    """Return a suffix for the not-found message that names a namespace with such an object.
+
+    Users easily forget `-n`. Return "" if no other namespace is known to have one.
+    """
     if not kind.namespaced:
         return ""
     try:

@@ -1,4 +1,4 @@
-"""Claims without a recent backup, and those that a backup can bring back. Pure."""
+"""Finds PersistentVolumeClaims that lack a recent backup, or could be restored from one. Pure."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -19,7 +19,10 @@ _BINDING: Final = "wherry:backup"
 
 
 def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield what is wrong with a claim's backups; nothing while the add-on is off."""
+    """Yield findings on a claim's backups: none is recent, or one can replace a lost node.
+
+    Nothing is yielded while the backup add-on is off.
+    """
     claim = msgspec.convert(obj, PersistentVolumeClaim)
     meta = claim.metadata
     if meta.annotations.get(backup.UID) != meta.uid or not _is_on(reader):

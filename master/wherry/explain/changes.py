@@ -26,13 +26,16 @@ _CONTEXT_LINES: Final = 2
 
 
 def format_moment(time: float, zone: tzinfo | None) -> str:
-    """Return a time that `--at` takes; it is rounded up, so the change before it has happened."""
+    """Format a change's time as ISO 8601 that `--at` accepts.
+
+    It is rounded up to a millisecond, so that `--at` shows the state after the change.
+    """
     up = (round(time * 1e6) + 999) // 1000 / 1000
     return datetime.fromtimestamp(up, zone).astimezone(zone).isoformat(timespec="milliseconds")
 
 
 def headline(change: Change, zone: tzinfo | None) -> str:
-    """Return the time, the verb and the user of a change."""
+    """Return the line that heads a change in `wherry history`: time, verb and user."""
     when = format_moment(change.time, zone)
     if change.found:
         return f"{when}  {_FOUND[change.type]}"
@@ -53,7 +56,10 @@ def summary(change: Change, zone: tzinfo | None, *, with_namespace: bool) -> str
 
 
 def is_routine(change: Change) -> bool:
-    """Tell whether a change only follows from another: an Event, a status, a controller's own objects."""
+    """Tell whether a change is routine rather than a user's doing.
+
+    That covers Events, status updates, bindings, and controllers' writes to their own objects.
+    """
     if change.kind == "Event" or change.subresource in ("status", "binding") or change.found:
         return True
     if not (change.impersonated or change.user or _COMPONENTS[0]).startswith(_COMPONENTS):
@@ -70,13 +76,13 @@ def is_routine(change: Change) -> bool:
 
 
 def gap_line(gap: Gap, zone: tzinfo | None) -> str:
-    """Return the line that stands for a gap."""
+    """Return the `wherry history` line for a period in which nothing was recorded, and why."""
     until = format_moment(gap.until, zone)
     return f"{format_moment(gap.since, zone)}  nothing is recorded until {until}: {gap.reason}"
 
 
 def diff(before: Change | None, change: Change) -> list[str]:
-    """Return the lines that a change has made different, with some around them.
+    """Return a unified diff of the object's YAML between the changes `before` and `change`.
 
     Each hunk begins with the path to it, for indented lines say little by themselves. The first
     version is shown whole.
@@ -114,7 +120,7 @@ def _hunks(old: Sequence[str], new: Sequence[str]) -> Iterator[str]:
 
 
 def _path(lines: Sequence[str], index: int) -> str:
-    """Return the keys under which a line of YAML stands, as `spec.template`."""
+    """Return the dotted path of the keys enclosing YAML line `index`, such as `spec.template`."""
     keys: list[str] = []
     depth = _depth(lines[index]) if index < len(lines) else 0
     for line in reversed(lines[:index]):

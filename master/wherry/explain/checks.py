@@ -29,7 +29,7 @@ CHECKS: Final[Sequence[tuple[Sequence[Kind], Check]]] = (
 
 
 def run_checks(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield what the kind's checks find; nothing about what the user may not read."""
+    """Yield the findings of the `CHECKS` for `kind`; a check stops if its read is refused."""
     for kinds, check in CHECKS:
         if kind in kinds:
             with suppress(ForbiddenError, NotFoundError, BadRequestError):

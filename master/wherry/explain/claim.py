@@ -33,7 +33,7 @@ _CREATE: Final = "create a PersistentVolume of the claim's class, size and acces
 
 
 def broken_claims(pod: Pod, reader: CachedReader) -> tuple[Answer, ...]:
-    """Explain those of a pod's claims that exist and will not give it a volume."""
+    """Return answers for the pod's PersistentVolumeClaims that exist but are broken."""
     names = filter(None, (volume.claim_name(pod.metadata) for volume in pod.spec.volumes))
     namespace = pod.metadata.namespace
     claims = (
@@ -131,7 +131,10 @@ def _pending(
 def _beside_volume(
     answer: Answer, claim: PersistentVolumeClaim, volumes: Sequence[PersistentVolume]
 ) -> Answer:
-    """Name a free volume that only its class keeps from the claim, which may have got the default one."""
+    """Extend `answer` if a free PersistentVolume would fit but for its `storageClassName`.
+
+    The claim may have been given the default StorageClass unintentionally.
+    """
     for volume in (
         each for each in volumes if is_free(each) and each.class_name != claim.class_name
     ):
@@ -206,7 +209,10 @@ def _no_volume(about: Ref, why: str, near: Sequence[tuple[str, str]]) -> Answer:
 def _misfits(
     claim: PersistentVolumeClaim, volumes: Sequence[PersistentVolume]
 ) -> list[tuple[str, str]]:
-    """Return cause and remedy for each volume, first for those of the claim's class that are not in use."""
+    """Return (cause, remedy) for each PersistentVolume that cannot be bound to `claim`.
+
+    Volumes of the claim's StorageClass come first, and among them those that are not bound.
+    """
     ordered = sorted(
         volumes,
         key=lambda v: (

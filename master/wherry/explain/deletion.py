@@ -88,7 +88,7 @@ def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
 
 
 def users_of(claim: ObjectMeta, reader: CachedReader) -> Sequence[Pod]:
-    """Return the pods that name a claim; none where they may not be listed."""
+    """Return the pods whose volumes use the claim; empty if the user may not list pods."""
     try:
         return reader.by(POD, Pod, claim.namespace, _claims).get(claim.name, ())
     except ForbiddenError:
@@ -100,7 +100,7 @@ def _claims(pod: Pod) -> set[str]:
 
 
 def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, reader: CachedReader) -> str:
-    """Return the field manager that set a finalizer, "" if nobody noted it."""
+    """Return the manager that `managedFields` records for `finalizer`, or "" if there is none."""
     found = reader.one(kind, Managed, meta.name, meta.namespace)
     for entry in found.metadata.managed_fields if found is not None else ():
         held = entry.fields.get("f:metadata", {}).get("f:finalizers", {})

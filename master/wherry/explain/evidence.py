@@ -1,7 +1,8 @@
 """Adds what was observed to an answer: output, sockets and changes. Pure but for its reader.
 
-Evidence costs requests, so it is fetched only for answers that are shown. It sharpens the remedy,
-and leaves state and reason as they are: an alert does not depend on whether a log could be read.
+Evidence costs requests, so it is fetched only for answers that are shown. It makes the remedy more
+precise, and leaves state and reason as they are: an alert does not depend on whether a log could be
+read.
 """
 
 from collections.abc import Sequence
@@ -31,7 +32,10 @@ _RUNS: Final = ("ProbeFailed", "Starting", "Initializing")
 
 
 def with_evidence(answer: Answer, reader: CachedReader) -> Answer:
-    """Return the answer with evidence and better remedies; its states and reasons stay."""
+    """Add container output, sockets and recent changes to `answer` and its causes.
+
+    Remedies may become more precise, but states and reasons stay the same.
+    """
     if answer.state == FINE and not answer.intended:
         with suppress(ForbiddenError, NotFoundError):
             answer = glance(answer, reader)
@@ -58,7 +62,7 @@ def _with_evidence(answer: Answer, reader: CachedReader, told: set[object]) -> A
 
 
 def _is_outdated(pod: Ref, reader: CachedReader) -> bool:
-    """Tell whether a StatefulSet would make this pod from a newer template."""
+    """Tell whether `pod`'s StatefulSet would recreate it from a newer template revision."""
     meta, above = meta_of(pod, reader), owners(pod, reader)
     if meta is None or [each.kind for each in above] != [STATEFUL_SET]:
         return False
@@ -161,7 +165,7 @@ def _with_clue(
 
 
 def _probed_port(answer: Answer, pod: Pod, manifest: Manifest, reader: CachedReader) -> Answer:
-    """Compare the port of the probe that fails with the pod's sockets."""
+    """Add evidence to `answer` on whether the pod listens on the port of its failing probe."""
     word = next((w for w in ("Liveness", "Startup") if f"{w} probe" in answer.cause), "Readiness")
     probe = Probe.of(word, manifest)
     if not probe.port or "statuscode" in answer.cause:

@@ -1,4 +1,4 @@
-"""Applies the annotation with which an owner marks a state as intended. Pure.
+"""Applies the annotation `wherry.io/intended`, which marks a problem as deliberate. Pure.
 
 The annotation lists reasons, so that another fault of the same object is still reported. It counts
 for the object, for its pods, and for what it lacks. An object that is only affected by intended
@@ -27,7 +27,10 @@ a missing pull secret."""
 
 
 def with_marks(answer: Answer, reader: CachedReader, above: frozenset[str] = frozenset()) -> Answer:
-    """Return the answer with each intended state turned to `fine`."""
+    """Return `answer` with the problems listed in `wherry.io/intended` turned to `fine`.
+
+    `above` holds the reasons that the annotations of enclosing answers have marked.
+    """
     if answer.state == FINE:
         return answer
     marks = above | _marks(answer.about, reader)

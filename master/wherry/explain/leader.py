@@ -1,4 +1,4 @@
-"""Whether a component that elects a leader has one. Pure."""
+"""Checks by their Leases whether the scheduler and the controller manager have a leader. Pure."""
 
 from typing import Final
 
@@ -15,7 +15,10 @@ CONTROLLERS: Final = "kube-controller-manager"
 
 
 def absent(name: str, reader: CachedReader) -> str:
-    """Return a sentence if the component has no leader; "" if it has one, or if that is unknown."""
+    """Return a message if the leader-election Lease `name` has expired or has no holder.
+
+    Return "" if the component has a leader, or if that cannot be determined.
+    """
     try:
         lease = reader.one(LEASE, Lease, name, "kube-system")
     except ForbiddenError:
@@ -32,7 +35,7 @@ def absent(name: str, reader: CachedReader) -> str:
 
 
 def is_known(name: str, reader: CachedReader) -> bool:
-    """Tell whether the component's Lease can be read; the history has none."""
+    """Tell whether the user can read the leader Lease `name`; history records no Leases."""
     try:
         reader.one(LEASE, Lease, name, "kube-system")
     except ForbiddenError:
@@ -41,7 +44,7 @@ def is_known(name: str, reader: CachedReader) -> bool:
 
 
 def explain_absent(name: str, reader: CachedReader) -> Answer | None:
-    """Return the problem of a component that has no leader."""
+    """Return a NoLeader answer if the leader-election Lease `name` has expired, else None."""
     if not absent(name, reader):
         return None
     cause = f"has expired: no {name} runs"

@@ -1,4 +1,4 @@
-"""What is left of the service mesh while its add-on is off. Pure."""
+"""Finds sidecars and mesh policies that are left over after the mesh add-on was disabled. Pure."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -27,7 +27,7 @@ def _stale_sidecar(pod: Pod, reader: CachedReader) -> Answer | None:
 
 
 def with_sidecar(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
-    """Add to a pod's answer that nothing serves its sidecar."""
+    """Add a finding to a pod's answer if it has a mesh sidecar while the mesh add-on is off."""
     if (stale := _stale_sidecar(pod, reader)) is None:
         return answer
     if answer.state == FINE:
@@ -36,7 +36,10 @@ def with_sidecar(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
 
 
 def leftovers(reader: CachedReader, namespace: str) -> Iterator[Answer]:
-    """Yield the first such pod of each namespace, and the policies that are not enforced."""
+    """Yield findings for what remains of a disabled mesh: sidecars and unenforced policies.
+
+    Of the pods with a sidecar, only the first in each namespace is reported.
+    """
     with suppress(ForbiddenError):
         pods = sorted(reader.all(kinds.POD, Pod, namespace), key=lambda each: each.metadata.key)
         stale = filter(None, (_stale_sidecar(each, reader) for each in reversed(pods)))

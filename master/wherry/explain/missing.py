@@ -35,7 +35,10 @@ _REMEDIES: Final = {
 
 
 def missing(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
-    """Return an answer for each missing object, key or port; none for what may not be read."""
+    """Return an answer for each object, data key or port that `obj` names but does not exist.
+
+    References that the user may not read are skipped.
+    """
     found: dict[tuple[Ref, str], Answer] = {}
     if obj["metadata"]["name"].startswith(_BUILT_IN_BINDINGS):
         return ()
@@ -59,7 +62,7 @@ def missing(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
 
 
 def _field(reference: Reference, reason: str) -> str:
-    """Return the field to correct: for a key or port, the one beside the object's name."""
+    """Return the path of the field to correct: the name, or its sibling for a key or port."""
     holder = reference.field.rpartition(".")[0]
     if reason == "PortNotFound":
         return f"{holder}.port"
@@ -69,9 +72,10 @@ def _field(reference: Reference, reason: str) -> str:
 
 
 def _is_harmless(reference: Reference, obj: Json, reader: CachedReader) -> bool:
-    """Tell whether a missing reference can be ignored.
+    """Tell whether a dangling reference, such as to a pull Secret, deserves only a hint.
 
-    A missing subject cannot if the binding's own namespace has a ServiceAccount of that name.
+    A binding's missing subject is not harmless if the binding's own namespace has a ServiceAccount
+    of that name.
     """
     if reference.kind == SERVICE_ACCOUNT and reference.effect in HARMLESS:
         here = obj["metadata"].get("namespace")
@@ -85,7 +89,10 @@ def _class_of(claim: Reference, reader: CachedReader) -> Ref:
 
 
 def _lacks(reference: Reference, reader: CachedReader) -> Iterator[tuple[str, str, str]]:
-    """Yield the reason, what is missing, and the remedy."""
+    """Yield (reason, what is missing, remedy) if the target of `reference` is lacking.
+
+    The object itself may be missing, or its data key, its port or a claim's StorageClass.
+    """
     kind = reference.kind
     target = reader.json(kind, reference.name, reference.namespace)
     if target is None and kind == SECRET and _is_ordered(reference, reader):

@@ -57,7 +57,10 @@ _GOOD_WHEN_FALSE: Final = (
 
 
 def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
-    """Explain an object of any kind from its conditions and finalizers; a warning is only a hint."""
+    """Explain an object of any kind from its conditions, finalizers and Warning Events.
+
+    A Warning Event alone yields only a hint.
+    """
     meta = obj.metadata
     about = Ref.of(kind, meta)
     if meta.deleting:
@@ -89,12 +92,15 @@ def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
 
 
 def complaints(conditions: Sequence[Condition]) -> list[str]:
-    """Return a sentence for each condition that is not as it should be."""
+    """Return a sentence for each unhealthy status condition, such as `Ready is False: ...`."""
     return [f"{c.type} is {c.status}: {c.message or c.reason}" for c in conditions if _is_bad(c)]
 
 
 def _severity(condition: Condition) -> State:
-    """Rate a condition; only for the usual types is it certain whether True or False is good."""
+    """Rate an unhealthy condition: `waiting` if Unknown, `broken` if its type is a known one.
+
+    Other types yield a hint, since it is not certain whether True or False is the good value.
+    """
     if condition.status == "Unknown":
         return WAITING
     return BROKEN if condition.type.endswith((*_GOOD_WHEN_TRUE, *_GOOD_WHEN_FALSE)) else HINT
@@ -106,7 +112,7 @@ def _is_bad(condition: Condition) -> bool:
 
 
 def condition_table(conditions: list[Condition]) -> tuple[Table, ...]:
-    """Show all conditions."""
+    """Return a tuple with the CONDITIONS table for `-v`; empty if there are no conditions."""
     rows = [
         (c.type, c.status, c.last_transition_time or "", f"{c.reason} {c.message}".strip())
         for c in conditions
@@ -115,7 +121,7 @@ def condition_table(conditions: list[Condition]) -> tuple[Table, ...]:
 
 
 def explain_node(node: Node, reader: CachedReader) -> Answer:
-    """Say why a node gets no pods."""
+    """Explain whether a node takes new pods, or is not ready, cordoned or under pressure."""
     meta, spec = node.metadata, node.spec
     about, conditions = Ref.of(NODE, meta), node.status.conditions
     details = (*condition_table(conditions), *event_table(tuple(reader.events(meta))))
@@ -187,7 +193,10 @@ def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
 
 
 def _left(told: Sequence[str], namespace: str, reader: CachedReader) -> tuple[Answer, ...]:
-    """Explain an object of the first kind that the namespace controller still sees."""
+    """Explain the finalizers of one object that keeps a terminating namespace from going.
+
+    `told` are the namespace's condition messages, which name the remaining resources.
+    """
     named = {name for message in told for name in re.findall(r"(\S+) has \d+ resource", message)}
     for kind in _kinds(named, reader):
         with suppress(ForbiddenError, NotFoundError):

@@ -1,4 +1,4 @@
-"""The workloads that control an object. Pure."""
+"""Follows controller `ownerReferences` upwards, to the workloads that own an object. Pure."""
 
 from contextlib import suppress
 from typing import Final

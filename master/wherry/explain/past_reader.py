@@ -29,19 +29,19 @@ class PastReader(RestReader):
         self._present = RestReader(config, clock)
 
     def close(self) -> None:
-        """Close both connections."""
+        """Close the connections for reading the past and the present."""
         self._present.close()
         super().close()
 
     def request(self, method: str, path: str) -> bytes:
-        """Make a request for history; refuse logs and sockets, which only show the present."""
+        """Send a request to the history API; refuse logs and sockets, which have no past."""
         if not path.startswith(HISTORY):
             raise MethodNotAllowedError("the history does not record it")
         return self._present.request(method, path)
 
     @property
     def now(self) -> float:
-        """Return the time that is read."""
+        """Return the past time that this reader shows, in epoch seconds."""
         return self._at
 
     def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:

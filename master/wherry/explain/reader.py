@@ -31,34 +31,46 @@ _REFUSALS: Final[Mapping[Source, str]] = {
 
 
 class Reader(Protocol):
-    """Reads a cluster with the rights of whoever asks; raises `StatusError` and `UnavailableError`."""
+    """The blocking API reads that `wherry why` needs, made with the user's own permissions.
+
+    Methods raise `StatusError` and `UnavailableError`.
+    """
 
     def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
-        """Return an object."""
+        """Get one object as raw JSON; raise NotFoundError if it does not exist."""
         ...
 
     def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
-        """Return all objects of a kind, in one namespace or in all."""
+        """List a kind as raw JSON, in `namespace` ("": all), with the field selector `fields`."""
         ...
 
     @property
     def now(self) -> float:
-        """The date as the cluster knows it."""
+        """The current time by the cluster's clock, in epoch seconds."""
         ...
 
 
 @runtime_checkable
 class Requester(Protocol):
-    """A `Reader` that also reaches logs, sockets and the history. Without it they are unknown."""
+    """A `Reader` that can also send raw requests, for pod logs, sockets and history.
+
+    With a reader that cannot, such evidence is `Unknown`.
+    """
 
     def request(self, method: str, path: str) -> bytes:
-        """Return the body of a response, within `REQUEST_S`; raises as `Reader` does."""
+        """Send a raw API request and return its body, waiting at most `REQUEST_S` seconds.
+
+        Errors are those of `Reader`.
+        """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """Evidence that cannot be had; `why` is "" if the reader has no such source."""
+    """Stands for evidence, such as a log, that could not be fetched; `why` gives the reason.
+
+    `why` is "" if the reader has no such source at all.
+    """
 
     why: str = ""
 
@@ -73,7 +85,9 @@ class _Named(msgspec.Struct, frozen=True):
 
 
 class CachedReader:
-    """Decodes and caches a `Reader`'s answers. `thorough` asks for details of healthy objects, too.
+    """A cache over a `Reader` that decodes objects, for one run of `wherry why`.
+
+    `thorough` asks the explanations for details of healthy objects too.
 
     A list that was read also answers for each namespace and object in it, so that the number of
     requests does not grow with the number of objects that are explained. The sources of evidence in
@@ -94,7 +108,7 @@ class CachedReader:
 
     @property
     def now(self) -> float:
-        """Return the date."""
+        """Return the cluster's time in epoch seconds; for a past reader, the time shown."""
         return self._reader.now
 
     @property
@@ -113,7 +127,7 @@ class CachedReader:
 
     @property
     def exhausted(self) -> list[Source]:
-        """Return the sources of evidence that more objects needed than were asked for."""
+        """Return the evidence sources, such as logs, that have exceeded `MAX_REQUESTS`."""
         return [source for source, count in self._requests.items() if count > MAX_REQUESTS]
 
     def once(self, key: Hashable, make: Callable[[], T]) -> T:
@@ -132,7 +146,7 @@ class CachedReader:
     def request(
         self, source: Source, method: str, path: str, *, namespace: str = "", node: str = ""
     ) -> bytes | Unknown:
-        """Ask for evidence; a failure never fails the answer.
+        """Fetch evidence, such as a log, by a raw request; on failure return `Unknown`.
 
         After a refusal in a namespace, or a node that does not answer, neither is asked again.
         """
@@ -162,7 +176,7 @@ class CachedReader:
         return self.once(("request", method, path), send)
 
     def all(self, kind: Kind, view: type[V], namespace: str = "", fields: str = "") -> Sequence[V]:
-        """Return the objects of a kind."""
+        """List the objects of `kind`, decoded as `view`, in `namespace` or in all; cached."""
         place = (kind, namespace if kind.namespaced else "", fields)
         return self.once(
             ("views", *place, view),
@@ -172,7 +186,10 @@ class CachedReader:
     def by(
         self, kind: Kind, view: type[V], namespace: str, keys: Callable[[V], Iterable[str]]
     ) -> Mapping[str, Sequence[V]]:
-        """Return the objects of a kind by their keys; `keys` must be the same function each time."""
+        """Return a cached index of the objects of `kind`, by each key that `keys` yields.
+
+        The function `keys` is part of the cache key, so pass the same one each time.
+        """
 
         def index() -> dict[str, list[V]]:
             found = defaultdict(list)
@@ -184,7 +201,7 @@ class CachedReader:
         return self.once(("index", kind, view, namespace, keys), index)
 
     def raw(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
-        """Return the objects of a kind as JSON."""
+        """List the objects of `kind` as raw JSON, from the cache if a list has fetched them."""
 
         def read() -> Sequence[bytes]:
             if fields or (listed := self._listed(kind, namespace)) is None:
@@ -194,7 +211,7 @@ class CachedReader:
         return self.once(("list", kind, namespace, fields), read)
 
     def _listed(self, kind: Kind, namespace: str) -> Mapping[str, bytes] | None:
-        """Return a namespace's objects by name, None if no list has brought them."""
+        """Return the cached objects of `kind` in `namespace` by name; None if not listed yet."""
         scope = next((s for s in ("", namespace) if ("list", kind, s, "") in self._known), None)
         if scope is None:
             return None
@@ -220,19 +237,19 @@ class CachedReader:
             return None
 
     def one(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
-        """Return an object, None if there is none."""
+        """Get the named object, decoded as `view`; return None if it does not exist."""
         raw = self._get(kind, name, namespace)
         return None if raw is None else msgspec.json.decode(raw, type=view)
 
     def permitted(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
-        """Return an object, None if there is none or the user may not read it."""
+        """Get the named object as `view`; return None if it is missing or access is forbidden."""
         try:
             return self.one(kind, view, name, namespace)
         except ForbiddenError:
             return None
 
     def json(self, kind: Kind, name: str, namespace: str = "") -> dict[str, Any] | None:
-        """Return an object with all its fields, None if there is none."""
+        """Get the named object as a dict with all its fields; None if it does not exist."""
         raw = self._get(kind, name, namespace)
         return None if raw is None else msgspec.json.decode(raw, type=dict[str, Any])
 

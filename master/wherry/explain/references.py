@@ -31,7 +31,10 @@ _BY_NAME: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """A field that names an object; it may need a `key` of its data, or a `port` of a Service."""
+    """A reference from `field` to another object, and the `effect` if that is missing.
+
+    It may also require a `key` in the target's data, or a `port` of a Service.
+    """
 
     field: str
     kind: Kind
@@ -44,7 +47,10 @@ class Reference:
 
 @dataclass(frozen=True, slots=True)
 class _Row:
-    """The path to a name. Fields beside it may give kind, namespace, key, port, and `optional`."""
+    """A row in the table of references: the path of a field that names an object of `kind`.
+
+    Sibling fields may give the kind, namespace, key and port, or mark the reference `optional`.
+    """
 
     path: str
     kind: Kind | None
@@ -180,7 +186,7 @@ _SERVICE_NAME: Final = re.compile(r"([a-z0-9-]+)\.([a-z0-9-]+)\.svc\.cluster\.lo
 
 
 def references(kind: Kind, obj: Json) -> Iterator[Reference]:
-    """Yield what an object needs; what it marks as optional is left out."""
+    """Yield `obj`'s references to other objects, except those that are marked `optional`."""
     meta = obj["metadata"]
     namespace = meta.get("namespace", "")
     for row in _ROWS.get(kind.qualified, ()):
@@ -203,7 +209,10 @@ def references(kind: Kind, obj: Json) -> Iterator[Reference]:
 
 
 def _walk(value: Any, path: list[str], at: str) -> Iterator[tuple[str, Json]]:
-    """Yield each dict at the path, with its field; a custom object may have any shape."""
+    """Yield (field path, dict) for each dict at `path` in `value`; `*` means every list item.
+
+    Values of an unexpected shape, as in a custom object, are skipped.
+    """
     if not path:
         if isinstance(value, dict):
             yield at, value

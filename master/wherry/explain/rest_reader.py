@@ -20,7 +20,7 @@ TIMEOUT_S: Final = 60.0
 
 
 async def bounded_request(api: RestApi, method: str, path: str) -> bytes:
-    """Make the request of a `Requester`."""
+    """Send a raw API request; raise UnavailableError if it takes longer than `REQUEST_S`."""
     try:
         async with asyncio.timeout(REQUEST_S):
             return await api.request(method, path)
@@ -58,7 +58,7 @@ class RestReader:
         return self._run(bounded_request(self._api, method, path))
 
     def served(self) -> Iterator[Served]:
-        """Yield the kinds, the core ones first, of each group the preferred version first."""
+        """Yield the kinds from API discovery: core first, each group's preferred version first."""
         for path in PATHS:
             asking = self._api.request("GET", path, headers={"Accept": AGGREGATED})
             yield from parse_served(self._run(asking))

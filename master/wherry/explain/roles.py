@@ -14,7 +14,10 @@ _GROUPS: Final = {kind.group for kind in k.KINDS} | {"v1", "core", "apps/v1", "e
 
 
 def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield the first rule that grants nothing, of a role or of a binding's role."""
+    """Yield a hint for the first RBAC rule that gives a wrong resource name or API group.
+
+    `obj` is a Role or ClusterRole, or a binding, whose role is then checked.
+    """
     role: Json | None = obj
     if "roleRef" in obj:
         kind = k.ROLE if obj["roleRef"].get("kind") == k.ROLE.kind else k.CLUSTER_ROLE

@@ -79,7 +79,7 @@ _BRIEF: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One cause, and the other objects that suffer from it, pods last."""
+    """One root cause in a cluster survey, with the objects that it affects (pods last)."""
 
     answer: Answer
     affected: tuple[Ref, ...]
@@ -88,7 +88,11 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """The problems, the worst first; the kinds that the user may not list; what is marked as intended."""
+    """The result of `wherry why` for a whole cluster or namespace.
+
+    `problems` has the worst first. `unread` are the kinds that the user may not list, and
+    `intended` the problems that an annotation marks as deliberate.
+    """
 
     problems: tuple[Problem, ...]
     unread: tuple[Kind, ...]
@@ -98,7 +102,7 @@ class Survey:
 
 
 def survey(reader: CachedReader, namespace: str = "", *, evidence: bool = True) -> Survey:
-    """Find what is wrong in a namespace and with the nodes; with "", in the whole cluster.
+    """Find all problems in `namespace` and on the nodes, or with "" in the whole cluster.
 
     Without `evidence`, states and keys are the same, and `with_evidence` can add it to an answer.
 
@@ -138,7 +142,7 @@ def survey(reader: CachedReader, namespace: str = "", *, evidence: bool = True) 
 def _list_all(
     kinds: Sequence[Kind], namespace: str, reader: CachedReader
 ) -> tuple[list[Kind], tuple[Kind, ...]]:
-    """Fill the cache; return the kinds that were read, and those that are forbidden."""
+    """List `kinds` into the reader's cache; return (kinds read, kinds that were forbidden)."""
     refused: dict[Kind, ForbiddenError] = {}
     read: list[Kind] = []
     for kind in (k.POD, *kinds, *_CONSULTED):
@@ -155,7 +159,10 @@ def _list_all(
 
 
 def _alike(pods: Sequence[Pod], reader: CachedReader) -> list[list[Pod]]:
-    """Group the pods that need an answer. One that has ended is its controller's to report."""
+    """Group the pods that need explaining, so that pods which fail alike share one answer.
+
+    A finished pod that has a controller is left out: the controller's answer reports it.
+    """
     groups = defaultdict(list)
     for pod in sorted(pods, key=lambda pod: (len(pod.metadata.name), pod.metadata.name)):
         meta, owner, node = pod.metadata, pod.metadata.controller, pod.spec.node_name
@@ -173,7 +180,7 @@ def _alike(pods: Sequence[Pod], reader: CachedReader) -> list[list[Pod]]:
 
 
 def _spec_hash(pod: Ref, reader: CachedReader) -> str:
-    """Return a word that is the same for pods which were made from one manifest."""
+    """Return a short hash of the pod's spec that is equal for pods from the same manifest."""
     spec = dict((reader.json(k.POD, pod.name, pod.namespace) or {}).get("spec", {}))
     spec.pop("nodeName", None)
     text = _TOKEN_VOLUME.sub(b"", msgspec.json.encode(spec, order="sorted"))
@@ -181,7 +188,7 @@ def _spec_hash(pod: Ref, reader: CachedReader) -> str:
 
 
 def key_of(answer: Answer, reader: CachedReader) -> str:
-    """Return the key of a cause."""
+    """Return a stable key for a root cause, such as `shop/deployment.apps/web/Failing`."""
     ref = answer.culprit or answer.about
     above = owners(ref, reader)
     name = _spec_hash(ref, reader) if ref.kind == k.POD and not above else (above or [ref])[-1].name
@@ -198,7 +205,7 @@ class _Cause:
 
 
 class _Found:
-    """The causes so far, each with the objects that lead to it."""
+    """Collects a survey's root causes, each with the objects that it affects."""
 
     def __init__(self, reader: CachedReader) -> None:
         self._reader = reader
@@ -207,7 +214,7 @@ class _Found:
         self._part_of: dict[str, str] = {}
 
     def explain(self, alike: Sequence[Ref]) -> None:
-        """Explain the first of these objects, which fail alike, and note its causes for all."""
+        """Explain the first of the objects `alike`, and record its causes as affecting all."""
         first = alike[0]
         with suppress(ForbiddenError, NotFoundError):
             answer = judge(first.kind, first.name, first.namespace, self._reader)
@@ -221,7 +228,7 @@ class _Found:
                 self._of_pod.update(dict.fromkeys(alike, keys))
 
     def note(self, answer: Answer) -> None:
-        """Note a cause that may affect nothing yet."""
+        """Record `answer` as a root cause, even if it affects no object yet."""
         self._add(answer)
 
     def _keys(self, answer: Answer) -> list[str]:
@@ -249,7 +256,7 @@ class _Found:
         return key
 
     def problems(self) -> list[Problem]:
-        """Return the causes, the worst first."""
+        """Return the collected root causes as `Problem`s, the most severe first."""
         for part, whole in self._part_of.items():
             if self._causes[part].answer.state == WAITING:
                 self._causes[whole].affected.update(self._causes.pop(part).affected)

@@ -1,4 +1,4 @@
-"""The views of `wherry why`, beyond those of scheduler and controllers. Pure."""
+"""Typed subsets of API objects for `wherry why`, beyond scheduler's and controllers'. Pure."""
 
 from contextlib import suppress
 from typing import Any
@@ -83,12 +83,12 @@ class Pod(View, frozen=True):
 
     @property
     def ports(self) -> list[ContainerPort]:
-        """Return the ports that its containers declare."""
+        """Return the ports that the pod's containers and init containers declare."""
         return [p for c in (*self.spec.containers, *self.spec.init_containers) for p in c.ports]
 
     @property
     def finished(self) -> bool:
-        """Tell whether the pod has run to its end."""
+        """Tell whether the pod's phase is Succeeded or Failed."""
         return self.status.phase in ("Succeeded", "Failed")
 
 
@@ -126,7 +126,7 @@ class Involved(ObjectReference, frozen=True, kw_only=True):
 
 
 class Event(View, frozen=True):
-    """An Event."""
+    """The fields of a core/v1 Event that `wherry why` reads."""
 
     metadata: ObjectMeta = ObjectMeta()
     involved_object: Involved = Involved()
@@ -157,7 +157,7 @@ class AnyObject(View, frozen=True):
 
     @property
     def conditions(self) -> list[Condition]:
-        """Return those of `.status.conditions` that are of the usual form."""
+        """Return the entries of `.status.conditions` that decode as a standard `Condition`."""
         found = self.status.get("conditions") if isinstance(self.status, dict) else None
         conditions = []
         for each in found if isinstance(found, list) else ():

@@ -1,6 +1,6 @@
-"""Follows the connections that a failing container tries, as `--from --to` would. Pure but for its reader.
+"""Traces a failing container's connections as `wherry why --from --to`. Pure but for its reader.
 
-The hosts come from its error messages, its command and its variables. Only a way that is surely
+The hosts come from its error messages, its command and its variables. Only a path that is surely
 blocked is reported, so a word that merely looks like a host does no harm.
 """
 
@@ -56,7 +56,10 @@ _LEAST_SURE: Final = ("NoAddress", "NoOverlay", "NoSubnetLease")
 def blocked_call(
     pod: Pod, manifest: Manifest, lines: Sequence[str], reader: CachedReader
 ) -> Clue | None:
-    """Return the first of a container's connections that cannot work."""
+    """Return a clue for the first host that the container cannot reach, or None.
+
+    Hosts are taken from its log `lines`, command, environment and mounted ConfigMaps.
+    """
     failures = "\n".join(line for line in lines if NETWORK_ERROR.search(line))
     named = list(_found(_IN_OUTPUT, failures))
     written = list(_written(manifest, pod.metadata.namespace, reader))
@@ -92,7 +95,7 @@ def _found(patterns: Sequence[str], text: str) -> Iterator[tuple[str, str]]:
 def _in_files(
     manifest: Manifest, namespace: str, failures: str, reader: CachedReader
 ) -> Iterator[tuple[str, str]]:
-    """Yield the hosts in mounted ConfigMaps that are Services, or that the output names."""
+    """Yield (host, port) from mounted ConfigMaps, if a Service or named in `failures`."""
     for mount in (each for each in manifest.mounts if each.type == "configMap"):
         with suppress(ForbiddenError):
             files = (reader.json(CONFIG_MAP, mount.source["name"], namespace) or {}).get("data", {})

@@ -35,7 +35,7 @@ _REFUSED_ACCOUNT: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Clue:
-    """What the manifest says about an error, and the remedy."""
+    """A finding on which setting of a pod explains an error in its log, with the remedy."""
 
     text: str
     helps: str
@@ -50,7 +50,7 @@ class _Case:
 
     @property
     def mount(self) -> Mount | None:
-        """Return the mount that holds a path which the line names."""
+        """Return the volume mount that contains a file path in the log line, or None."""
         found = (self.manifest.mount_at(path) for path in reversed(_PATH.findall(self.line)))
         return next(filter(None, found), None)
 
@@ -58,7 +58,7 @@ class _Case:
 def find_clue(
     lines: Sequence[str], manifest: Manifest, namespace: str, reader: CachedReader
 ) -> Clue | None:
-    """Return the clue for the last line that has one."""
+    """Return a clue for the last log line whose error the pod's spec explains, or None."""
     for line in reversed(lines):
         for pattern, find in _FINDERS:
             if re.search(pattern, line):
@@ -69,7 +69,10 @@ def find_clue(
 
 
 def odd_variable(manifest: Manifest, namespace: str, reader: CachedReader) -> Clue | None:
-    """Find a variable whose value is hardly the one that was meant."""
+    """Return a clue for an environment variable with a likely wrong value, or None.
+
+    It finds a `$VAR` that is not expanded, and a Secret's value that ends with a line feed.
+    """
     env = variables(manifest, namespace, reader)
     own = [each["name"] for each in manifest.container.get("env", ())]
     for index, each in enumerate(manifest.container.get("env", ())):

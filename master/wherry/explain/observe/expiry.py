@@ -1,4 +1,4 @@
-"""Certificates and tokens that have run out, or soon will. Pure.
+"""Finds certificates and tokens in Secrets that have expired, or soon will. Pure.
 
 Of a Secret, an answer tells only a key's name, the date, and the host names of a certificate.
 """
@@ -37,7 +37,10 @@ _RENEW: Final = "put a new certificate into the Secret, or repair what should re
 
 
 def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield what has run out in the Secrets that an object uses, and in a Secret itself."""
+    """Yield findings on expired certificates and tokens in `obj` or the Secrets it uses.
+
+    A webhook's `caBundle` and the host names of an Ingress's certificates are checked too.
+    """
     meta = obj["metadata"]
     if kind == k.SECRET:
         yield from _of_secret(obj, reader.now)

@@ -1,4 +1,7 @@
-"""The last change that may have caused a state: of the object, or of what it uses or has lost. Pure but for its reader."""
+"""Finds the last recorded change that may have caused a problem. Pure but for its reader.
+
+The change may be to the object itself, or to an object that it uses or has lost.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -30,7 +33,7 @@ change."""
 
 
 def last_changes(answer: Answer, reader: CachedReader) -> Iterator[Evidence | Unknown]:
-    """Yield the last relevant changes for an answer."""
+    """Yield the latest recorded edits or deletions that may have caused `answer`'s problem."""
     ref = answer.culprit or answer.about
     if not ref.uid and answer.reason in ("NotFound", "StorageClassNotFound"):
         yield from _deletion(ref, reader)
@@ -49,19 +52,22 @@ def last_changes(answer: Answer, reader: CachedReader) -> Iterator[Evidence | Un
 
 
 def _fields(ref: Ref) -> tuple[str, ...]:
-    """Return the beginnings of the fields that decide an object's state."""
+    """Return the prefixes of the field paths whose change can affect the object's state."""
     labels = ("metadata.labels",) if ref.kind in (k.POD, k.NODE) else ()
     notes = ("metadata.annotations",) if ref.kind in (k.INGRESS, k.SERVICE) else ()
     return ("spec", "data", "binaryData", "webhooks", "subjects", "rules", *labels, *notes)
 
 
 def is_consumed(kind: k.Kind, name: str) -> bool:
-    """Tell whether a pod's reference is to settings of its own."""
+    """Tell whether a pod's reference is to a ConfigMap or Secret, but not `kube-root-ca.crt`."""
     return kind in (k.CONFIG_MAP, k.SECRET) and name != "kube-root-ca.crt"
 
 
 def is_edit(change: Change, fields: tuple[str, ...]) -> bool:
-    """Tell whether a change wrote one of these fields. A Secret's values change without a trace."""
+    """Tell whether `change` modified a field whose path starts with one of `fields`.
+
+    A change of a Secret that lists no field counts too, since history does not record its values.
+    """
     if change.type != "MODIFIED" or change.found or change.subresource == "status":
         return False
     if change.kind == k.SECRET.kind and not change.fields:
@@ -97,7 +103,11 @@ def _deletion(ref: Ref, reader: CachedReader) -> Iterator[Evidence | Unknown]:
 
 
 def lost_workload(service: Service, reader: CachedReader) -> tuple[Ref, Change] | None:
-    """Find the deleted workload or pod that a Service selected, around its EndpointSlice's last change."""
+    """Find the deleted workload or pod that `service` used to select, and its deletion.
+
+    History is searched around the last change of the Service's EndpointSlice. Return None if there
+    is no such deletion.
+    """
     namespace, selector = service.metadata.namespace, service.spec.selector or {}
     ends = [reader.now]
     for one in slices_of(service, reader)[:1]:

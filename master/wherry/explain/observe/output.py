@@ -1,4 +1,4 @@
-"""Reads what a container printed, and chooses the lines that tell most. Pure but for its reader."""
+"""Reads a container's log, and picks the most informative lines. Pure but for its reader."""
 
 import re
 from collections.abc import Sequence
@@ -30,7 +30,10 @@ _FRAME: Final = re.compile(
 def lines_of(
     pod: Pod, container: str, reader: CachedReader, *, previous: bool = False, recent: bool = False
 ) -> list[str] | Unknown:
-    """Return the last lines of this run or the previous one; with `recent`, of the last minutes."""
+    """Return the last lines of a container's log, or `Unknown` if it cannot be read.
+
+    `previous` reads the run before the last restart, and `recent` only the last five minutes.
+    """
     query: dict[str, object] = {"container": container, **_TAIL}
     if previous:
         query["previous"] = "true"
@@ -47,7 +50,10 @@ def lines_of(
 
 
 def split(text: str) -> list[str]:
-    """Return the lines that have words, without colours, each of bounded length."""
+    """Split log text into lines, dropping colours, stack frames and wordless lines.
+
+    Long lines are cut.
+    """
     lines = (_COLOR.sub("", line[: 4 * _MAX_CHARACTERS]).rstrip() for line in text.split("\n"))
     return [
         line if len(line) <= _MAX_CHARACTERS else f"{line[:_MAX_CHARACTERS]}..."
@@ -57,12 +63,12 @@ def split(text: str) -> list[str]:
 
 
 def errors(lines: Sequence[str]) -> list[str]:
-    """Return the last few lines that report a failure, each once."""
+    """Return the last few distinct log lines that look like error messages."""
     return [line for line in _distinct(lines) if _ERROR.search(line)][-_MAX_ERRORS:]
 
 
 def telling(lines: Sequence[str]) -> tuple[str, ...]:
-    """Return the last errors, filled up with the very last lines, in their order."""
+    """Pick up to `MAX_LINES` log lines to show: the last errors, then the newest others."""
     distinct, chosen = _distinct(lines), set(errors(lines))
     for line in reversed(distinct):
         if len(chosen) < MAX_LINES:

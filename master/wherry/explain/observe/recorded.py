@@ -21,7 +21,10 @@ _PRIVATE: Final = ("data", "binaryData", "stringData", "value", "args", "command
 
 
 def changes_of(ref: Ref, since: float, reader: CachedReader) -> list[Change] | Unknown:
-    """Return the changes of the objects that had this name, the oldest first."""
+    """Return the recorded changes of the object `ref` since the epoch time `since`, oldest first.
+
+    Earlier objects of the same name are included.
+    """
     return _pages(f"{HISTORY}/changes{_path(ref)}", {}, since, reader.now, reader)
 
 
@@ -65,12 +68,18 @@ def before(ref: Ref, change: Change, reader: CachedReader) -> Any:
 
 
 def who(change: Change) -> str:
-    """Return the user of a change; of a controller, its ServiceAccount."""
+    """Return the name of the user who made a change, preferring the impersonated user.
+
+    For a controller, that is its ServiceAccount.
+    """
     return change.impersonated or change.user or "an unknown user"
 
 
 def describe(ref: Ref, change: Change, reader: CachedReader) -> str:
-    """Return `deployment/web was changed 3 min ago (TIME) by alice: spec.replicas from 1 to 0`."""
+    """Describe a recorded change in a sentence.
+
+    For example: `deployment/web was changed 3 min ago (TIME) by alice: spec.replicas from 1 to 0`.
+    """
     verb = {"ADDED": "created", "MODIFIED": "changed", "DELETED": "deleted"}[change.type]
     when = f"{duration(max(reader.now - change.time, 0))} ago ({format_time(change.time)})"
     text = f"{ref} was {verb} {when} by {who(change)}"
@@ -84,7 +93,7 @@ def describe(ref: Ref, change: Change, reader: CachedReader) -> str:
 
 
 def _telling(obj: dict[str, Any]) -> dict[str, Any]:
-    """Leave out the status and what the API server and kubectl keep for themselves."""
+    """Return `obj` without its status and bookkeeping metadata, for comparing two versions."""
     meta = obj["metadata"]
     notes = {
         key: value

@@ -48,7 +48,7 @@ def _owners(ref: Ref, meta: ObjectMeta, reader: CachedReader) -> list[ObjectMeta
 
 
 def _pods(ref: Ref, reader: CachedReader) -> list[Pod]:
-    """Return the object's pods that run, the oldest first."""
+    """Return the unfinished, undeleted pods of the workload or pod `ref`, oldest first."""
     if ref.kind == k.POD:
         pods = list(filter(None, [reader.one(k.POD, Pod, ref.name, ref.namespace)]))
     else:
@@ -60,7 +60,7 @@ def _pods(ref: Ref, reader: CachedReader) -> list[Pod]:
 
 
 def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield the hints about a pod or workload."""
+    """Yield hints on a ready pod or workload: warnings, logged errors, stale config, churn."""
     if not reader.has_evidence:
         return
     meta = obj["metadata"]
@@ -77,7 +77,7 @@ def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
 
 
 def _warned(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
-    """Yield a warning that the agent repeats although the pod is ready, such as a probe that cannot run."""
+    """Yield a hint if a ready pod keeps getting Warning Events, as for a probe that cannot run."""
     ready = (c.last_transition_time or "" for c in pod.status.conditions if c.type == "Ready")
     since = max(next(ready, ""), format_time(reader.now - _CHURN_S))
     warnings = [e for e in reader.events(pod.metadata) if e.type == "Warning" and e.date > since]
@@ -101,7 +101,7 @@ def _errors(pod: Pod, reader: CachedReader) -> Iterator[tuple[str, list[str] | U
 
 
 def _reported(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
-    """Yield an error in the output that the cluster's objects explain."""
+    """Yield a hint for an error in a ready pod's log that its spec or the network explains."""
     for name, errors in _errors(pod, reader):
         if isinstance(errors, Unknown) or not errors:
             continue
@@ -125,7 +125,7 @@ def _reported(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
 
 
 def _suspicious(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
-    """Yield the settings of a pod that cannot work, although its program reports no error."""
+    """Yield a hint for a container's bad variable or unreachable host, from its spec alone."""
     if not reader.may_ask("recent output"):  # following connections costs as much
         return
     for container in pod.spec.containers[:_MAX_CONTAINERS]:
@@ -140,7 +140,10 @@ def _suspicious(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
 
 
 def glance(answer: Answer, reader: CachedReader) -> Answer:
-    """Add to a fine pod or workload the errors that it prints, and what its readiness does not show."""
+    """Add recently logged errors to the answer for a healthy pod or workload.
+
+    If no container has a readinessProbe, also note that being Ready says little.
+    """
     if answer.about.kind not in KINDS or answer.reason not in ("Ready", "Running"):
         return answer
     for pod in [each for each in _pods(answer.about, reader) if each.ready][:1]:
@@ -156,7 +159,7 @@ def glance(answer: Answer, reader: CachedReader) -> Answer:
 
 
 def _stale(ref: Ref, pod: Pod, reader: CachedReader) -> Iterator[Answer]:
-    """Yield the ConfigMaps and Secrets that were changed after the pod's containers had read them."""
+    """Yield a hint for each ConfigMap or Secret that changed after the pod's containers started."""
     running = (each.state.running for each in pod.status.container_statuses)
     began = min((parse_time(r.started_at) for r in running if r and r.started_at), default=None)
     whole = reader.json(k.POD, pod.metadata.name, pod.metadata.namespace)
@@ -197,7 +200,10 @@ def _written(meta: Json) -> float:
 
 
 def _read_once(pod: Json) -> dict[Ref, str]:
-    """Return a pod's settings, each with why a change does not reach it; "" if its files follow."""
+    """Map each ConfigMap and Secret of `pod` to why an update does not reach the container.
+
+    The reason is "" for an ordinary volume, whose files are updated.
+    """
     spec, found = pod["spec"], dict[Ref, str]()
     mounts = [m for c in spec["containers"] for m in c.get("volumeMounts", ()) if "subPath" in m]
     single = tuple(
@@ -217,7 +223,7 @@ def _read_once(pod: Json) -> dict[Ref, str]:
 
 
 def _replaced(ref: Ref, pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
-    """Yield that a workload's pods are replaced again and again, which no restart count shows."""
+    """Yield a hint if a workload's pods are replaced often, which no restart count shows."""
     since = reader.once("churn since", lambda: reader.now - _CHURN_S)
     meta = meta_of(ref, reader)
     young = (parse_time(pod.metadata.creation_timestamp or "") > since for pod in pods[-1:])

@@ -23,7 +23,7 @@ _SIDECAR_PORTS: Final = range(15000, 15100)
 
 @dataclass(frozen=True, slots=True)
 class Deaf:
-    """Why a pod does not take connections on a port; `text` follows the pod's name."""
+    """The finding that a pod does not listen on a port; `text` reads on after the pod's name."""
 
     state: State
     text: str
@@ -31,13 +31,16 @@ class Deaf:
 
 
 def pod_path(pod: Pod, subresource: str) -> str:
-    """Return the path of a pod's subresource."""
+    """Return the API path of a pod's subresource, such as `log` or `exec`."""
     meta = pod.metadata
     return f"{POD.path(quote(meta.namespace, safe=''), quote(meta.name, safe=''))}/{subresource}"
 
 
 def sockets_of(pod: Pod, reader: CachedReader) -> Sequence[Socket] | Unknown:
-    """Ask the pod's agent, which needs the right to port-forward."""
+    """Fetch the sockets on which `pod` listens from its node agent, or return `Unknown`.
+
+    The user needs the permission to create `pods/portforward`.
+    """
     path, node = f"{pod_path(pod, 'portforward')}?{SOCKETS}=true", pod.spec.node_name
     raw = reader.request("sockets", "POST", path, namespace=pod.metadata.namespace, node=node)
     if isinstance(raw, Unknown):
@@ -51,7 +54,7 @@ def sockets_of(pod: Pod, reader: CachedReader) -> Sequence[Socket] | Unknown:
 
 
 def listed(sockets: Sequence[Socket]) -> str:
-    """Return `listens on 0.0.0.0:80/TCP`."""
+    """Format a pod's sockets as a phrase such as `listens on 0.0.0.0:80/TCP`."""
     more = f" and {len(sockets) - _MAX_SHOWN} more" if len(sockets) > _MAX_SHOWN else ""
     shown = ", ".join(map(str, sockets[:_MAX_SHOWN]))
     return f"listens on {shown}{more}" if sockets else "listens on no port"
@@ -60,7 +63,10 @@ def listed(sockets: Sequence[Socket]) -> str:
 def deafness(
     pod: Pod, port: int, protocol: str, field: str, sockets: Sequence[Socket], reader: CachedReader
 ) -> Deaf | None:
-    """Return why nothing takes a connection to the pod's address; `field` is what names the port."""
+    """Explain why none of `sockets` accepts connections to the pod's IP on `port`.
+
+    Return None if one does. `field` is the name of the field that gives the port, for the remedy.
+    """
     own = [each.ip for each in pod.status.pod_ips][:1]
     taking = ("::", *own, *(() if own and ":" in own[0] else ("0.0.0.0",)))  # noqa: S104
     same_port = [each for each in sockets if each.port == port]
@@ -90,7 +96,10 @@ def deafness(
 
 
 def _state(pod: Pod, reader: CachedReader) -> State:
-    """Judge a port without a socket mildly if the program has just started or the pod may use NAT."""
+    """Return how severe a port without a listener is: `broken`, unless there is an excuse.
+
+    It is a hint if the pod may use NAT (privileged or NET_ADMIN), and `waiting` just after a start.
+    """
     spec = (reader.json(POD, pod.metadata.name, pod.metadata.namespace) or {}).get("spec", {})
     for container in (*spec.get("containers", ()), *spec.get("initContainers", ())):
         security = container.get("securityContext", {})

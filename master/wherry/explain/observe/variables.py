@@ -11,9 +11,9 @@ from wherry.explain.reader import CachedReader
 
 @dataclass(slots=True)
 class Variables:
-    """A container's variables: all `names`, and the `values` that come from no Secret.
+    """A container's environment variables: all `names`, and the `values` not from a Secret.
 
-    It is `complete` if every source was read.
+    `complete` is False if a ConfigMap or Secret could not be read.
     """
 
     names: list[str] = field(default_factory=list)
@@ -22,7 +22,7 @@ class Variables:
     complete: bool = True
 
     def add(self, source: Kind, name: str, value: str) -> None:
-        """Note a variable; a Secret's value is base64."""
+        """Record a variable; of a Secret's base64 `value`, only a trailing line feed is noted."""
         self.names.append(name)
         if source != SECRET:
             self.values[name] = value
@@ -31,7 +31,7 @@ class Variables:
 
 
 def variables(manifest: Manifest, namespace: str, reader: CachedReader) -> Variables:
-    """Resolve `envFrom` and `env`."""
+    """Resolve a container's `envFrom` and `env` into its variables, reading their sources."""
     found = Variables()
 
     def data(kind: Kind, name: str) -> dict[str, str]:

@@ -1,1 +1,1 @@
-"""`wherry why --from --to`: the way of a connection, by the code that the nodes run."""
+"""`wherry why --from --to`: traces a connection's path, using the code that the nodes run."""

@@ -1,4 +1,4 @@
-"""Tries one real TCP connection from the client's pod, and sets its outcome beside the steps. Pure but for its reader."""
+"""Tries a real TCP connection from the client's pod, for `--connect`. Pure but for its reader."""
 
 from dataclasses import replace
 from typing import Final
@@ -26,7 +26,10 @@ _HELPS: Final = {
 
 
 def attempt(pod: Pod, host: str, port: int, protocol: str, reader: CachedReader) -> Step:
-    """Return the step of the real connection, which needs the right to exec in the pod."""
+    """Connect from `pod` to `host`:`port`, and return the outcome as a step of the trace.
+
+    The user needs the permission to exec in the pod. Only TCP can be tried.
+    """
     node = pod.spec.node_name
     step = Step(
         STAGE, WAITING, "NotTried", "not tried: only TCP tells whether it has arrived", node=node

@@ -13,7 +13,7 @@ from wherry.explain.views import Pod
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """An address, and the pod that has it."""
+    """One end of a traced connection: an IP address, and the pod that has it, if any."""
 
     address: str
     pod: Pod | None = None
@@ -33,12 +33,12 @@ class End:
 
 
 def with_port(address: str, port: int) -> str:
-    """Return `10.0.0.1:80` or `[fd00::1]:80`."""
+    """Join an IP address and a port, as in `10.0.0.1:80` or `[fd00::1]:80`."""
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
 def address_of(pod: Pod, like: str = "") -> str:
-    """Return the pod's address in the family of `like`, else its first; "" if it has none."""
+    """Return the pod's IP of the same family as `like`, else its first; "" if it has none."""
     addresses = _addresses(pod)
     same = (each for each in addresses if like and (":" in each) == (":" in like))
     return next(same, addresses[0] if addresses else "")
@@ -49,7 +49,10 @@ def _addresses(pod: Pod) -> list[str]:
 
 
 def end_at(address: str, port: int, namespaces: Iterable[str], reader: CachedReader) -> End:
-    """Find the pod of an address. Pods on the host's network share one, and differ by port."""
+    """Return the connection end for `address`, with the pod in `namespaces` that has it.
+
+    Pods with `hostNetwork` share the node's address, so they must also declare `port`.
+    """
     for namespace in namespaces:
         with suppress(ForbiddenError):
             for pod in reader.by(POD, Pod, namespace, _addresses).get(address, ()):

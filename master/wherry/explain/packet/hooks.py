@@ -1,4 +1,7 @@
-"""Finds the add-ons' `why.py`, whose form `wherry.control.explanation` describes."""
+"""Loads the add-ons' `why.py` modules, which add steps to a traced connection.
+
+`wherry.control.explanation` describes their interface.
+"""
 
 from collections.abc import Callable, Sequence
 from importlib import import_module
@@ -15,7 +18,7 @@ from wherry.explain.reader import CachedReader
 
 
 def hooks(function: str) -> dict[str, Callable[..., Any]]:
-    """Return each add-on's function of this name, by the add-on's name."""
+    """Return the function named `function` from each add-on's `why.py`, by add-on name."""
     spec = find_spec("wherry.addons")
     roots = (spec.submodule_search_locations if spec else None) or ()
     names = sorted({file.parent.name for root in roots for file in Path(root).glob("*/why.py")})
@@ -24,7 +27,7 @@ def hooks(function: str) -> dict[str, Callable[..., Any]]:
 
 
 def read_for_hooks(reader: CachedReader) -> Read:
-    """Return what add-ons list objects with."""
+    """Return the `read(kind, namespace)` function with which add-on hooks list objects."""
 
     def read(kind: Kind, namespace: str = "") -> Sequence[Json]:
         def decode() -> list[Json]:

@@ -44,7 +44,7 @@ def _why_down(link: ClusterLink) -> str:
 
 
 def why_not_imported(name: str, namespace: str, reader: CachedReader) -> tuple[str, str]:
-    """Return why there is no ServiceImport of this name, and what helps."""
+    """Return (cause, remedy) for why the ServiceImport `namespace`/`name` does not exist."""
     with suppress(ForbiddenError):
         if reader.one(CLUSTER_ROLE, Meta, OWNER) is None:
             return "the add-on multicluster is off", "start the masters with --enable multicluster"
@@ -67,7 +67,7 @@ def why_not_imported(name: str, namespace: str, reader: CachedReader) -> tuple[s
 
 
 def why_no_endpoints(service: Service, reader: CachedReader) -> tuple[str, str]:
-    """Return why the Service of a ServiceImport leads nowhere, and what helps."""
+    """Return (cause, remedy) for why the Service behind a ServiceImport has no endpoints."""
     name, namespace = service.metadata.labels[IMPORT_LABEL], service.metadata.namespace
     about = f"serves serviceimport/{name}, for which no connected cluster has a ready pod"
     for link in _links(reader):
@@ -80,7 +80,10 @@ def why_no_endpoints(service: Service, reader: CachedReader) -> tuple[str, str]:
 
 
 def is_peer(service: Service, end: End, reader: CachedReader) -> bool:
-    """Tell whether an address is the gateway to a peer; a route may lead there from any Service."""
+    """Tell whether `end` is a gateway to a linked cluster, by the imported EndpointSlices.
+
+    All slices of the namespace are searched, since a route may lead there from any Service.
+    """
     with suppress(ForbiddenError):
         return any(
             one.metadata.labels.get(_SOURCE_CLUSTER, LOCAL) != LOCAL
@@ -93,7 +96,7 @@ def is_peer(service: Service, end: End, reader: CachedReader) -> bool:
 def cross(
     client: End, address: str, port: int, protocol: str, reader: CachedReader
 ) -> Iterator[Step]:
-    """Yield the steps from the client to the peer behind this port of a gateway."""
+    """Yield the trace steps from `client` to the linked cluster behind a gateway's `port`."""
     try:
         yield from _cross(client, address, port, protocol, reader)
     except (ForbiddenError, NotFoundError) as error:  # another implementation has no ClusterLinks

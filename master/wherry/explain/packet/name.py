@@ -1,4 +1,4 @@
-"""What a name means to a pod: its resolv.conf from the agent, the answer from the DNS server. Pure."""
+"""Simulates a pod's DNS lookup, with the agent's resolv.conf and the DNS server's code. Pure."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -31,7 +31,7 @@ _ZONE: Final = Domain(name_of(DOMAIN))
 
 @dataclass(frozen=True, slots=True)
 class Resolved:
-    """The step, and on success the addresses and the Service that they belong to."""
+    """The result of a simulated DNS lookup: its trace step, and any addresses and Service."""
 
     step: Step
     addresses: tuple[str, ...] = ()
@@ -83,7 +83,7 @@ def resolve(name: str, client: End, pod: Pod, reader: CachedReader) -> Resolved:
 
 
 def shadows(found: Resolved, pod: Pod, reader: CachedReader) -> list[Step]:
-    """Return a step for each short name of a Service that the pod's hostAliases lead elsewhere."""
+    """Return a trace step for each name of the found Service that `hostAliases` override."""
     if found.service is None:
         return []
     meta, ref = pod.metadata, Ref.of(SERVICE, found.service.metadata)
@@ -126,7 +126,10 @@ def _look_up(full: str, pod: Pod, reader: CachedReader, aliases: int) -> Resolve
 
 
 def _in_cluster(full: str, pod: Pod, reader: CachedReader, aliases: int) -> Resolved | None:
-    """Ask a zone that holds the one Service which the name could mean; None for no such name."""
+    """Look up the DNS name `full` in the cluster's zone; return None if there is no such name.
+
+    The zone is built from just the one Service that the name could mean.
+    """
     labels = name_of(full)
     below = labels[: -len(_ZONE.name)] if labels[-len(_ZONE.name) :] == _ZONE.name else ()
     of_service = len(below) >= 3 and below[-1] == "svc"

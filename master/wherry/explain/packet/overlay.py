@@ -15,7 +15,7 @@ from wherry.overlay.peers import Peer, find_peers
 
 
 def network_of(reader: CachedReader) -> Network | None:
-    """Return the pod network; None if it is not Wherry's, or cannot be read."""
+    """Return the overlay's pod network configuration; None if absent, invalid or forbidden."""
     config = reader.permitted(NETWORK_CONFIG, NetworkConfig, "config")
     try:
         return parse_network(config) if config else None
@@ -34,7 +34,10 @@ def _leases(node: str, version: int, reader: CachedReader) -> list[tuple[SubnetL
 
 
 def tunnel_address(node: str, like: str, reader: CachedReader) -> str:
-    """Return the source of a node's own packets to pods of other nodes, "" for its usual address."""
+    """Return the source IP of packets that `node` itself sends to pods through the tunnel.
+
+    `like` selects the address family. Return "" if the node uses its ordinary address.
+    """
     network = network_of(reader)
     if network is None or network.backend.type == HOST_GW or network.backend.direct_routing:
         return ""
@@ -43,7 +46,10 @@ def tunnel_address(node: str, like: str, reader: CachedReader) -> str:
 
 
 def carry(source: str, target: str, address: str, reader: CachedReader) -> Step:
-    """Return the step from the node `source` to the pod address on the node `target`."""
+    """Check the overlay route from node `source` to the pod IP `address` on node `target`.
+
+    Return the result as a step of the connection's trace.
+    """
 
     def step(state: State, reason: str, text: str, helps: str = "") -> Step:
         nodes = tuple(Ref(NODE, name) for name in dict.fromkeys((source, target)))
@@ -87,7 +93,7 @@ def carry(source: str, target: str, address: str, reader: CachedReader) -> Step:
 def _route(
     own: str, other: str, address: str, network: Network, reader: CachedReader
 ) -> Peer | str:
-    """Return the peer that a node sends an address to, or why it has none."""
+    """Return node `own`'s overlay peer for `address` on node `other`, or why there is none."""
     to = ip_address(address)
     key = ("peers", own, to.version)
     peers, refused = reader.once(key, lambda: _peers(own, to.version, network, reader))

@@ -69,7 +69,7 @@ _ZONE: Final = "topology.kubernetes.io/zone"
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """The HTTP request on the connection, for add-ons that look into it."""
+    """The HTTP request sent on a traced connection, for add-ons that route by its content."""
 
     method: str = "GET"
     path: str = "/"
@@ -78,7 +78,10 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """The steps that all connections share, and then those of each endpoint."""
+    """The trace of a connection: its overall state, a summary, and the steps.
+
+    The steps that all endpoints share come first, then those of each endpoint.
+    """
 
     state: State
     summary: str
@@ -95,7 +98,9 @@ def follow(
     *,
     connect: bool = False,
 ) -> Path:
-    """Follow a connection. A workload stands for one of its pods; a string is a name or address.
+    """Trace a connection from `source` to `target` through DNS, Service rules and policies.
+
+    A workload stands for one of its pods, and a string `target` is a host name or an IP address.
 
     Without `port`, it is the first of the Service or pod; without `protocol`, that port's or TCP.
     With `connect`, the pod also tries a real connection.
@@ -118,7 +123,10 @@ def follow(
 
 
 def follow_from(reader: CachedReader, pod: Pod, host: str, port: str) -> Path:
-    """Follow a connection that a pod has tried, also if it has ended since; raises as `follow`."""
+    """Trace a connection from `pod` to `host`:`port`, even if the pod has since ended.
+
+    It raises the same errors as `follow`.
+    """
     pod = structs.replace(pod, status=structs.replace(pod.status, phase="Running"))
     steps = tuple(_Way(reader, pod, _checked_port(port), "", Request()).to(host))
     return Path(worst(*(step.state for step in steps)), "", steps)
@@ -133,7 +141,7 @@ def _checked_port(port: int | str) -> int | str:
 
 
 def _with_attempt(path: Path, tried: Step, source: str, target: str) -> Path:
-    """Add a real connection attempt to a path, whose result outranks the predicted steps.
+    """Append the real connection attempt `tried` to `path`; it overrides the prediction.
 
     A success does not if the steps say that only some connections fail.
     """
@@ -187,7 +195,10 @@ def _checked(stage: str, find: Callable[[], Sequence[Step]]) -> Sequence[Step]:
 
 
 class _Way:
-    """One client's connections. `port` and `protocol` become definite once the target is known."""
+    """Traces a connection from one client pod, step by step.
+
+    The port and protocol become definite once the target is known.
+    """
 
     def __init__(
         self, reader: CachedReader, pod: Pod, port: int | str, protocol: str, request: Request
@@ -204,7 +215,7 @@ class _Way:
         """The name or address that the client's program would connect to."""
 
     def attempt(self) -> Step:
-        """Try a real connection to the target of `to`."""
+        """Try a real connection to the host and port that the method `to` has resolved."""
         if isinstance(self._port, str):
             return Step(
                 attempt.STAGE, WAITING, "NotTried", "not tried: give a port, as in TARGET:80"
@@ -313,7 +324,7 @@ class _Way:
         )
 
     def _leave(self, named: Sequence[Destination], known: End | None = None) -> Iterator[Step]:
-        """Yield the steps from the client's sidecar on."""
+        """Yield the trace steps after DNS: add-ons such as the sidecar, Service, each endpoint."""
         destinations, connection = named, self._connection()
         for name, leave in hooks("leave").items():
             try:
@@ -339,7 +350,10 @@ class _Way:
         yield from self._branches(ends, connection, known)
 
     def _through(self, service: Service, to: Destination) -> tuple[Step, list[Destination]]:
-        """Send the packet through the rules that the client's node has for the Service."""
+        """Trace a packet through the Service's iptables rules on the client's node.
+
+        Return the step, and the endpoints that the packet may be sent to.
+        """
         reader, node, ref = (
             self._reader,
             self._pod.spec.node_name,

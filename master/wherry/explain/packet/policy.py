@@ -24,18 +24,18 @@ _DNS_PORT: Final = 53
 
 @dataclass(frozen=True, slots=True)
 class Isolating:
-    """A policy that isolates a pod in one direction, and what it allows."""
+    """A NetworkPolicy that isolates a pod in one direction, with the traffic that it allows."""
 
     policy: NetworkPolicy
     allowed: Sequence[Allow]
 
     @property
     def ref(self) -> Ref:
-        """Return the reference to the policy."""
+        """Return an object reference to the NetworkPolicy."""
         return Ref.of(NETWORK_POLICY, self.policy.metadata)
 
     def opens(self, protocol: str, port: int) -> list[Allow]:
-        """Return what allows this port, to whichever peers."""
+        """Return the policy's allow rules that cover `protocol` and `port`, for any peer."""
         return [
             a for a in self.allowed if a.protocol in ("", protocol) and a.first <= port <= a.last
         ]
@@ -44,7 +44,10 @@ class Isolating:
 def isolating(
     pod: Pod, direction: str, reader: CachedReader, other: Pod | None = None, dns: str = ""
 ) -> list[Isolating]:
-    """Return the policies that isolate a pod; of all pods, only it and `other` count as peers."""
+    """Return the NetworkPolicies that isolate `pod` in `direction`, with what each allows.
+
+    Only `pod` and `other` are considered when pod selectors are resolved to peers.
+    """
     if pod.spec.host_network:
         return []
     policies = reader.all(NETWORK_POLICY, NetworkPolicy, pod.metadata.namespace)
@@ -70,7 +73,10 @@ def _identity(pod: Pod) -> PodIdentity:
 
 
 def _labels(name: str, reader: CachedReader, *, guess: bool = False) -> dict[str, str]:
-    """Return a namespace's labels; with `guess`, its name's label to a user who may not read it."""
+    """Return the labels of the namespace `name`.
+
+    With `guess`, a user who may not read it gets only `kubernetes.io/metadata.name`, not an error.
+    """
     found = reader.permitted(NAMESPACE, Meta, name) if guess else reader.one(NAMESPACE, Meta, name)
     return found.metadata.labels if found else {"kubernetes.io/metadata.name": name}
 
@@ -85,7 +91,10 @@ def check(
     *,
     dns: bool = False,
 ) -> Step:
-    """Return the step at the client's egress or the server's ingress; `dns` says that it is DNS."""
+    """Check NetworkPolicies at the client's egress or the server's ingress; return the step.
+
+    `dns` says that `server` is the cluster's DNS.
+    """
     own, peer = (client, server) if direction == EGRESS else (server, client)
     stage, node = direction.lower(), own.node
     if own.pod is None or not (

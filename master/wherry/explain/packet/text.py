@@ -18,7 +18,9 @@ _TARGET = re.compile(
 
 
 def parse_target(text: str) -> tuple[str, str, str]:
-    """Return type, name and port of `svc/web:80`, `web.shop:80` or `[fd00::1]:80`; "" for none.
+    """Parse `svc/web:80`, `web.shop:80` or `[fd00::1]:80` into (type, name, port).
+
+    A part that is not given is "".
 
     Raises:
         ConfigError: it has none of these forms.
@@ -34,7 +36,7 @@ def parse_target(text: str) -> tuple[str, str, str]:
 
 
 def format_path(path: Path, *, verbose: bool = False) -> str:
-    """Return a line for each step; with `verbose`, also the rules that the packet matches."""
+    """Format a traced connection with a line per step; `verbose` adds the iptables rules."""
     return "\n".join(_lines(path, verbose=verbose)) + "\n"
 
 
@@ -58,7 +60,7 @@ def _lines(path: Path, *, verbose: bool) -> Iterator[str]:
 
 
 def path_json(path: Path) -> Json:
-    """Return the path as `-o json` prints it."""
+    """Return a traced connection as the dict that `wherry why -o json` prints."""
     fields = ("stage", "state", "reason", "text", "helps", "node", "endpoint", "rules")
     steps = [
         {name: getattr(step, name) for name in fields}

@@ -21,7 +21,7 @@ from wherry.host.ruleset import Chain, RuleSet
 
 @dataclass(frozen=True)
 class Packet:
-    """The first packet of a connection; `recent` is which lists know its source already."""
+    """The first packet of a connection; `recent` names the `-m recent` lists with its source."""
 
     source: str
     destination: str
@@ -33,7 +33,7 @@ class Packet:
 
 @dataclass(frozen=True, order=True)
 class Outcome:
-    """Where the packet ends: `verdict` is accept, drop or reject."""
+    """A traced packet's fate: `verdict` (accept, drop or reject), and its address after NAT."""
 
     verdict: str
     destination: str
@@ -43,7 +43,10 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Way:
-    """A packet, the probability that it came here, and the rules that it matched; a verdict ends it."""
+    """One branch of a packet's trace: the packet, its probability, and the rules matched.
+
+    The branch has ended once `verdict` is set.
+    """
 
     packet: Packet
     chance: float
@@ -53,7 +56,7 @@ class Way:
 
 
 class Tracer:
-    """A host with rules: its own addresses, and how its built-in chains begin."""
+    """Simulates iptables on a host, given its rule set and its `local` IP addresses."""
 
     def __init__(self, rules: RuleSet, local: frozenset[str]) -> None:
         self._local = local | {"127.0.0.1"}
@@ -75,7 +78,7 @@ class Tracer:
         return dict(outcomes)
 
     def ways(self, packet: Packet) -> Iterator[Way]:
-        """Yield each branch at its end."""
+        """Yield every path that `packet` can take through the nat and filter chains."""
         own = packet.source in self._local
         first = Chain("nat", "OUTPUT" if own else "PREROUTING")
         for way in self._walk(first, Way(packet, 1.0)):
@@ -102,7 +105,7 @@ class Tracer:
                 yield from self._through(chains[1:], replace(after, verdict=""))
 
     def _walk(self, chain: Chain, first: Way) -> Iterator[Way]:
-        """Follow a chain; ways without verdict have reached its end."""
+        """Run the branch `first` through a chain; results without a verdict fell off its end."""
         going = [first]
         for text in self._chains[chain]:
             rule, ways, going = _parse(text), going, []
@@ -144,7 +147,7 @@ class Tracer:
 
 
 class _Rule:
-    """One parsed rule: options with the negation that stood before them."""
+    """One parsed iptables rule: its match options, which of them are negated, and its target."""
 
     def __init__(self, text: str) -> None:
         self.options: dict[str, str] = {}
@@ -177,7 +180,7 @@ class _Rule:
         return float(self.options.get("--probability", 1.0))
 
     def _holds(self, option: str, value: str, packet: Packet, local: frozenset[str]) -> bool | None:
-        """Tell whether a condition holds; None for what is no condition on this packet."""
+        """Tell whether `packet` matches an iptables option; None if the option is no match test."""
         condition = _CONDITIONS.get(option)
         if option == "--rcheck":
             return self.options["--name"] in packet.recent

@@ -67,7 +67,7 @@ LOOK_AT_OUTPUT: Final = "look at its last output"
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """A container's problem, and the remedy."""
+    """What is wrong with one container: reason, cause, remedy and severity."""
 
     reason: str
     cause: str
@@ -84,9 +84,9 @@ def unwrapped(message: str) -> str:
 
 
 def is_looping(status: ContainerStatus, now: float) -> bool:
-    """Tell whether a container keeps ending.
+    """Tell whether a container is crash-looping, with three or more restarts.
 
-    One that ended after 200 s counts as cured when it has run twice as long, and at least a minute.
+    It counts as recovered once it has run twice as long as its last run, and at least a minute.
     """
     last = status.last_state.terminated
     if status.restart_count < _LOOP_RESTARTS or not (last and last.started_at and last.finished_at):
@@ -99,7 +99,11 @@ def is_looping(status: ContainerStatus, now: float) -> bool:
 
 
 def has_restarted(status: ContainerStatus, now: float) -> bool:
-    """Tell whether a container keeps ending, or has within the hour, for memory or a second time."""
+    """Tell whether a container's restarts are worth reporting.
+
+    They are if it is crash-looping, or if within the last hour it was OOM-killed or restarted for
+    at least the second time.
+    """
     last = status.last_state.terminated
     if last is None or not last.finished_at or last.reason == "Unknown":  # the node has restarted
         return False
@@ -110,7 +114,7 @@ def has_restarted(status: ContainerStatus, now: float) -> bool:
 
 
 class Container:
-    """One container of a pod, with the events about it."""
+    """Diagnoses one container of a pod, from its status, its spec and the Events about it."""
 
     def __init__(
         self, pod: Pod, status: ContainerStatus, events: Sequence[Event], reader: CachedReader
@@ -130,7 +134,7 @@ class Container:
 
     @property
     def is_sidecar(self) -> bool:
-        """Tell whether it is an init container that runs beside the others."""
+        """Tell whether this is a sidecar: an init container with `restartPolicy: Always`."""
         return self._manifest.container.get("restartPolicy") == "Always"
 
     def trouble(self) -> Trouble | None:
@@ -270,13 +274,16 @@ class Container:
         return found("ContainerExited", ended, f"{known}: {self._logs()}")
 
     def _has_default_limit(self) -> bool:
-        """Tell whether admission has noted that it filled in the memory limit."""
+        """Tell whether the container's memory limit is a default that a LimitRange filled in."""
         noted = self._pod.metadata.annotations.get("kubernetes.io/limit-ranger", "")
         pattern = rf"[ ,]memory(, [^ ;]+)* limit for {re.escape(self._name)}(;|$)"
         return re.search(pattern, noted) is not None
 
     def _fatal_probe(self, end: Terminated) -> str:
-        """Return the failure of the probe for which the agent stopped the container, if it did."""
+        """Return the message of the liveness or startup probe that got the container killed.
+
+        Return "" if no probe caused the termination `end`.
+        """
         killed = _last(self._events, "Killing")
         for word in ("Liveness", "Startup"):
             said = _last(self._events, "Unhealthy", f"{word} probe")
@@ -342,6 +349,6 @@ def _again(node: str) -> str:
 
 
 def _last(events: tuple[Event, ...], reason: str, begins: str = "") -> str:
-    """Return the message of the newest event of that reason, "" if there is none."""
+    """Return the newest message with this `reason` that starts with `begins`, or ""."""
     found = [e.message for e in events if e.reason == reason and e.message.startswith(begins)]
     return found[-1] if found else ""

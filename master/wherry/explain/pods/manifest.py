@@ -23,22 +23,25 @@ class Mount:
 
     @property
     def path(self) -> str:
-        """Return `mountPath`."""
+        """Return the `mountPath`, without a trailing slash."""
         return str(self.mount.get("mountPath", "")).rstrip("/")
 
     @property
     def type(self) -> str:
-        """Return the volume's field, such as `configMap`."""
+        """Return the volume's type, as the name of its source field, such as `configMap`."""
         return next((key for key in self.volume if key != "name"), "")
 
     @property
     def source(self) -> Json:
-        """Return the value of that field."""
+        """Return the volume's source, such as the dict under `configMap`."""
         return dict(self.volume.get(self.type) or {})
 
     @property
     def projected(self) -> bool:
-        """Tell whether the agent writes the files, read-only and with `defaultMode`."""
+        """Tell whether the volume is a configMap, secret, projected or downwardAPI volume.
+
+        The node agent writes such files itself, read-only and with `defaultMode`.
+        """
         return self.type in ("configMap", "secret", "projected", "downwardAPI")
 
 
@@ -51,7 +54,7 @@ class Manifest:
 
     @classmethod
     def of(cls, pod: ObjectMeta, container: str, reader: CachedReader) -> Self:
-        """Read a container by its name."""
+        """Read `pod`'s spec, and pick the container or init container named `container`."""
         spec = (reader.json(POD, pod.name, pod.namespace) or {}).get("spec", {})
         every = (*spec.get("initContainers", ()), *spec.get("containers", ()))
         return cls(spec, next((each for each in every if each.get("name") == container), {}))
@@ -68,7 +71,7 @@ class Manifest:
 
     @property
     def command(self) -> list[str]:
-        """Return `command` and `args`."""
+        """Return the container's `command` followed by its `args`."""
         return [*self.container.get("command", ()), *self.container.get("args", ())]
 
     @property
@@ -79,7 +82,7 @@ class Manifest:
         return [Mount(each, volumes.get(each["name"], {})) for each in mounts]
 
     def mount_at(self, path: str) -> Mount | None:
-        """Return the innermost mount that holds a path."""
+        """Return the innermost volume mount that contains the file `path`, or None."""
         holding = (each for each in self.mounts if f"{path}/".startswith(f"{each.path}/"))
         return max(holding, key=lambda each: len(each.path), default=None)
 

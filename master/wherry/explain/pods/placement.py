@@ -1,4 +1,4 @@
-"""Why a pod has no node, or why it has this one: the scheduler's plugins, asked again. Pure."""
+"""Explains a pod's placement, or why it is unschedulable, by rerunning scheduler plugins. Pure."""
 
 import dataclasses
 import re
@@ -54,7 +54,7 @@ MAX_REASONS: Final = 3
 
 
 def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
-    """Say why a pod has no node."""
+    """Explain why a pending pod has not been scheduled to a node."""
     about, spec = Ref.of(POD, pod.metadata), pod.spec
     if spec.scheduling_gates:
         gates = ", ".join(gate.name for gate in spec.scheduling_gates)
@@ -89,7 +89,7 @@ def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
 
 
 def _read(pod: Pod, reader: CachedReader) -> tuple[PodInfo, Cache]:
-    """Return the pod, and the cluster without it as the scheduler knows it."""
+    """Return the pod's `PodInfo`, and a scheduler cache of the cluster without that pod."""
     spec = replace(pod.spec, node_name="")
     status = views.PodStatus(resource_claim_statuses=pod.status.resource_claim_statuses)
     info = PodInfo.of(views.Pod(metadata=pod.metadata, spec=spec, status=status))
@@ -127,7 +127,7 @@ def _add_claimable(cache: Cache, reader: CachedReader) -> None:
 
 
 def _answer_from_scheduler(pod: Pod, error: ForbiddenError, reader: CachedReader) -> Answer:
-    """Repeat the scheduler's message, for a user who may not list nodes and pods."""
+    """Explain a pending pod by its PodScheduled message, if listing nodes or pods is denied."""
     return Answer(
         Ref.of(POD, pod.metadata),
         BROKEN if _said(pod) and _age_s(pod, reader) > _PATIENCE_S else WAITING,
@@ -142,7 +142,7 @@ def _age_s(pod: Pod, reader: CachedReader) -> float:
 
 
 def _said(pod: Pod) -> str:
-    """Return the message that the scheduler wrote into the pod when it found no node."""
+    """Return the message of the pod's `PodScheduled=False` condition, or ""."""
     found = (c for c in pod.status.conditions if c.type == "PodScheduled" and c.status == "False")
     return next((condition.message for condition in found), "")
 
@@ -205,7 +205,10 @@ def _among_nodes(
 def _by_others(
     answer: Answer, pod: Pod, info: PodInfo, cache: Cache, who: Responsible, reader: CachedReader
 ) -> Answer:
-    """Explain a pending pod by what is in its way: a node's state, or pods that will or should go."""
+    """Refine an Unschedulable answer if the obstacle is another object that may go away.
+
+    That is a terminating pod, an unready or cordoned node, a rollout's old pods, or pods of Jobs.
+    """
     placed = reader.once("in the way", lambda: _leaving(reader))
     with _without([p.metadata.uid for p in placed if p.metadata.deleting], cache):
         verdicts = explain(info, cache, who.profile)
@@ -249,7 +252,7 @@ def _fits_without(uids: Sequence[str], info: PodInfo, cache: Cache, who: Respons
 
 
 def _old_pods(pod: Pod, reader: CachedReader) -> list[str]:
-    """Return the uids of the pods that a rollout replaces with this one."""
+    """Return the uids of the pods in the other ReplicaSets of `pod`'s Deployment."""
     above, namespace = owners(Ref.of(POD, pod.metadata), reader), pod.metadata.namespace
     if [each.kind for each in above] != [REPLICA_SET, DEPLOYMENT]:
         return []
@@ -263,7 +266,10 @@ def _old_pods(pod: Pod, reader: CachedReader) -> list[str]:
 
 
 def _own_old_pods(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
-    """Explain a pod that waits for its rollout's old pods, which `maxUnavailable: 0` never removes."""
+    """Explain a new pod that fits only once its Deployment's old pods are gone.
+
+    With `maxUnavailable: 0` the rollout never removes them, so the pod is stuck.
+    """
     deployment = owners(Ref.of(POD, pod.metadata), reader)[-1]
     spec = (reader.json(DEPLOYMENT, deployment.name, deployment.namespace) or {}).get("spec", {})
     limit = spec.get("strategy", {}).get("rollingUpdate", {}).get("maxUnavailable", "25%")
@@ -282,7 +288,10 @@ def _own_old_pods(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
 def _unavailable_node(
     found: Mapping[str, Sequence[Obstacle]], reader: CachedReader
 ) -> tuple[Answer, ...]:
-    """Explain a node that would take the pod if it were ready and not cordoned; a broken one first."""
+    """Return the answer for one node whose only obstacle is being unready or cordoned.
+
+    A broken node is preferred. The tuple is empty if there is no such node.
+    """
     nodes = (
         reader.one(NODE, Node, name)
         for name, each in found.items()
@@ -295,7 +304,7 @@ def _unavailable_node(
 
 
 def _provisioning(info: PodInfo, cache: Cache) -> str:
-    """Return the name of a claim for which the scheduler has chosen a node, and now waits."""
+    """Return the name of the pod's claim that has a selected node but is unbound, or ""."""
     unbound = (
         c.metadata for c in map(cache.claimable.claims.get, info.claims) if c and not c.bound
     )
@@ -305,7 +314,7 @@ def _provisioning(info: PodInfo, cache: Cache) -> str:
 def _obstacles(
     verdicts: Sequence[Verdict], info: PodInfo, cache: Cache
 ) -> Mapping[str, Sequence[Obstacle]]:
-    """Return the obstacles on each node that does not fit."""
+    """Return, by node name, the reasons why the pod does not fit each rejected node."""
     found = {}
     for verdict in verdicts:
         node = cache.node(verdict.node)
@@ -316,7 +325,10 @@ def _obstacles(
 
 
 def summary(found: Mapping[str, Sequence[Obstacle]]) -> str:
-    """Count the reasons, the most frequent first, each with the numbers of the nearest node."""
+    """Summarise in a phrase why no node fits a pod, the most frequent reasons first.
+
+    `found` has the obstacles by node. Each reason shows the figures of the node closest to fitting.
+    """
     meant = {n: each for n, each in found.items() if all(o.what != ELSEWHERE for o in each)}
     if 0 < len(meant) < len(found):  # a DaemonSet's pod
         return f"the node that it is for does not take it: {_reasons(meant)}"
@@ -337,7 +349,7 @@ def _reasons(found: Mapping[str, Sequence[Obstacle]]) -> str:
 
 
 def _distance(each: Sequence[Obstacle]) -> tuple[int, float]:
-    """Sort nodes by how little is missing there."""
+    """Return a sort key for a node's obstacles: their number, then the cost of fixing them."""
     return len(each), sum(o.change.cost for o in each if o.change is not None)
 
 
@@ -361,7 +373,7 @@ def _help(
     pod: Pod,
     reader: CachedReader,
 ) -> str:
-    """Describe the smallest change that helps, and where or how to make it."""
+    """Return the remedy for an unschedulable pod: the best proposal, with its commands."""
     if not proposals:
         reasons = [obstacle.what for each in found.values() for obstacle in each]
         return next((text for word, text in _CLAIMS if any(word in r for r in reasons)), "")
@@ -395,7 +407,7 @@ _CLAIMS: Final = (
 
 
 def maker(pod: Pod, reader: CachedReader) -> str:
-    """Return the object whose template the pod is made from, "" for none."""
+    """Return the workload that created `pod`, such as `deployment/web`; "" for a bare pod."""
     owner = pod.metadata.controller
     if owner is not None and owner.kind == REPLICA_SET.kind:
         try:
@@ -411,7 +423,7 @@ def maker(pod: Pod, reader: CachedReader) -> str:
 def _tables(
     verdicts: Sequence[Verdict], found: Mapping[str, Sequence[Obstacle]]
 ) -> Sequence[Table]:
-    """Show every node: why it does not fit, or its scores."""
+    """Return the `-v` tables REFUSED (why nodes reject the pod) and SCORES (of the others)."""
     refused = [
         (node, obstacle.plugin, obstacle.what, obstacle.number)
         for node, each in found.items()
@@ -431,7 +443,7 @@ def _tables(
 
 
 def placed_now(pod: Pod, reader: CachedReader) -> Sequence[Table]:
-    """Show how the nodes would compare if a placed pod were scheduled now."""
+    """Return tables of node scores and rejections as if a scheduled pod were placed again now."""
     try:
         info, cache = _read(pod, reader)
     except ForbiddenError:

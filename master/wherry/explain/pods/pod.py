@@ -24,7 +24,7 @@ _OVERDUE_S: Final = 60.0
 
 
 def explain_pod(pod: Pod, reader: CachedReader) -> Answer:
-    """Explain a pod's state."""
+    """Return the `wherry why` answer for a pod, cached for the reader's lifetime."""
     return reader.once(("pod", pod.metadata.key), lambda: _explain(pod, reader))
 
 
@@ -48,7 +48,10 @@ def _explain(pod: Pod, reader: CachedReader) -> Answer:
 
 
 def silent_node(name: str, reader: CachedReader) -> str:
-    """Return since when a node does not answer, or that it is gone; "" if it is well or unknown."""
+    """Return a phrase if the node `name` is unreachable, not ready or deleted.
+
+    Return "" if it is Ready, or if the user may not read it.
+    """
     try:
         node = reader.once(("node", name), lambda: reader.one(NODE, Node, name))
     except ForbiddenError:
@@ -179,7 +182,10 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
 
 
 def _beside_twin(found: Trouble, pod: Pod, reader: CachedReader) -> Trouble:
-    """Soften a failing readiness probe if a pod of the same template is ready: it may be a standby."""
+    """Downgrade a failing readiness probe to `waiting` if a pod of the same template is Ready.
+
+    The unready pod may then be a standby.
+    """
     owner, meta = pod.metadata.controller, pod.metadata
     if owner is None or "Readiness probe failed" not in found.cause:
         return found
@@ -204,7 +210,7 @@ def _ready_template(pod: Pod) -> list[str]:
 
 
 def _is_retry(pod: Pod) -> bool:
-    """Tell whether this is among the first tries of a Job, which may yet succeed by itself."""
+    """Tell whether `pod` belongs to a Job and has restarted so rarely that it may yet succeed."""
     owner, statuses = pod.metadata.controller, pod.status.container_statuses
     restarts = max(
         (s.restart_count for s in (*statuses, *pod.status.init_container_statuses)), default=0
@@ -213,7 +219,7 @@ def _is_retry(pod: Pod) -> bool:
 
 
 def restarted(pod: Pod, reader: CachedReader) -> bool:
-    """Tell whether one of a pod's containers has ended lately, and runs again."""
+    """Tell whether a container of `pod` is running again after recent crashes or an OOM kill."""
     status = pod.status
     return any(
         each.restart_count and each.state.running and has_restarted(each, reader.now)
@@ -222,7 +228,7 @@ def restarted(pod: Pod, reader: CachedReader) -> bool:
 
 
 def _first_trouble(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Trouble | None:
-    """Return the pod's first problem: init containers run one by one, before the others."""
+    """Return the first init container's problem, else the worst of the containers'; or None."""
     status = pod.status
     for each in status.init_container_statuses:
         container = Container(pod, each, events, reader)

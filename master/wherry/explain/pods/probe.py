@@ -1,4 +1,4 @@
-"""Names the field of a probe that fails, from the way in which it fails. Pure."""
+"""Suggests which field of a probe to correct, from the probe's failure message. Pure."""
 
 import re
 from dataclasses import dataclass
@@ -38,7 +38,7 @@ _REMEDIES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """A probe by its field, such as `livenessProbe`."""
+    """One probe of a container: its `field` name, such as `livenessProbe`, and its `spec`."""
 
     field: str
     spec: Json
@@ -52,22 +52,22 @@ class Probe:
 
     @property
     def handler(self) -> str:
-        """Return the field that says how it probes, such as `httpGet`."""
+        """Return the name of the probe's handler: `httpGet`, `tcpSocket`, `grpc` or `exec`."""
         return next((each for each in _HANDLERS if each in self.spec), "httpGet")
 
     @property
     def port(self) -> int:
-        """Return the port, 0 for a probe without one."""
+        """Return the number of the port that the probe connects to; 0 if it has none."""
         return self.manifest.port(self.spec.get(self.handler, {}).get("port", 0))
 
     @property
     def patience_s(self) -> int:
-        """Return for how long after the container's start the probe may fail."""
+        """Return `initialDelaySeconds` + `failureThreshold` * `periodSeconds`, in seconds."""
         tries = self.spec.get("failureThreshold", 3) * self.spec.get("periodSeconds", 10)
         return int(self.spec.get("initialDelaySeconds", 0) + tries)
 
     def remedy(self, message: str) -> str:
-        """Return what helps against the failure that a message reports."""
+        """Return advice on which probe field to change, given the probe's failure `message`."""
         usual = "let the program pass {handler}, or correct that probe"
         text = next((text for pattern, text in _REMEDIES if re.search(pattern, message)), usual)
         text = text.format(

@@ -1,6 +1,6 @@
-"""Which scheduler a pod waits for, and how that one decides. Pure.
+"""Finds the scheduler profile that is responsible for a pod's `schedulerName`. Pure.
 
-The leader of each scheduler tells its configuration in its Lease.
+The leader of each scheduler publishes its configuration in its Lease.
 """
 
 from dataclasses import dataclass
@@ -42,7 +42,10 @@ def _leases(reader: CachedReader) -> list[Lease]:
 
 
 def _told(lease: Lease) -> list[Profile]:
-    """Return a scheduler's profiles; none if it is of a version with other plugins."""
+    """Return the profiles that a scheduler publishes in its Lease's annotation.
+
+    The list is empty if they cannot be decoded, as for a version with other plugins.
+    """
     try:
         return profiles_of(decode(read_document(lease.metadata.annotations[PUBLISHED])))
     except (ValueError, TypeError):

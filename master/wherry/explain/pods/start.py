@@ -56,7 +56,7 @@ _EXECUTED: Final = re.compile(r'exec:? "?([^"]+?)"?: (?:stat [^:]*: )?(.*)')
 
 
 def too_little_memory(manifest: Manifest) -> str:
-    """Return the remedy for a memory limit in which no process fits; "" for any other."""
+    """Return advice if a container's memory limit is below 1 MiB, as with `128m`; else ""."""
     for each in (*manifest.spec.get("initContainers", ()), *manifest.spec.get("containers", ())):
         limit = Manifest(manifest.spec, each).memory_limit
         if limit and 0 < parse_quantity(limit) < _MIN_MEMORY_BYTES:
@@ -70,7 +70,7 @@ def too_little_memory(manifest: Manifest) -> str:
 
 
 def start_remedy(message: str, manifest: Manifest, node: str) -> str:
-    """Return what helps against a message of the agent or runtime; "" if that is not known."""
+    """Return advice for the runtime's `message` on why a container did not start, or ""."""
     if memory := too_little_memory(manifest):
         return memory
     if known := next((text for pattern, text in _REMEDIES if re.search(pattern, message)), ""):

@@ -27,7 +27,7 @@ OLD_CLASS: Final = "kubernetes.io/ingress.class"
 
 
 class _ByKey(Mapping[str, V], Generic[V]):
-    """Reads objects by `namespace/name` when they are asked for; it cannot be listed."""
+    """A mapping that fetches an object by `namespace/name` on access; iterating it is empty."""
 
     def __init__(self, kind: kinds.Kind, view: type[V], reader: CachedReader) -> None:
         self._kind = kind
@@ -50,7 +50,7 @@ class _ByKey(Mapping[str, V], Generic[V]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Visible(Cluster):
-    """The cluster as far as the user may read it."""
+    """The ingress controller's view of the cluster, in which forbidden objects count as valid."""
 
     @property
     def own_service(self) -> Service:
@@ -73,7 +73,7 @@ class _Visible(Cluster):
 
 
 def _listed(kind: kinds.Kind, view: type[V], namespace: str, reader: CachedReader) -> dict[str, V]:
-    """Return the objects of all namespaces, or else of this one."""
+    """List `kind` by key in all namespaces, or only in `namespace` if that is forbidden."""
     for scope in ("", namespace):
         with suppress(ForbiddenError, NotFoundError):
             found: Sequence[Any] = reader.all(kind, view, scope)
@@ -95,14 +95,17 @@ def _cluster(reader: CachedReader, **objects: Any) -> Cluster:
 
 
 def _classes(reader: CachedReader) -> dict[str, views.Class]:
-    """Return the IngressClasses; if they may not be read, the one that the add-on makes."""
+    """Return the IngressClasses by name; if forbidden, only the add-on's class `wherry`."""
     with suppress(ForbiddenError):
         return {c.metadata.name: c for c in reader.all(kinds.INGRESS_CLASS, views.Class)}
     return {_OWN_CLASS: views.Class(spec=views.ClassSpec(controller=views.CONTROLLER))}
 
 
 def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str]] | None:
-    """Return reason and message of the controller's warnings; None if it is another controller's."""
+    """Return (reason, message) of each warning of Wherry's ingress controller on `ingress`.
+
+    Return None if the Ingress belongs to another controller.
+    """
     meta = ingress["metadata"]
     namespace, classes = meta["namespace"], _classes(reader)
     hosts = frozenset(rule.get("host", "") for rule in ingress["spec"].get("rules") or [{}])
@@ -126,7 +129,10 @@ def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str
 
 
 def route_rival(route: ObjectMeta, reader: CachedReader) -> tuple[str, str] | None:
-    """Return host and path of an HTTPRoute that another route or an Ingress wins, and the winner."""
+    """Return (host and path, winner) if another route or Ingress overrides this HTTPRoute.
+
+    Return None if the route loses no rule.
+    """
 
     def losers() -> dict[str, tuple[str, str]]:
         def listed(kind: kinds.Kind, view: type[V]) -> dict[str, V]:

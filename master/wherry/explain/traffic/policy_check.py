@@ -1,4 +1,4 @@
-"""NetworkPolicies that likely do not what was meant. Pure.
+"""Finds NetworkPolicies that probably do not do what their author meant. Pure.
 
 A policy that selects nothing, or closes DNS, is valid, and may wait for pods that come later; so
 each finding is a hint. A pod or Service gets the hints of the policies that isolate it.
@@ -29,7 +29,7 @@ _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
 
 def check(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield the hints about a policy."""
+    """Yield hints on a NetworkPolicy: selectors matching nothing, wrong ports, blocked DNS."""
     meta, spec = obj["metadata"], obj.get("spec", {})
     about = Ref(kind, meta["name"], meta["namespace"], meta.get("uid", ""))
     own = _selected(spec.get("podSelector", {}), about.namespace, reader)
@@ -60,7 +60,7 @@ def check(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
 
 
 def of_pod(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
-    """Yield the hints about the policies that isolate a pod."""
+    """Yield hints on likely mistakes in the NetworkPolicies that isolate `pod`."""
     refs = {
         each.ref: None for way in (INGRESS, EGRESS) for each in policy.isolating(pod, way, reader)
     }
@@ -71,7 +71,7 @@ def of_pod(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
 
 
 def of_service(_kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield the hints about the policies that keep clients from a Service's pods."""
+    """Yield hints on likely mistakes in the ingress rules that guard a Service's pods."""
     meta = obj["metadata"]
     if reader.has_evidence and (
         service := reader.one(SERVICE, Service, meta["name"], meta["namespace"])
@@ -90,7 +90,10 @@ def _peers(rule: Json, namespace: str, reader: CachedReader) -> list[Pod]:
 def _service_ports(
     rule: Json, pods: Sequence[Pod], reader: CachedReader
 ) -> Iterator[tuple[str, int, int]]:
-    """Yield name, port and targetPort of a Service of these pods, where a rule opens only the port."""
+    """Yield (Service name, port, targetPort) where `rule` opens a Service's port by mistake.
+
+    A NetworkPolicy sees the pod's port, so the rule would have to open the `targetPort`.
+    """
     opened = [each.get("port") for each in rule.get("ports") or () if "endPort" not in each]
     for pod in pods if opened else ():
         for service in reader.all(SERVICE, Service, pod.metadata.namespace):
@@ -122,7 +125,7 @@ def _selected(selector: Json, namespace: str, reader: CachedReader) -> list[Pod]
 
 
 def _nobody(peer: Json, namespace: str, reader: CachedReader) -> tuple[str, str] | None:
-    """Return why a peer matches no pod, and the remedy."""
+    """Return (cause, remedy) if a NetworkPolicy peer's selectors match nothing, else None."""
     pods, spaces = peer.get("podSelector"), peer.get("namespaceSelector")
     names = [namespace]
     if spaces is not None:

@@ -98,7 +98,10 @@ def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
 
 
 def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
-    """Replace what Events say by what the controller's code decides now, if it is Wherry's."""
+    """Recompute an Ingress's answer with the code of Wherry's controller, not from Events.
+
+    For another controller's Ingress, `told` is returned unchanged.
+    """
     warnings = ingress_warnings(ingress, reader)
     if warnings is None:
         return told
@@ -122,7 +125,10 @@ def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
 
 
 def _is_unseen(event: Event, reader: CachedReader) -> bool:
-    """Tell whether a warning is about what only HAProxy knows, or what the user may not read."""
+    """Tell whether an ingress controller's warning cannot be recomputed, and must be trusted.
+
+    That is so if only HAProxy knows the cause, or the user may not read the objects involved.
+    """
     try:
         if secret := re.search(r"Secret '([\w.-]+)/([\w.-]+)'", event.message):
             reader.json(SECRET, secret[2], secret[1])
@@ -152,7 +158,11 @@ def _unserved(name: str, reader: CachedReader) -> tuple[str, str] | None:
 
 
 def _entrance(ingress: Json, address: str, reader: CachedReader) -> tuple[Answer, ...]:
-    """Find the controller's Service by the address; explain it, and policies that keep its pods out."""
+    """Return problems between an Ingress's `address` and its backends.
+
+    Either the ingress controller's own Service has no pods, or NetworkPolicies keep the
+    controller's pods from the backends.
+    """
     for entrance in reader.by(SERVICE, Service, "", _web_addresses).get(address, ())[:1]:
         proxy = next((pod for _, pod, _ in backends(entrance, reader)), None)
         if proxy is None:
@@ -228,6 +238,6 @@ def _field(value: Any, name: str) -> Any:
 
 
 def _items(value: Any, name: str) -> list[Json]:
-    """Return the objects in a list of a status, which may have any shape."""
+    """Return the dicts in the list `value[name]`; empty if `value` has another shape."""
     found = _field(value, name)
     return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []

@@ -1,4 +1,4 @@
-"""Why a Service leads nowhere. Pure."""
+"""Explains why a Service has no endpoints, or why its endpoints cannot be reached. Pure."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -133,7 +133,10 @@ def _port_without_endpoints(service: Service, reader: CachedReader) -> Answer | 
 
 
 def _mixed(service: Service, reader: CachedReader) -> str:
-    """Name the workloads behind a Service if they are several: a canary, or too wide a selector."""
+    """Return a phrase that names the workloads that a Service selects, if several; else "".
+
+    Several workloads mean a canary, or a selector that is too wide.
+    """
     if not reader.has_evidence:  # nobody reads this answer
         return ""
     with suppress(ForbiddenError):
@@ -145,7 +148,7 @@ def _mixed(service: Service, reader: CachedReader) -> str:
 
 
 def _samples(found: Sequence[Backend]) -> list[Pod]:
-    """Return the oldest pod of each controller: pods of one template listen alike."""
+    """Pick the oldest backend pod of each controller, since its pods listen on the same ports."""
     by_controller: dict[str, Pod] = {}
     for _, pod, _ in sorted(found, key=lambda each: each[1].metadata.creation_timestamp or ""):
         by_controller.setdefault((pod.metadata.controller or pod.metadata).uid, pod)
@@ -155,7 +158,10 @@ def _samples(found: Sequence[Backend]) -> list[Pod]:
 def _unheard(
     service: Service, found: Sequence[Backend], reader: CachedReader
 ) -> Answer | Unknown | None:
-    """Compare the endpoints with their pods' sockets; None if all listen."""
+    """Return a NotListening answer if a Service's backend does not listen on `targetPort`.
+
+    Return None if all sampled pods listen, and `Unknown` if their sockets cannot be read.
+    """
     if not reader.has_evidence or service.spec.cluster_ip == "None":  # its ports are a formality
         return Unknown()
     samples, unknown = _samples(found), None
@@ -292,7 +298,7 @@ def _without_endpoints(
 
 
 def _unserved(pods: Sequence[Pod], namespace: str, reader: CachedReader) -> list[Pod]:
-    """Return the pods that no Service selects: a selector without pods was likely meant for one."""
+    """Return those `pods` that are no Service's endpoint, and so may be a selector's aim."""
     return reader.once(
         ("unserved", namespace),
         lambda: [pod for pod in pods if pod.metadata.name not in _served(namespace, reader)],
@@ -308,7 +314,7 @@ def _served(namespace: str, reader: CachedReader) -> set[str]:
 
 
 def _with_port(service: Service, pods: Sequence[Pod]) -> str:
-    """Name a pod that declares one of the Service's target ports."""
+    """Return a phrase naming a pod that declares one of the Service's target ports, or ""."""
     targets = {port.target_port or port.port for port in service.spec.ports}
     for pod in pods:
         if any(targets & {p.container_port, p.name} for p in pod.ports):
@@ -330,7 +336,7 @@ def _own_labels(pod: Pod) -> str:
 
 
 def _nearest(selector: Mapping[str, str], pods: Sequence[Pod]) -> str:
-    """Name a pod whose labels are nearly those of the selector: a misspelling, mostly."""
+    """Return a phrase naming a pod whose labels nearly match `selector`, as by a typo; or ""."""
     for key, value in selector.items():
         others = selector.items() - {(key, value)}
         rest = [pod.metadata for pod in pods if others <= pod.metadata.labels.items()]
@@ -378,7 +384,7 @@ def _name(pod: Pod) -> tuple[str]:
 
 
 def backends(service: Service, reader: CachedReader) -> Iterator[Backend]:
-    """Yield each port of a Service with each ready pod behind it, and the port there."""
+    """Yield (Service port, ready pod, target port number) for each of a Service's endpoints."""
     pods = reader.by(POD, Pod, service.metadata.namespace, _name)
     for port in service.spec.ports:
         for one in slices_of(service, reader):
@@ -396,8 +402,8 @@ def backends(service: Service, reader: CachedReader) -> Iterator[Backend]:
 def lacks_port(pod: Pod, port: int, protocol: str, reader: CachedReader) -> bool:
     """Tell whether a pod has other ports than this one.
 
-    A program may listen on a port that is not declared. A pod whose first container declares none is
-    therefore believed, and so is a probe of that port.
+    A program may listen on a port that is not declared. The result is therefore False if the first
+    container declares no ports, or if a probe uses that port.
     """
     if any((p.container_port, p.protocol) == (port, protocol) for p in pod.ports):
         return False
@@ -420,7 +426,10 @@ def declared(pod: Pod) -> str:
 
 
 def _undeclared(service: Service, found: Sequence[Backend], reader: CachedReader) -> Answer | None:
-    """Guess from the containers' declarations, where their sockets are not known."""
+    """Return a hint if a backend pod declares other ports than the Service's `targetPort`.
+
+    It is a guess, for when the pods' real sockets are not known.
+    """
     samples = _samples(found) if service.spec.cluster_ip != "None" else []
     for port, pod, number in (each for each in found if any(each[1] is one for one in samples)):
         if lacks_port(pod, number, port.protocol, reader):
@@ -429,7 +438,7 @@ def _undeclared(service: Service, found: Sequence[Backend], reader: CachedReader
 
 
 def _isolated(about: Ref, found: Sequence[Backend], reader: CachedReader) -> Answer | None:
-    """Explain a Service of which NetworkPolicies close every port."""
+    """Return an answer if NetworkPolicies block ingress to all of a Service's backends."""
     isolating: list[policy.Isolating] = []
     for port, pod, number in found:
         isolating = policy.isolating(pod, INGRESS, reader)

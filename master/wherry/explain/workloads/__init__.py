@@ -1,1 +1,1 @@
-"""Why a Deployment, Job, CronJob or autoscaler does not go on."""
+"""Explains why a Deployment, Job, CronJob or autoscaler makes no progress."""

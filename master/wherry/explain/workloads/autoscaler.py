@@ -60,7 +60,7 @@ _CAUSES: Final[tuple[tuple[str, State, str, str], ...]] = (
 
 
 def explain_autoscaler(hpa: HorizontalPodAutoscaler, reader: CachedReader) -> Answer:
-    """Say what keeps an autoscaler from the number of replicas that the metrics ask for."""
+    """Explain from its conditions whether a HorizontalPodAutoscaler can scale, or why not."""
     conditions = msgspec.convert(hpa.status.get("conditions") or [], list[Condition])
     details = (*condition_table(conditions), *event_table(tuple(reader.events(hpa.metadata))))
     answer = _by_conditions(hpa, conditions)

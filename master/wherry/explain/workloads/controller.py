@@ -56,7 +56,7 @@ CONTROLLERS: Final[Mapping[Kind, type[Controller]]] = {
 
 @dataclass(frozen=True, slots=True)
 class _Cache:
-    """`framework.Cache` of one kind: the objects of one namespace."""
+    """A controller `Cache` over a fixed set of objects: those of one kind in one namespace."""
 
     objects: Mapping[str, Any]
     indices: Mapping[str, Any]
@@ -134,7 +134,7 @@ class _Pass:
 
 
 def decide(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
-    """Return the actions that the kind's controller would take now."""
+    """Run the reconcile of `kind`'s controller on the object, without performing its actions."""
     controller = CONTROLLERS[kind]()
     caches = reader.once(
         ("caches", kind, meta.namespace), lambda: _Caches(controller, meta.namespace, reader)
@@ -152,14 +152,14 @@ def decide(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
 def next_step(
     kind: Kind, meta: ObjectMeta, reader: CachedReader, waits_for: str, later: str
 ) -> str:
-    """Say which component acts next on an object, or which event it waits for.
+    """Return a sentence on what an object's controller will do next, or what it waits for.
 
     Args:
         kind: The kind.
         meta: The object.
         reader: The cluster.
-        waits_for: What it waits for while there is nothing to do.
-        later: What it does when its time has come; `{}` stands for how long that is.
+        waits_for: What the controller waits for while there is nothing to do.
+        later: What the controller does at its requeue; `{}` stands for the delay.
     """
     absent = leader.absent(leader.CONTROLLERS, reader)
     if absent:
@@ -175,7 +175,7 @@ def next_step(
 
 
 def _steps(actions: Sequence[Action]) -> Iterator[str]:
-    """Describe the actions that are more than bookkeeping."""
+    """Yield a phrase, such as `creates a Pod`, for each controller action worth mentioning."""
     for action in actions:
         match action:
             case Create():

@@ -24,7 +24,7 @@ _WARNINGS: Final = {
 
 
 def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
-    """Say when a CronJob makes its next Job, why not now, and how the last one fares."""
+    """Explain when a CronJob creates its next Job or why not, and whether its last Job failed."""
     meta, spec = cron.metadata, cron.spec
     last = cron.status.last_schedule_time
     past = f"the last one was due at {last}" if last else "there was none yet"
@@ -76,6 +76,6 @@ def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
 
 
 def _last_failure(jobs: Sequence[Job], reader: CachedReader) -> tuple[Answer, ...]:
-    """Explain the last Job that has ended, if it failed: that lasts while the next one runs."""
+    """Return the answer for the newest finished Job if it failed, even while another runs."""
     ended = [explain_job(job, reader) for job in [j for j in jobs if j.ended is not None][-1:]]
     return tuple(each for each in ended if each.state == BROKEN)

@@ -1,4 +1,4 @@
-"""Why a Deployment, ReplicaSet, StatefulSet, DaemonSet or Job does not go on. Pure.
+"""Explains why a Deployment, ReplicaSet, StatefulSet, DaemonSet or Job makes no progress. Pure.
 
 Mostly it waits for a pod, so the answer is that pod's. Of a thousand pods that fail alike, one
 is explained.
@@ -57,7 +57,7 @@ _DEADLINE: Final = "reports a failed rollout {} if nothing changes"
 
 
 def pods_of(owner: ObjectMeta, reader: CachedReader) -> list[Pod]:
-    """Return the pods that an object controls, by name."""
+    """Return the pods whose controller is `owner`, sorted by name."""
     mine = reader.by(POD, Pod, owner.namespace, _controller).get(owner.uid, ())
     return sorted(mine, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
 
@@ -83,7 +83,7 @@ def _controller(obj: Pod | ReplicaSet | Job) -> list[str]:
 
 
 def causes(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
-    """Explain the pods that are not ready, one for each sort of trouble."""
+    """Return answers for a workload's unhealthy pods: the worst few, one per distinct cause."""
     alike: dict[object, Pod] = {}
     for pod in pods:
         if unwell(pod, reader) and (pod.metadata.deleting or not pod.finished):
@@ -97,7 +97,10 @@ def causes(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
 
 
 def _failed(pods: Sequence[Pod], reader: CachedReader) -> list[Answer]:
-    """Explain the last pod that was evicted or rejected. Its controller replaces it and leaves it lying."""
+    """Return the answer for a workload's newest Failed pod, if created within the last day.
+
+    A controller replaces an evicted or rejected pod, but does not delete it.
+    """
     failed = sorted(
         (p for p in pods if p.status.phase == "Failed" and not p.metadata.deleting), key=_created
     )
@@ -110,7 +113,7 @@ def _failed(pods: Sequence[Pod], reader: CachedReader) -> list[Answer]:
 
 
 def sort_of(pod: Pod) -> object:
-    """Return a value that is equal for pods of one template which fail alike."""
+    """Return a grouping key that is equal for pods of one template that fail the same way."""
     statuses = [*pod.status.init_container_statuses, *pod.status.container_statuses]
     waiting = tuple(s.state.waiting.reason if s.state.waiting else "" for s in statuses)
     ends = tuple(end.reason for s in statuses if (end := s.last_state.terminated))
@@ -151,7 +154,10 @@ def answer_for(
     waits_for: str = "",
     later: str = "",
 ) -> Answer:
-    """Build a workload's answer; its next step is given only with `waits_for` or `later`."""
+    """Build the `Answer` for a workload, with its tables of pods and Events.
+
+    The controller's next step is included only if `waits_for` or `later` is given.
+    """
     events = tuple(reader.events(meta)) if reader.thorough else ()
     return Answer(
         Ref.of(kind, meta),
@@ -168,7 +174,7 @@ def answer_for(
 
 
 def _replica_failure(conditions: Sequence[Condition]) -> str:
-    """Return why the API server refuses to create pods, "" if it does not."""
+    """Return the message of a true ReplicaFailure condition (pod creation refused), or ""."""
     failure = find(conditions, "ReplicaFailure")
     return failure.message if failure is not None and failure.status == "True" else ""
 
@@ -189,7 +195,10 @@ def refused(
 
 
 def _allow(refusal: str, namespace: str, reader: CachedReader) -> tuple[str, Ref | None]:
-    """Return the remedy for a refusal of the API server, and the object that refuses."""
+    """Return (remedy, culprit) for the message with which admission refused to create a pod.
+
+    The culprit is the ResourceQuota or webhook configuration, or None.
+    """
     if quota := re.search(r"exceeded quota: ([^,]+)", refusal):
         helps = (
             f"delete what is not needed, request less, or raise the quota: kubectl edit "
@@ -312,7 +321,7 @@ def _rollout(d: Deployment, sets: Sequence[ReplicaSet], reader: CachedReader) ->
 def explain_replicas(
     kind: Kind, rs: ReplicaSet | ReplicationController, reader: CachedReader
 ) -> Answer:
-    """Say why a ReplicaSet or ReplicationController has not all its pods."""
+    """Explain whether a ReplicaSet or ReplicationController has all its pods ready, or why not."""
     wanted = 1 if rs.spec.replicas is None else rs.spec.replicas
     pods = pods_of(rs.metadata, reader)
     refusal = _replica_failure(rs.status.conditions)
@@ -364,7 +373,7 @@ def _complete(
 
 
 def refusal_of(meta: ObjectMeta, reader: CachedReader) -> str:
-    """Return why a pod could not be created last, by the controller's event, "" if none failed."""
+    """Return the message of the object's newest Event if that is a FailedCreate, else ""."""
     events = reader.events(meta)
     failed = events and events[-1].reason == "FailedCreate"
     return events[-1].message if failed else ""
@@ -426,7 +435,7 @@ def explain_daemon_set(ds: DaemonSet, reader: CachedReader) -> Answer:
 
 
 def _with_left_out(answer: Answer, pods: Sequence[Pod], reader: CachedReader) -> Answer:
-    """Name a node that a complete DaemonSet leaves out."""
+    """Extend a healthy DaemonSet's answer by a node on which it runs no pod, and why."""
     served = {pod.spec.node_name for pod in pods}
     others = [node for node in reader.all(NODE, Node) if node.metadata.name not in served]
     if not others or not pods:

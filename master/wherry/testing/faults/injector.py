@@ -328,11 +328,13 @@ class Injector:
         }
 
     async def do_travel(self, number: int, timeout_s: float) -> bool:
-        """Restart an operator with its reads held at the past revision that a rule has marked.
+        """Inject `stale-read`: restart an operator with its reads at a past revision.
 
-        When the operator is done, it must list again. If it got the events in between, a race in its
-        work queue would decide which of them it acts on, and a replay might end differently.
-        Return whether any read was stale.
+        The revision is the one that the rule `number` noted when it hit. Return whether any read
+        was stale.
+
+        When the operator is done, it must list again. If it got the events in between, a race in
+        its work queue would decide which of them it acts on, and a replay might end differently.
         """
         if (marked := self._schedule.rules[number].marked) is None:
             return False
