@@ -13,7 +13,7 @@ _INTERFACE: Final = re.compile(r"[\w-]{1,15}(\.\w{1,13})*", re.ASCII)
 
 
 def parse_address(text: str) -> IpAddress | None:
-    """Return the address, None if the text is none."""
+    """Parse an IP address; return None if the text is not one."""
     if "%" in text and not _INTERFACE.fullmatch(text.partition("%")[2]):
         return None
     try:
@@ -28,14 +28,14 @@ def dashed(address: str) -> str:
 
 
 def from_dashed(label: str) -> IpAddress | None:
-    """Return the address that a label spells."""
+    """Parse a DNS label such as `10-244-1-3` as an IP address; return None if it is not one."""
     if not label.replace("-", "").isalnum():
         return None
     return parse_address(label.replace("-", ".")) or parse_address(label.replace("-", ":"))
 
 
 def from_reverse(name: tuple[str, ...]) -> IpAddress | None:
-    """Return the address of a name in `in-addr.arpa` or `ip6.arpa`."""
+    """Return the IP address of a name in `in-addr.arpa` or `ip6.arpa`; otherwise None."""
     match name[::-1]:
         case ("arpa", "in-addr", *octets):
             return parse_address(".".join(octets))
@@ -46,7 +46,9 @@ def from_reverse(name: tuple[str, ...]) -> IpAddress | None:
 
 
 def parse_server(text: str) -> Server:
-    """Read `192.0.2.1`, `192.0.2.1:5353`, `fd00::1` or `[fd00::1]:5353`.
+    """Parse a name server such as `192.0.2.1`, `fd00::1` or `[fd00::1]:5353`.
+
+    Return (address, port); the default port is 53.
 
     Raises:
         ValueError: the text is none of these.

@@ -71,7 +71,7 @@ class Srv:
 
 @dataclass(frozen=True, slots=True)
 class Soa:
-    """Data of the SOA record, as far as it varies; `minimum_s` bounds negative caching."""
+    """The variable fields of the SOA record; `minimum_s` bounds negative caching."""
 
     server: Name
     mailbox: Name
@@ -153,7 +153,10 @@ def answer(name: Name, wanted: int, zone: Zone, domain: Domain) -> Answer | None
 
 
 def _select(wanted: int, found: list[Record] | None, zone: Zone, domain: Domain) -> Answer:
-    """Select the records of the wanted type; None if the name does not exist."""
+    """Build the DNS answer from those records in `found` that have the type `wanted`.
+
+    `found` None means that the name does not exist, and gives NXDOMAIN.
+    """
     if found is None:
         return Answer(Rcode.NXDOMAIN, authority=(domain.soa,))
     alias = next((record for record in found if record.type is Type.CNAME), None)
@@ -204,7 +207,10 @@ def _address(name: Name, address: IpAddress, domain: Domain) -> Record:
 
 
 def _service(rest: Name, full: Name, service: ServiceRecord, domain: Domain) -> list[Record] | None:
-    """Return the records below a Service's name; `rest` is what stands before it."""
+    """Return the records for a Service's name or a name below it; None if it does not exist.
+
+    `rest` are the labels before the Service's name, such as a hostname or `_http._tcp`.
+    """
     match rest:
         case ():  # a headless Service without ready endpoints is NXDOMAIN (section 2.4.1)
             return _service_itself(full, service, domain) or None
@@ -237,7 +243,7 @@ def _addresses(full: Name, addresses: Iterable[str], domain: Domain) -> list[Rec
 
 
 def _ports(service: ServiceRecord) -> list[tuple[PortRecord, EndpointRecord | None]]:
-    """Return each port with the endpoint that has it: None stands for the cluster IP."""
+    """Return (port, endpoint) for a Service's SRV records; endpoint is None unless headless."""
     if service.headless:
         return [(port, endpoint) for endpoint in service.endpoints for port in endpoint.ports]
     return [(port, None) for port in service.ports]

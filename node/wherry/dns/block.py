@@ -23,7 +23,7 @@ def within(name: Name, domain: Name) -> bool:
 
 
 def hosts_answer(hosts: Hosts, name: Name, wanted: int) -> Answer | None:
-    """Answer from host entries, also reverse lookups; None if they do not know the name."""
+    """Answer a forward or reverse query from `hosts`; None if they do not have the name."""
     if name in hosts:
         return address_answer(name, wanted, hosts[name], HOSTS_TTL_S)
     address = from_reverse(name) if hosts and wanted == Type.PTR else None
@@ -33,21 +33,27 @@ def hosts_answer(hosts: Hosts, name: Name, wanted: int) -> Answer | None:
 
 
 def address_answer(name: Name, wanted: int, addresses: Sequence[IpAddress], ttl_s: int) -> Answer:
-    """Return those of the addresses that have the wanted type, which may be none."""
+    """Return an answer with those `addresses` that fit the query type `wanted`, A or AAAA.
+
+    The answer may have no records.
+    """
     records = (Record(name, Type.A if a.version == 4 else Type.AAAA, ttl_s, a) for a in addresses)
     return Answer(records=tuple(r for r in records if wanted in (r.type, _ALL_TYPES)))
 
 
 @dataclass(frozen=True, slots=True)
 class Rewrite:
-    """`rewrite name`; `{1}` in the target is the pattern's first group, and `stop` ends the list."""
+    """A Corefile `rewrite name` rule.
+
+    `{1}` in `target` is the pattern's first group; with `stop`, a match skips later rules.
+    """
 
     pattern: Any
     target: str
     stop: bool = True
 
     def apply(self, name: Name) -> Name | None:
-        """Return the new name, None if the pattern does not match."""
+        """Return the rewritten `name`; None if the rule's pattern does not match."""
         found = self.pattern.search(_dotted(name))
         if found is None:
             return None
@@ -59,7 +65,7 @@ class Rewrite:
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """`template` with constant answers: addresses, an alias, or only a response code."""
+    """A Corefile `template` with a constant answer: addresses, a CNAME, or a response code."""
 
     type: int
     domains: Sequence[Name]
@@ -71,7 +77,7 @@ class Template:
     fallthrough: bool = False
 
     def answer(self, name: Name, wanted: int) -> Answer | None:
-        """Return the answer, None if the query is for the next rule."""
+        """Return the template's answer to a query; None if the next rule is to handle it."""
         if self.type not in (wanted, _ALL_TYPES) or not any(within(name, d) for d in self.domains):
             return None
         if self.patterns and not any(each.search(_dotted(name)) for each in self.patterns):
@@ -84,7 +90,10 @@ class Template:
 
 @dataclass(frozen=True, slots=True)
 class Forward:
-    """`forward`; no servers stand for the usual ones, and None for servers that cannot be asked."""
+    """A Corefile `forward` directive for `domain`.
+
+    Empty `servers` means the default upstream servers; None means unusable ones, and SERVFAIL.
+    """
 
     domain: Name
     servers: tuple[Server, ...] | None
@@ -93,7 +102,10 @@ class Forward:
 
 @dataclass(slots=True)
 class Block:
-    """The rules of one domain. In `closed` domains, `hosts` has no `fallthrough`."""
+    """The rules of one Corefile server block.
+
+    `closed` lists the domains whose `hosts` has no `fallthrough`, so that they are not forwarded.
+    """
 
     rewrites: list[Rewrite] = field(default_factory=list)
     templates: list[Template] = field(default_factory=list)
@@ -102,7 +114,7 @@ class Block:
     forwards: list[Forward] = field(default_factory=list)
 
     def rewritten(self, name: Name) -> Name:
-        """Return the name whose records answer a query for `name`."""
+        """Return `name` after the block's `rewrite` rules were applied to it."""
         for rule in self.rewrites:
             if (new := rule.apply(name)) is not None:
                 name = new
@@ -111,7 +123,7 @@ class Block:
         return name
 
     def answer(self, name: Name, wanted: int) -> Answer | None:
-        """Answer from templates and host entries; None if they leave the query to others."""
+        """Answer a query from the block's `template` and `hosts` rules; None if none applies."""
         for template in self.templates:
             if found := template.answer(name, wanted):
                 return found

@@ -38,7 +38,7 @@ that silent servers do not hold up names of the cluster."""
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """What is asked, and of which servers; none means those of the node."""
+    """A DNS question for upstream `servers`, and the cache's key; () means the node's servers."""
 
     name: Name
     type: int
@@ -63,7 +63,7 @@ class _Lookup:
 
 
 class Cache:
-    """Keeps the `size` replies that were used last, each for at most `most_ttl_s`."""
+    """An LRU cache of `size` upstream DNS replies, each fresh for at most `most_ttl_s`."""
 
     def __init__(
         self, upstream: Upstream, *, size: int, most_ttl_s: int, clock: Clock, rng: Random
@@ -79,13 +79,16 @@ class Cache:
         self._waiting = asyncio.Semaphore(_MAX_WAITING)
 
     async def run(self) -> None:
-        """Ask the upstream servers until cancelled; a lookup outlasts clients that stop waiting."""
+        """Send the queued questions to the upstream servers, until cancelled.
+
+        A lookup goes on even if its clients stop waiting.
+        """
         async with asyncio.TaskGroup() as tasks:
             while True:
                 tasks.create_task(self._look_up(await self._queue.get()))
 
     async def resolve(self, question: Question, *, tcp: bool) -> UpstreamReply:
-        """Return the answer; SERVFAIL if there is none."""
+        """Return the reply to `question` from the cache or upstream; SERVFAIL if there is none."""
         metrics.CACHE_REQUESTS.inc()
         entry = self._entries.get(question)
         left_s = entry.expires_s - self._clock.monotonic() if entry else 0.0

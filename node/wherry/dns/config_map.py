@@ -31,7 +31,10 @@ class _ConfigMap(View, frozen=True, kw_only=True):
 
 
 class ConfigMapWatch:
-    """Calls `configure` with the data; its remarks, or its ValueError, become Events."""
+    """Watches the ConfigMap `name` in kube-system, and calls `configure` with its data.
+
+    The remarks that `configure` returns, or its ValueError, become Warning Events.
+    """
 
     def __init__(
         self,
@@ -57,14 +60,14 @@ class ConfigMapWatch:
         self._informer.add_listener(lambda _old, new: self._apply(new or _ConfigMap()))
 
     def recall(self) -> None:
-        """Apply the content of the file."""
+        """Call `configure` with the last valid data of the ConfigMap, saved in the state file."""
         try:
             self._configure(msgspec.json.decode(self._state.load() or b"{}", type=dict[str, str]))
         except (ValueError, msgspec.DecodeError) as error:
             log.warning("last known ConfigMap cannot be read: %s", error)
 
     async def run(self) -> None:
-        """Follow until cancelled."""
+        """Watch the ConfigMap and apply its changes, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._informer.run(), name="dns-config-map")
             tasks.create_task(self._events.run(), name="dns-events")

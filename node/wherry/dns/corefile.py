@@ -50,7 +50,7 @@ _PATTERNS: Final = {
 
 @dataclass(slots=True)
 class _Line:
-    """A line's words, and the lines between the braces that follow them."""
+    """A line of a Corefile: its words, and the lines of the `{ }` block that follows them."""
 
     number: int
     words: list[str]
@@ -63,10 +63,12 @@ class _Line:
 def parse_custom(
     data: Mapping[str, str], own: Collection[Server], remark: Callable[[str], None]
 ) -> dict[Name, Block]:
-    """Return the blocks by domain; that of the root `()` has the overrides.
+    """Parse the ConfigMap coredns-custom into server blocks by domain.
+
+    The block of the root domain `()` has the `.override` directives.
 
     Args:
-        data: The ConfigMap's.
+        data: The ConfigMap's data.
         own: Where this server listens.
         remark: Is told each part that has no effect.
 
@@ -89,7 +91,10 @@ def parse_custom(
 
 
 def _lines(key: str, text: str) -> list[_Line]:
-    """Return the outermost lines. Braces count only as words of their own, as in CoreDNS."""
+    """Parse Corefile text into a tree of lines, and return the top-level ones.
+
+    As in CoreDNS, braces count only as words of their own.
+    """
     open_lines = [_Line(0, [])]
     for number, raw in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
         line = None
@@ -115,7 +120,7 @@ def _lines(key: str, text: str) -> list[_Line]:
 
 @dataclass(frozen=True, slots=True)
 class _Reader:
-    """Reads the lines of one key into blocks."""
+    """Parses the Corefile directives under one key of coredns-custom into `Block`s."""
 
     key: str
     own: Collection[Server]
@@ -196,7 +201,10 @@ def _flattened(line: _Line) -> list[str]:
 
 
 def _rewrite(words: list[str]) -> Rewrite:
-    """Read `[continue|stop] name [KIND] FROM TO [answer ...]`; answers always have the name asked."""
+    """Parse the arguments of a Corefile `rewrite`: `[continue|stop] name [KIND] FROM TO`.
+
+    A trailing `answer ...` is ignored, since answers always carry the name that was asked.
+    """
     stop = words[:1] != ["continue"]
     match words[1:] if words[:1] in (["continue"], ["stop"]) else words:
         case ["name", "regex", pattern, target, *_]:
@@ -245,7 +253,7 @@ def _with_record(template: Template, text: str) -> Template:
 
 
 def _compiled(pattern: str) -> Any:
-    """Compile with RE2, which has Go's syntax, and takes linear time whatever a pod asks for."""
+    """Compile a regular expression with RE2: Go's syntax, and linear time for any query name."""
     import re2  # a cluster without such rules never loads it
 
     options = re2.Options()

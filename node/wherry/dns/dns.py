@@ -62,7 +62,11 @@ class DnsConfig:
 
 
 class Dns:
-    """One node's DNS server; its files keep the last known Services, kube-dns and coredns-custom."""
+    """The cluster DNS server of one node.
+
+    The files `state`, `settings` and `custom` keep the last known Services and the ConfigMaps
+    kube-dns and coredns-custom.
+    """
 
     def __init__(
         self,
@@ -112,7 +116,7 @@ class Dns:
         return None if self.resolver.loaded else "no Services known yet"
 
     async def run(self) -> None:
-        """Answer until cancelled."""
+        """Serve DNS queries and watch Services, EndpointSlices and settings, until cancelled."""
         self._recall()
         for config_map in self._config_maps:
             config_map.recall()

@@ -14,7 +14,7 @@ _NOTE: Final = '-m comment --comment "cluster DNS"'
 
 
 def input_rules(addresses: Iterable[tuple[str, int]]) -> RuleSet:
-    """Return the rules for these addresses and ports."""
+    """Return the iptables INPUT rules that accept DNS over UDP and TCP on `addresses`."""
     return RuleSet(
         chains={
             Chain("filter", "WHERRY-DNS"): tuple(

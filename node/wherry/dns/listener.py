@@ -42,7 +42,7 @@ class Handler(Protocol):
     """A function that answers queries."""
 
     async def __call__(self, message: bytes, *, tcp: bool) -> bytes | None:
-        """Return the reply to a message, None for silence."""
+        """Return the reply to a DNS message; None if no reply is to be sent."""
         ...
 
 
@@ -51,15 +51,15 @@ AtOnce = Callable[[bytes], bytes | None]
 
 
 class Listener(Protocol):
-    """A source of queries."""
+    """Receives DNS queries from clients and sends back the replies."""
 
     async def serve(self, handler: Handler, at_once: AtOnce) -> None:
-        """Answer queries by `at_once`, or else by `handler`, until cancelled."""
+        """Serve DNS until cancelled: try the synchronous `at_once` first, then `handler`."""
         ...
 
 
 class SocketListener:
-    """UDP and TCP on each address; an address that the host lacks is added to `interface`.
+    """Listens for DNS on UDP and TCP; an address that the host lacks is added to `interface`.
 
     With `iptables`, the host's firewall gets rules that accept queries to them. With `nft`, port 53
     is redirected; if that fails at the start, the sockets take port 53 itself.
@@ -121,7 +121,7 @@ class SocketListener:
                     log.warning("the redirect of port 53 stays: %s", error)
 
     async def _redirect(self, *, only_if_flushed: bool = False) -> bool:
-        """Write the table that redirects port 53; tell whether it stands."""
+        """Install the nftables table that redirects port 53; return whether it is in place."""
         if self._nft is None or not self._redirected:
             return False
         try:
@@ -135,7 +135,7 @@ class SocketListener:
         return True
 
     async def _refresh(self) -> None:
-        """Add the addresses again if another program removed them; the sockets keep working."""
+        """Add the listen addresses again if another program removed them; sockets keep working."""
         try:
             await self._add_addresses()
         except HostError as error:
@@ -205,12 +205,15 @@ class SocketListener:
 
 
 def _is_clusters(address: str) -> bool:
-    """Tell whether the address belongs to the cluster and not to the host itself."""
+    """Tell whether a listen address is the cluster's DNS IP, not loopback or 0.0.0.0."""
     return not IPv4Address(address).is_unspecified and not IPv4Address(address).is_loopback
 
 
 class _Datagrams(asyncio.DatagramProtocol):
-    """Answers datagrams; of those that need a task, too many are dropped, and clients ask again."""
+    """Answers DNS queries over UDP.
+
+    If too many queries are in flight, those without a prepared reply are dropped; clients retry.
+    """
 
     def __init__(self, tasks: asyncio.TaskGroup, handler: Handler, at_once: AtOnce) -> None:
         self._at_once = at_once
@@ -272,7 +275,9 @@ def _bind(address: Server) -> tuple[socket.socket, socket.socket]:
 
 
 def _forget_diverted_flows(address: str) -> None:
-    """Delete the conntrack entries that a hostPort took while the table was missing.
+    """Delete conntrack entries of DNS flows to `address` that were translated elsewhere.
+
+    A hostPort can capture such flows while the redirect table is missing.
 
     A flow's first packet decides its translation, and nginx asks from one socket for ever.
     """

@@ -88,7 +88,10 @@ class Query:
 
 @dataclass(frozen=True, slots=True)
 class UpstreamReply:
-    """The sections of an upstream's reply, as dnslib's records; `authority` is the SOA of a "no"."""
+    """The parsed reply of an upstream DNS server, as dnslib records.
+
+    `authority` holds the SOA of a negative answer.
+    """
 
     rcode: Rcode = Rcode.SERVFAIL
     records: Sequence[Any] = ()
@@ -97,12 +100,12 @@ class UpstreamReply:
 
     @property
     def conclusive(self) -> bool:
-        """Tell whether it says something about the name, and not about the server."""
+        """Tell whether the reply is NOERROR or NXDOMAIN, as opposed to a server failure."""
         return self.rcode in (Rcode.NOERROR, Rcode.NXDOMAIN)
 
     @property
     def ttl_s(self) -> int:
-        """Return how long it may be cached."""
+        """Return how many seconds the reply may be cached: the lowest TTL of its records."""
         return min((int(rr.ttl) for rr in (*self.records, *self.authority)), default=0)
 
 
@@ -117,7 +120,7 @@ class Refusal:
 
 
 def parse_query(message: bytes, *, tcp: bool) -> Query | Refusal:
-    """Read a query."""
+    """Parse a DNS query from wire format; return a `Refusal` if it is invalid or unsupported."""
     if refusal := _refused_by_header(message):
         return refusal
     identifier, flags = struct.unpack_from("!HH", message)
@@ -207,7 +210,10 @@ class _Draft:
 
 
 def _fit(query: Query, draft: _Draft) -> bytes:
-    """Encode what fits: additional records may be left out; without others it is truncated."""
+    """Encode a DNS reply within the client's size limit.
+
+    Additional records are dropped first; if answers must go too, the TC flag is set.
+    """
     reply = _pack(query, draft)
     if len(reply) > query.reply_bytes:
         draft = replace(draft, additional=[])
@@ -306,7 +312,7 @@ def build_query(identifier: int, name: Name, wanted: int, *, edns: bool = True) 
 
 
 def parse_reply(reply: bytes, *, most_ttl_s: int) -> UpstreamReply:
-    """Read an upstream's reply, and lower its TTLs to `most_ttl_s`; SERVFAIL if it is none."""
+    """Parse an upstream's DNS reply, capping TTLs at `most_ttl_s`; SERVFAIL if malformed."""
     try:
         parsed = DNSRecord.parse(reply)
         rcode = Rcode(parsed.header.rcode)
@@ -327,7 +333,10 @@ def is_truncated(reply: bytes) -> bool:
 
 
 def split_addresses(query: Query, reply: bytes) -> tuple[bytes, bytes, bytes] | None:
-    """Cut a reply of the zone before and after its addresses; None unless it has all of them."""
+    """Split an encoded A or AAAA reply into (head, address records, tail), for rotation.
+
+    Return None for other query types, and for a truncated or empty reply.
+    """
     (count,) = struct.unpack_from("!H", reply, 6)
     if query.type not in _ADDRESS_BYTES or is_truncated(reply) or not count:
         return None

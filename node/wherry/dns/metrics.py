@@ -43,7 +43,7 @@ RELOAD_FAILED = Counter("coredns_reload_failed", "Invalid versions of the Config
 
 
 def answered(wanted: int, reply: bytes, took_s: float, *, tcp: bool) -> None:
-    """Count a query of type `wanted` and its reply."""
+    """Record a DNS query of type `wanted` and its reply in the `coredns_dns_*` metrics."""
     proto = "tcp" if tcp else "udp"
     requests, responses, size = _series(proto, _TYPES.get(wanted, "other"), _rcode(reply))
     requests.inc()
@@ -53,7 +53,7 @@ def answered(wanted: int, reply: bytes, took_s: float, *, tcp: bool) -> None:
 
 
 def forwarded(server: Server, reply: bytes, took_s: float) -> None:
-    """Count a reply of an upstream server."""
+    """Record an upstream server's response time in `coredns_proxy_request_duration_seconds`."""
     _FORWARDED.labels("forward", format_server(server), _rcode(reply)).observe(took_s)
 
 

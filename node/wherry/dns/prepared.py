@@ -16,7 +16,10 @@ MAX_REPLIES: Final = 20_000
 
 @dataclass(slots=True)
 class Prepared:
-    """A reply without its identifier; `records` are addresses of `record_bytes` each."""
+    """An encoded DNS reply without its id, split so that its addresses can be rotated.
+
+    `records` holds the address records, of `record_bytes` each.
+    """
 
     type: int
     head: bytes
@@ -25,13 +28,13 @@ class Prepared:
     record_bytes: int = 0
 
     def reply_to(self, message: bytes) -> bytes:
-        """Return the reply, each time with the next address first."""
+        """Return the reply with the id of the query `message`, rotating the addresses each time."""
         self.records = self.records[self.record_bytes :] + self.records[: self.record_bytes]
         return message[:2] + self.head + self.records + self.tail
 
 
 class PreparedReplies:
-    """Replies to UDP queries for names of the zone `domain`."""
+    """A cache of encoded replies to UDP queries, for names of the cluster zone `domain`."""
 
     def __init__(self, domain: Name) -> None:
         self._services = ("svc", *domain)
@@ -45,7 +48,10 @@ class PreparedReplies:
         return self._replies.get(message[2:])
 
     def put(self, message: bytes, query: Query, reply: bytes, records: int) -> None:
-        """Keep a reply with that many records, unless their order cannot be varied."""
+        """Cache the encoded `reply` to `message`; `records` is the number of its answers.
+
+        A reply with several answers is cached only if they are addresses that can be rotated.
+        """
         if len(message) > UDP_BYTES:
             return
         if records < 2:

@@ -20,7 +20,7 @@ SOCKET_PORT: Final = 10253
 
 
 def render(addresses: Sequence[str]) -> str:
-    """Return the table, as a script for `nft`."""
+    """Return the `nft` script that redirects port 53 on `addresses` to port 10253."""
     pairs = [(address, protocol) for address in addresses for protocol in ("udp", "tcp")]
     keep = [f"ip daddr {a} {p} dport {DNS_PORT} dnat to {a}" for a, p in pairs]
     chains = {

@@ -1,4 +1,4 @@
-"""From a query to its reply.
+"""Resolves a DNS query: from prepared replies, settings, the cluster zone, or upstream.
 
     query --> prepared reply?
       `--> rewrite --> hosts --> zone --not ours, or a CNAME that leads outside--> cache --> upstream
@@ -30,7 +30,10 @@ _CHAIN: Final = 8
 
 
 class Resolver:
-    """Owns the zone and the settings, so that no prepared reply outlives a change of them."""
+    """Answers DNS queries from the cluster's zone, the settings, or upstream servers.
+
+    It owns the zone and the settings, so that no cached reply outlives a change of them.
+    """
 
     def __init__(
         self, domain: Domain, upstream: Upstream, cache: Cache, *, clock: Clock, rng: Random
@@ -46,7 +49,7 @@ class Resolver:
         self.loaded = False
 
     def load(self, records: Iterable[ServiceRecord]) -> None:
-        """Replace the zone."""
+        """Replace all Service records of the cluster's zone by `records`."""
         self._zone, self.loaded = Zone(records), True
         self._prepared.clear()
 
@@ -59,16 +62,16 @@ class Resolver:
         self._prepared.forget(key)
 
     def records(self) -> list[ServiceRecord]:
-        """Return the zone."""
+        """Return the records of all Services in the zone, sorted."""
         return self._zone.records()
 
     def configure(self, settings: Settings) -> None:
-        """Replace the settings of the ConfigMaps."""
+        """Apply new settings from the ConfigMaps kube-dns and coredns-custom."""
         self._settings = settings
         self._prepared.clear()
 
     def at_once(self, message: bytes) -> bytes | None:
-        """Return the reply to a datagram, if it is prepared."""
+        """Return the cached reply to the UDP query `message`; None if it must be resolved."""
         began_s = self._clock.monotonic()
         prepared = self._prepared.get(message)
         if prepared is None:
@@ -78,7 +81,7 @@ class Resolver:
         return reply
 
     async def handle(self, message: bytes, *, tcp: bool) -> bytes | None:
-        """Return the reply to a message, None for silence."""
+        """Return the reply to a DNS message; None if no reply is to be sent."""
         if not tcp and (prepared := self.at_once(message)):
             return prepared
         began_s = self._clock.monotonic()
@@ -106,7 +109,7 @@ class Resolver:
         return reply
 
     def _answer_here(self, route: Route, wanted: int) -> Answer | None:
-        """Return the answer, None if upstream servers are to be asked."""
+        """Answer from the settings or the cluster's zone; None if the query must go upstream."""
         found = route.answer or self._ask_zone(route.name, wanted)
         return Answer(Rcode.SERVFAIL) if found is None and route.servers is None else found
 

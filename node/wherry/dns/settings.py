@@ -1,4 +1,4 @@
-"""What the ConfigMap kube-system/kube-dns says. Pure.
+"""Parses and applies the DNS settings in the ConfigMap kube-system/kube-dns. Pure.
 
     stubDomains: '{"corp.example": ["192.0.2.53", "[fd00::53]:5353"]}'
     upstreamNameservers: '["192.0.2.1"]'
@@ -26,7 +26,7 @@ _DOMAIN: Final = re.compile(r"(?=.{1,254}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", re.A
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """What becomes of a query.
+    """How the DNS settings handle a query: the rewritten name, and an answer or servers.
 
     Attributes:
         name: The name whose records answer it.
@@ -42,7 +42,10 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """`servers` and `blocks` are by domain, where the root `()` stands for all other names."""
+    """The DNS settings from the ConfigMaps kube-dns and coredns-custom.
+
+    `servers` and `blocks` are keyed by domain, where the root `()` stands for all other names.
+    """
 
     servers: Mapping[Name, tuple[Server, ...]] = field(default_factory=dict)
     rewrites: Mapping[Name, Name | IpAddress] = field(default_factory=dict)
@@ -50,7 +53,7 @@ class Settings:
     blocks: Mapping[Name, Block] = field(default_factory=dict)
 
     def route(self, name: Name, wanted: int) -> Route:
-        """Decide how a query is answered."""
+        """Apply hosts, rewrites and stub domains to a query for `name` of the type `wanted`."""
         if found := hosts_answer(self.hosts, name, wanted):
             return Route(name, found)
         target = self._rewritten(name)
@@ -83,7 +86,9 @@ def _domains(name: Name) -> list[Name]:
 
 
 def parse_settings(data: Mapping[str, str], zone: Name, own: Collection[Server]) -> Settings:
-    """Read the ConfigMap's data, for the server of `zone` that listens at `own`.
+    """Parse the data of the ConfigMap kube-dns.
+
+    `zone` is the cluster domain and `own` this server's addresses; neither may be forwarded to.
 
     Raises:
         ValueError: the message begins with the key that is wrong.
@@ -125,10 +130,10 @@ def _with_key(old: Settings, key: str, text: str, zone: Name, own: Collection[Se
 
 
 def add_hosts(hosts: Hosts, words: Sequence[str]) -> None:
-    """Add a line of a hosts file: an address, and its names.
+    """Add one line of a hosts file, split into `words` (address, then names), to `hosts`.
 
     Raises:
-        ValueError: it is something else.
+        ValueError: the line has another form.
     """
     address = parse_address(words[0])
     if address is None or len(words) < 2:
@@ -141,7 +146,7 @@ def parse_name(text: str, *, wildcard: bool = False) -> Name:
     """Read a domain name, which with `wildcard` may begin with `*.`.
 
     Raises:
-        ValueError: it is none.
+        ValueError: the text is not a domain name.
     """
     if not _DOMAIN.fullmatch(text.removeprefix("*.") if wildcard else text):
         raise ValueError(f"{text!r} is not a domain name")

@@ -32,7 +32,7 @@ class Upstream(Protocol):
 
     @property
     def available(self) -> bool:
-        """Tell whether there is any server to ask."""
+        """Tell whether the node has any upstream name server."""
         ...
 
     async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
@@ -45,7 +45,7 @@ class Upstream(Protocol):
 
 
 class SocketUpstream:
-    """Asks the servers in order, each for `timeout_s`, and all of them twice.
+    """Forwards DNS queries to the servers in order, in two rounds, each for `timeout_s`.
 
     A server that did not answer is asked last for `_SILENT_S`.
     """
@@ -67,7 +67,7 @@ class SocketUpstream:
 
     @property
     def available(self) -> bool:
-        """Tell whether there is any server to ask."""
+        """Tell whether the node has any upstream name server."""
         return bool(self._servers())
 
     async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
@@ -162,7 +162,7 @@ class Servers:
         self._servers = without_loops(given, listening, warn)
 
     def __call__(self) -> Sequence[Server]:
-        """Return the servers in their order."""
+        """Return the upstream servers in order, following changes of resolv.conf."""
         if self._read is not None and (text := self._read()) != self._text:
             self._text = text
             found = [(address, 53) for address in name_servers(text) if parse_address(address)]

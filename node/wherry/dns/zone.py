@@ -19,7 +19,7 @@ Key = tuple[str, str]
 
 
 class PortRecord(msgspec.Struct, frozen=True):
-    """A named or unnamed port; `protocol` in lower case."""
+    """A port of a Service or endpoint, for SRV records; `protocol` is in lower case."""
 
     name: str
     protocol: str
@@ -61,7 +61,7 @@ class ServiceRecord(msgspec.Struct, frozen=True):
 
     @property
     def headless(self) -> bool:
-        """Tell whether the name stands for the endpoints themselves."""
+        """Tell whether the Service is headless: it has no cluster IP and no `externalName`."""
         return not self.cluster_ips and not self.external_name
 
 
@@ -88,7 +88,7 @@ def service_record(service: Service, slices: Iterable[EndpointSlice]) -> Service
 
 
 def _endpoints(slices: Iterable[EndpointSlice]) -> Iterator[EndpointRecord]:
-    """Merge slices: an endpoint may stand in several, with other ports in each."""
+    """Yield the ready endpoints of `slices`, merging the ports of one that is in several."""
     ports: dict[tuple[str, str], list[PortRecord]] = {}
     for one in slices:
         if one.address_type == "FQDN":
@@ -111,12 +111,15 @@ def _label(endpoint: Endpoint, address: str) -> str:
 
 
 def _valid(texts: Iterable[str]) -> list[str]:
-    """Return those that are IP addresses, in their canonical form."""
+    """Return those `texts` that are IP addresses, in canonical form."""
     return [str(address) for text in texts if (address := parse_address(text))]
 
 
 class Zone:
-    """All records, found by name and by address; `clusterset` is None without ServiceImports."""
+    """The DNS records of all Services, indexed by name and by address.
+
+    `clusterset` is the zone `clusterset.local`, or None while there is no ServiceImport.
+    """
 
     def __init__(self, records: Iterable[ServiceRecord] = ()) -> None:
         self._records: dict[Key, ServiceRecord] = {}
@@ -127,7 +130,7 @@ class Zone:
             self.put(record)
 
     def put(self, record: ServiceRecord) -> None:
-        """Add the record, or replace the one of the same Service."""
+        """Add a Service's record to the zone, replacing its earlier one."""
         self.remove(record.key)
         self._records[record.key] = record
         self._namespaces[record.namespace] += 1

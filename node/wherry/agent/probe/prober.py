@@ -189,7 +189,7 @@ class Prober:
     def _apply(
         self, pod: Pod, container: Container, container_id: str, kind: ProbeKind, *, ok: bool
     ) -> bool:
-        """Record a verdict; return whether the container's state changed."""
+        """Record a probe that reached its threshold; return whether container state changed."""
         if container_id not in self._seen:
             return False
         if kind is ProbeKind.READINESS:

@@ -15,7 +15,7 @@ from wherry.host.resolver import ResolvConf
 
 @dataclass(frozen=True, slots=True)
 class MachineInfo:
-    """The machine's facts that rarely change while it is up."""
+    """The machine's size, ids and OS versions, which rarely change while it is up."""
 
     cpu_millicores: int
     memory_bytes: int
@@ -40,7 +40,7 @@ class Supply(NamedTuple):
 
 
 class MemoryUse(NamedTuple):
-    """The machine's counters that match those of a cgroup; `usage_bytes` includes the page cache."""
+    """The machine's memory counters in cgroup terms; `usage_bytes` includes the page cache."""
 
     usage_bytes: int = 0
     rss_bytes: int = 0
@@ -59,7 +59,7 @@ class Filesystem:
 
 
 def filesystem(path: Path) -> Filesystem:
-    """Read the file system that `path` is on."""
+    """Return size and free space, in bytes and inodes, of the file system that holds `path`."""
     fs = os.statvfs(path)
     size = Supply(fs.f_blocks * fs.f_frsize, fs.f_bavail * fs.f_frsize)
     used = (fs.f_blocks - fs.f_bfree) * fs.f_frsize
@@ -70,15 +70,15 @@ class Machine(Protocol):
     """The machine on which the agent runs."""
 
     def info(self) -> MachineInfo:
-        """Return the machine's facts."""
+        """Return the machine's size, ids and OS versions."""
         ...
 
     def memory(self) -> Supply:
-        """Return the machine's memory in bytes."""
+        """Return the machine's total and available memory in bytes."""
         ...
 
     def memory_use(self) -> MemoryUse:
-        """Return how the memory is used."""
+        """Return the machine's memory usage, RSS and page fault counts."""
         ...
 
     def disk(self) -> Filesystem:
@@ -86,11 +86,11 @@ class Machine(Protocol):
         ...
 
     def pids(self) -> Supply:
-        """Return the machine's process ids; each thread takes one."""
+        """Return the maximum and the available number of PIDs; each thread takes one."""
         ...
 
     def cpu_usage_ns(self) -> int | None:
-        """Return the cpu time used since the machine is up; None: sum that of the containers."""
+        """Return the machine's cpu time since boot; None means to sum the containers' instead."""
         ...
 
     def dns(self) -> DnsSettings:
@@ -115,7 +115,7 @@ class HollowMachine:
         )
 
     def info(self) -> MachineInfo:
-        """Return the machine's facts."""
+        """Return the made-up size, ids and OS versions of the simulated machine."""
         return self._info
 
     def memory(self) -> Supply:
@@ -123,7 +123,7 @@ class HollowMachine:
         return Supply(self._info.memory_bytes, self._info.memory_bytes)
 
     def memory_use(self) -> MemoryUse:
-        """Return no use."""
+        """Return zero for all memory counters."""
         return MemoryUse()
 
     def disk(self) -> Filesystem:
@@ -140,7 +140,7 @@ class HollowMachine:
         return None
 
     def dns(self) -> DnsSettings:
-        """Return no settings."""
+        """Return empty resolver settings: a simulated machine has no resolv.conf."""
         return DnsSettings()
 
 
@@ -148,7 +148,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class LinuxMachine:
-    """This machine.
+    """The real Linux machine that the agent runs on, read from /proc and /sys.
 
     Args:
         root: A path on the file system whose space counts.
@@ -160,7 +160,7 @@ class LinuxMachine:
         self._resolv_conf = resolv_conf or ResolvConf()
 
     def info(self) -> MachineInfo:
-        """Read the machine's facts."""
+        """Read the machine's size, ids and OS versions."""
         uname = os.uname()
         return MachineInfo(
             cpu_millicores=(os.cpu_count() or 1) * 1000,
@@ -177,7 +177,7 @@ class LinuxMachine:
         )
 
     def memory(self) -> Supply:
-        """Read the kernel's estimate, for which page cache counts as available."""
+        """Return MemTotal and MemAvailable in bytes; page cache counts as available."""
         return Supply(_meminfo("MemTotal"), _meminfo("MemAvailable"))
 
     def memory_use(self) -> MemoryUse:
@@ -190,17 +190,17 @@ class LinuxMachine:
         )
 
     def disk(self) -> Filesystem:
-        """Read the file system."""
+        """Return the size and free space of the file system that holds the agent's directory."""
         return filesystem(self._root)
 
     def pids(self) -> Supply:
-        """Read the lower of both limits, and the number of threads."""
+        """Return the PID limit (the lower of pid_max and threads-max), and how many are free."""
         limits = (read_text(f"/proc/sys/kernel/{name}") for name in ("pid_max", "threads-max"))
         most = min((int(limit) for limit in limits if limit), default=1 << 15)
         return Supply(most, most - _number_after("/", "/proc/loadavg"))
 
     def cpu_usage_ns(self) -> int | None:
-        """Read /proc/stat: all time that is not idle."""
+        """Return the machine's busy cpu time since boot from /proc/stat; None if unreadable."""
         return cpu_ns_of_stat(read_text("/proc/stat"), os.sysconf("SC_CLK_TCK"))
 
     def dns(self) -> DnsSettings:
@@ -209,9 +209,10 @@ class LinuxMachine:
 
 
 def cpu_ns_of_stat(text: str, ticks_per_s: int) -> int | None:
-    """Return the busy time in the first line of /proc/stat, None where it is not as expected.
+    """Return the busy cpu time in the `text` of /proc/stat; None if the format is unexpected.
 
-    user nice system idle iowait irq softirq steal; a guest's time is in user's already.
+    The first line's columns are user, nice, system, idle, iowait, irq, softirq and steal. Guest
+    time is already part of user time.
     """
     words = text.partition("\n")[0].split()
     if words[:1] != ["cpu"] or len(words) < 9:
@@ -221,9 +222,10 @@ def cpu_ns_of_stat(text: str, ticks_per_s: int) -> int | None:
 
 
 def parse_resolv_conf(text: str) -> DnsSettings:
-    """Read a resolv.conf; the last `search` counts.
+    """Parse a resolv.conf; of several `search` lines the last one counts.
 
-    systemd-resolved writes `search .` for no domains. In a pod, musl would resolve no outside name.
+    The domain `.`, which systemd-resolved writes for "no domains", is dropped: with it, musl in a
+    pod would resolve no outside name.
     """
     servers: list[str] = []
     searches: tuple[str, ...] = ()
@@ -243,7 +245,7 @@ def parse_resolv_conf(text: str) -> DnsSettings:
 
 
 def hugepages(directory: Path) -> tuple[tuple[int, int], ...]:
-    """Read sizes and counts from files like `hugepages-2048kB/nr_hugepages`."""
+    """Return (page size in bytes, page count) for each huge page size in a sysfs `directory`."""
     return tuple(
         (int(size.name[len("hugepages-") : -2]) << 10, _number_after("", f"{size}/nr_hugepages"))
         for size in sorted(directory.glob("hugepages-*kB"))
@@ -251,7 +253,7 @@ def hugepages(directory: Path) -> tuple[tuple[int, int], ...]:
 
 
 def read_text(path: str) -> str:
-    """Return a file of the kernel, "" if it is not there."""
+    """Return the stripped text of a file such as one in /proc; "" if it cannot be read."""
     try:
         return Path(path).read_text().strip()
     except OSError:

@@ -5,7 +5,10 @@ from wherry.agent.runtime.interface import Runtime, RuntimePod
 
 
 class RuntimeCache:
-    """Reads only a new sandbox or container, with one CRI call; a full read takes three."""
+    """Caches one pod's sandboxes and containers as the runtime reports them.
+
+    After the worker has created one, only that is read, with one CRI call; a full read takes three.
+    """
 
     def __init__(self, runtime: Runtime, ref: PodRef) -> None:
         self._runtime = runtime
@@ -14,24 +17,27 @@ class RuntimeCache:
         self._made: list[str] = []
 
     def assume_empty(self) -> None:
-        """Skip the first read for a new pod; if it has a sandbox after all, the runtime refuses another."""
+        """Treat a newly bound pod as having no sandbox, which saves the first CRI read.
+
+        If it has a sandbox after all, the runtime refuses to create another.
+        """
         self._changes_read = self._changes
 
     def outdate(self) -> None:
-        """Note that anything may have changed, even during a read."""
+        """Invalidate the cache, so that `refresh` reads the whole pod; safe during a read."""
         self._changes += 1
 
     def made(self, new_id: str) -> None:
-        """Note the pod's first sandbox, or a container that was started in its newest one."""
+        """Queue a new container, or the pod's first sandbox, to be read by the next `refresh`."""
         self._made.append(new_id)
 
     def acted(self, actions: int) -> None:
-        """Note the end of a plan; unless `made` noted each action, the whole pod is read again."""
+        """Invalidate the cache after a plan of `actions` steps, unless `made` covered each step."""
         if actions != len(self._made):
             self.outdate()
 
     async def refresh(self) -> RuntimePod:
-        """Return the pod's present state."""
+        """Return the pod's sandboxes and containers, asking the runtime only for what is stale."""
         if (changes := self._changes) != self._changes_read:
             self.pod = await self._runtime.pod_status(self.pod.pod)
         elif self._made:

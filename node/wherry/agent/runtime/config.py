@@ -63,7 +63,7 @@ class DnsSettings:
 
 @dataclass(frozen=True, slots=True)
 class PortMapping:
-    """A port of the node that leads into the pod."""
+    """A `hostPort` of the node that is forwarded to a container's port."""
 
     container_port: int
     host_port: int
@@ -73,7 +73,7 @@ class PortMapping:
 
 @dataclass(frozen=True, slots=True)
 class Namespaces:
-    """Which of the node's namespaces the pod uses, and whether its containers share one for pids."""
+    """A pod's Linux namespace options: `hostNetwork`, `hostPID`, `hostIPC`, shared PIDs, users."""
 
     host_network: bool = False
     host_pid: bool = False
@@ -85,7 +85,10 @@ class Namespaces:
 
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """cgroup values; 0 means not set. The quota is per `cpu_period_us`."""
+    """The cgroup limits of a container or sandbox; 0 means not set.
+
+    The cpu quota is per `cpu_period_us`.
+    """
 
     cpu_shares: int = 0
     cpu_quota_us: int = 0
@@ -149,7 +152,7 @@ class Mount:
 
 @dataclass(frozen=True, slots=True)
 class Device:
-    """A device file of the node; `permissions` has the letters of read, write and mknod."""
+    """A device file of the node for a container; `permissions` is a subset of `rwm`."""
 
     container_path: str
     host_path: str

@@ -45,7 +45,7 @@ class ContainerState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Sandbox:
-    """A pod's namespaces and address; `ip` is "" on the host's network."""
+    """A pod sandbox as the runtime reports it; `ip` is "" on the host's network."""
 
     id: str
     pod: PodRef
@@ -59,7 +59,7 @@ class Sandbox:
 
     @property
     def ips(self) -> tuple[str, ...]:
-        """Return the address of each family, `ip` first."""
+        """Return the sandbox's address of each IP family, the primary one first; () without any."""
         return (self.ip, *self.additional_ips) if self.ip else ()
 
 
@@ -88,12 +88,12 @@ class ContainerRecord:
 
     @property
     def backoff_s(self) -> float:
-        """Return how long the next attempt waits after this one's end."""
+        """Return the seconds of CrashLoopBackOff between this container's exit and its restart."""
         return float(self.annotations.get(BACKOFF_ANNOTATION, "0"))
 
     @property
     def round(self) -> int:
-        """Return how often all containers of its pod had been restarted before it was created."""
+        """Return how many RestartAllContainers its pod had had when the container was created."""
         return int(self.annotations.get(ROUND_ANNOTATION, "0"))
 
 
@@ -107,7 +107,7 @@ class RuntimePod:
 
     @property
     def sandbox(self) -> Sandbox | None:
-        """Return the newest sandbox."""
+        """Return the pod's newest sandbox; None if it has none."""
         return self.sandboxes[0] if self.sandboxes else None
 
     @property
@@ -117,7 +117,7 @@ class RuntimePod:
         return ContainerState.RUNNING in states or any(sandbox.ready for sandbox in self.sandboxes)
 
     def attempts(self, name: str) -> list[ContainerRecord]:
-        """Return the containers of that name, newest first."""
+        """Return all runs of the container `name` that the runtime has, newest first."""
         return [c for c in self.containers if c.name == name]
 
 
@@ -133,12 +133,12 @@ def runtime_pod(
 
 
 def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:
-    """Return the newest container of that name, alive or dead."""
+    """Return the latest run of the container `name`, alive or dead; None if there is none."""
     return next((c for c in runtime.containers if c.name == name), None)
 
 
 def ended(record: ContainerRecord) -> bool:
-    """Tell whether a container runs no more."""
+    """Tell whether the container has exited."""
     return record.state is ContainerState.EXITED
 
 
@@ -190,7 +190,7 @@ class ContainerStats:
 
 @dataclass(frozen=True, slots=True)
 class RuntimeVersion:
-    """Name and version, as `containerd` `1.6.20`."""
+    """The container runtime's name and version, such as `containerd` and `1.6.20`."""
 
     name: str
     version: str
@@ -228,7 +228,7 @@ class RuntimeFeatures:
     """The directory in which the runtime looks for the mirrors and certificates of registries."""
 
     def of(self, handler: str = "") -> HandlerFeatures:
-        """Return the features of a handler."""
+        """Return the features of the runtime handler `handler`; "" is the default handler."""
         return self.handlers.get(handler, HandlerFeatures())
 
 
@@ -243,7 +243,7 @@ class RuntimeEventKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class RuntimeEvent:
-    """A change of a container or sandbox; `id` is either's."""
+    """A start, exit or OOM kill in the runtime; `id` is that of the container or sandbox."""
 
     kind: RuntimeEventKind
     id: str = ""
@@ -257,7 +257,7 @@ class Runtime(Protocol):
         ...
 
     async def health(self) -> RuntimeHealth:
-        """Return whether containers and networks can be made."""
+        """Return the runtime's RuntimeReady and NetworkReady state."""
         ...
 
     async def features(self) -> RuntimeFeatures:
@@ -277,7 +277,10 @@ class Runtime(Protocol):
         ...
 
     async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
-        """Return `known` with its first sandbox, or with new containers of its newest one."""
+        """Return the pod status `known`, updated with the newly created ids in `made`.
+
+        They are either the pod's first sandbox, or new containers in its newest sandbox.
+        """
         ...
 
     async def run_sandbox(self, config: SandboxConfig) -> str:
@@ -311,11 +314,11 @@ class Runtime(Protocol):
         ...
 
     async def update_resources(self, container_id: str, resources: Resources) -> None:
-        """Give a running container other cgroup values."""
+        """Change the cgroup limits of a running container."""
         ...
 
     async def reopen_log(self, container_id: str) -> None:
-        """Open the log file anew, after it was renamed."""
+        """Make the runtime reopen the container's log file, after a rotation renamed it."""
         ...
 
     async def exec_sync(
@@ -356,7 +359,7 @@ class Runtime(Protocol):
         ...
 
     async def network_namespace(self, sandbox_id: str) -> str:
-        """Return the file of a sandbox's network namespace; refused on the host's network."""
+        """Return the path of a sandbox's network namespace; refused for hostNetwork pods."""
         ...
 
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
@@ -364,11 +367,11 @@ class Runtime(Protocol):
         ...
 
     async def import_images(self, archive: AsyncIterator[bytes]) -> None:
-        """Take the images of a tar archive; every failure is an `UnavailableError`."""
+        """Import the images of a tar archive; every failure raises `UnavailableError`."""
         ...
 
     async def image(self, image: str) -> Image | None:
-        """Return the image if it is on the node."""
+        """Return the image with this name or id if it is on the node; otherwise None."""
         ...
 
     async def list_images(self) -> list[Image]:
@@ -388,7 +391,7 @@ class Runtime(Protocol):
         ...
 
     def events(self) -> AsyncIterator[RuntimeEvent]:
-        """Yield changes, once `pod_status` shows them.
+        """Yield container and sandbox events, each once `pod_status` reflects it.
 
         Begins with RESYNC; raises `UnavailableError` when cut off.
         """

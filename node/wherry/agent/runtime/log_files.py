@@ -29,7 +29,7 @@ _LONGEST_STEM: Final = 255 - len(".log")
 
 
 class LogFiles:
-    """The logs below `root`; their links are in the directory `containers` beside it.
+    """Manages the container log files below `root`, and their symlinks in `root`/../containers.
 
     `keep` is given each log file before it is deleted with its container or pod, oldest first.
     """
@@ -41,22 +41,25 @@ class LogFiles:
         self._linked: dict[str, set[str]] = {}
 
     def directory(self, pod: PodRef) -> Path:
-        """Return the pod's directory."""
+        """Return the pod's log directory, NAMESPACE_POD_UID below the log root."""
         return Path(log_directory(pod, str(self.root)))
 
     def path(self, pod: PodRef, container: str, attempt: int) -> Path:
-        """Return the file that an attempt writes to."""
+        """Return the path of the log file for one run (`attempt`) of a container."""
         return self.directory(pod) / container / f"{attempt}.log"
 
     def adopt(self, former_root: Path) -> None:
-        """Link the directories of an older agent, into which running containers still write."""
+        """Symlink the pod log directories in `former_root` into the current log root.
+
+        An older agent used that location, and running containers still write there.
+        """
         for directory in former_root.absolute().glob("*_*_*"):
             self.root.mkdir(parents=True, exist_ok=True)
             with suppress(FileExistsError):
                 (self.root / directory.name).symlink_to(directory)
 
     def link(self, runtime: RuntimePod) -> None:
-        """Make the links that the pod's containers lack; a failure does not keep the pod back."""
+        """Create the missing /var/log/containers symlinks of a pod; a failure is only logged."""
         pod = runtime.pod
         started = [c for c in runtime.containers if c.state is not ContainerState.CREATED]
         try:
@@ -73,7 +76,7 @@ class LogFiles:
             self._linked[pod.uid] = {c.id for c in started}
 
     def remove(self, pod: PodRef, container: str, attempt: int) -> None:
-        """Delete an attempt's files and link."""
+        """Delete the log files and the symlink of one run of a container, after calling `keep`."""
         path = self.path(pod, container, attempt)
         self._unlink(path)
         for file in (*rotated(path), path):
@@ -81,7 +84,7 @@ class LogFiles:
             file.unlink(missing_ok=True)
 
     def remove_pod(self, uid: str) -> None:
-        """Delete a pod's directory and links."""
+        """Delete a pod's log directory and its symlinks, after passing each file to `keep`."""
         self._linked.pop(uid, None)
         for directory in self.root.glob(f"*_{uid}"):
             self._unlink(directory)
@@ -119,7 +122,7 @@ class LogRotator:
         self._ended: set[Path] = set()
 
     async def run(self) -> None:
-        """Rotate until cancelled."""
+        """Rotate oversized container logs every 10 s, until cancelled."""
         trouble = Trouble(log, "log rotation works again")
         while True:
             await asyncio.sleep(PERIOD_S)
@@ -169,7 +172,10 @@ class LogRotator:
 
 
 def rotate(path: Path, stamp: str, most_files: int = MAX_LOG_FILES) -> Path:
-    """Rename a log away, delete the oldest beyond `most_files`, return the new name."""
+    """Append `stamp` to the name of the log at `path`, and return the new path.
+
+    The oldest rotated files are deleted, so that `most_files` remain with the next current one.
+    """
     moved = path.with_name(f"{path.name}.{stamp}")
     # Names from a time when the clock was ahead would sort last, and outlive all newer files.
     if (earlier := rotated(path)) and earlier[-1] > moved:

@@ -1,4 +1,4 @@
-"""Container log files as containerd writes them: read and follow.
+"""Reads and follows container log files in the CRI format that containerd writes.
 
 A line is `2026-01-01T00:00:00.000000000Z stdout F text`; tag P marks a part of a line that goes
 on in the next record. One file an attempt, `<container>/<attempt>.log`; a rotated one is
@@ -35,7 +35,7 @@ class LogOptions:
 
 @dataclass(frozen=True, slots=True)
 class LogRecord:
-    """One record of the file: time as written, stream, whether the line ends here, text."""
+    """One record of a CRI log file; `full` is False if the line continues in the next record."""
 
     time: bytes
     stream: bytes
@@ -44,7 +44,7 @@ class LogRecord:
 
 
 def parse_record(line: bytes) -> LogRecord | None:
-    """Read one record; None if it is not one (a file cut short by a crash)."""
+    """Parse a line of a CRI log file; return None if it is malformed, as after a crash."""
     parts = line.rstrip(b"\n").split(b" ", 3)
     if len(parts) != 4 or parts[2] not in (b"F", b"P"):
         return None
@@ -52,13 +52,13 @@ def parse_record(line: bytes) -> LogRecord | None:
 
 
 def format_record(record: LogRecord, *, timestamps: bool, begins: bool = True) -> bytes:
-    """Return a record as the client gets it; a timestamp stands only at the start of a line."""
+    """Format a log record as `kubectl logs` shows it; a timestamp is added only if `begins`."""
     stamp = record.time + b" " if timestamps and begins else b""
     return stamp + record.text + (b"\n" if record.full else b"")
 
 
 def tail_offset(file: BinaryIO, lines: int) -> tuple[int, int]:
-    """Return where the last `lines` lines of a file begin, and how many it lacks.
+    """Return the offset at which a log's last `lines` lines begin, and how many are missing.
 
     The file is read from its end. Parts of one line (tag P) count as one.
     """
@@ -88,7 +88,7 @@ def rotated(path: Path) -> list[Path]:
 
 
 def _read_lines(file: BinaryIO) -> list[bytes]:
-    """Return about a chunk of whole lines; one that is being written is left for the next call."""
+    """Read about 64 KiB of whole lines; a line still being written is left for the next call."""
     # Not by splitlines(): a carriage return (a progress bar) is a part of the text.
     *lines, unfinished = (file.read(CHUNK) + file.readline()).split(b"\n")
     file.seek(-len(unfinished), os.SEEK_CUR)
@@ -96,7 +96,7 @@ def _read_lines(file: BinaryIO) -> list[bytes]:
 
 
 def tail_of_log(path: Path, lines: int, limit_bytes: int) -> str:
-    """Return the end of a log as text: at most so many lines and bytes."""
+    """Return the last `lines` lines of a container log as text, cut to `limit_bytes`."""
     text = b""
     with suppress(OSError), path.open("rb") as file:
         file.seek(tail_offset(file, lines)[0])
@@ -106,7 +106,7 @@ def tail_of_log(path: Path, lines: int, limit_bytes: int) -> str:
 
 
 class _Selection:
-    """Turns records into output by the options, and counts the bytes."""
+    """Filters and formats log records by the `LogOptions`, and enforces `limitBytes`."""
 
     def __init__(self, options: LogOptions) -> None:
         self._options = options
@@ -154,7 +154,7 @@ def _at(record: LogRecord) -> float:
 async def read_log(
     path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]]
 ) -> AsyncGenerator[bytes, None]:
-    """Yield a log; with `follow` until the container has ended and all is read.
+    """Yield a container's log; with `follow`, until the container has ended and all is read.
 
     Args:
         path: The current file.

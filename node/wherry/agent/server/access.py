@@ -51,7 +51,10 @@ _SUBRESOURCES: Final = {
 
 
 class Access:
-    """Checks requests to the named node; with the name "", a client needs access to all nodes."""
+    """Authenticates and authorizes requests to the agent of `node`.
+
+    If `node` is "", a client needs access to all nodes.
+    """
 
     def __init__(self, api: Api, clock: Clock, node: str) -> None:
         self._api = api
@@ -60,7 +63,7 @@ class Access:
         self._cache: dict[bytes, tuple[float, Json]] = {}
 
     async def check(self, request: Request, route: str) -> None:
-        """Return if the request may use `route`, the first segment of its path.
+        """Raise unless the client may use `route`, the first segment of the request's path.
 
         Raises:
             StatusError: no user is known (401), the user is forbidden (403), or a review failed (503).
@@ -82,7 +85,7 @@ class Access:
         )
 
     async def _authenticate(self, request: Request) -> Json:
-        """Return the user as the fields of a SubjectAccessReview."""
+        """Identify the client by certificate or token; return its SubjectAccessReview fields."""
         peer = request.peer
         if peer.certificate:
             pairs = [pair for part in peer.subject for pair in part]
@@ -100,7 +103,10 @@ class Access:
         return {("user" if k == "username" else k): v for k, v in status["user"].items()}
 
     async def _review(self, kind: Kind, spec: Json, yes: str, keep_s: float) -> Json:
-        """Return the status of a review, or nothing unless its field `yes` is true."""
+        """Create a TokenReview or SubjectAccessReview; return its status, or {} for a denial.
+
+        `yes` names the status field that must be true. A success is cached for `keep_s`.
+        """
         body = orjson.dumps({"spec": spec})
         key, now = hashlib.sha256(body).digest(), self._clock.monotonic()
         until, status = self._cache.get(key, (now, {}))

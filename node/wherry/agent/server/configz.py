@@ -13,7 +13,7 @@ Json = dict[str, Any]
 
 
 async def configz(agent: Agent, resources: ResourceSettings | None) -> Json:
-    """Return the page; a hollow node has no `resources`."""
+    """Return the JSON of `/configz`; `resources` is None for a hollow node."""
     identity, pods = agent.config.identity, agent.config.settings
     cached = {"cacheAuthorizedTTL": f"{ALLOWED_S}s", "cacheUnauthorizedTTL": f"{REFUSED_S}s"}
     config = {

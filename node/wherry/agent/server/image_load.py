@@ -20,7 +20,7 @@ IDLE_S: Final = 120.0
 
 
 def load_images(request: Request, size: str, runtime: Runtime) -> Upgrade:
-    """Return the reply that takes an archive of `size` bytes.
+    """Return the upgrade reply that receives and imports an image archive of `size` bytes.
 
     Raises:
         StatusError: the request is no POST with an upgrade and a size.

@@ -32,7 +32,7 @@ _Batches = AsyncGenerator[Batch, None]
 
 
 class LogSearches:
-    """Answers the searches of one process; hollow nodes have no `archive`."""
+    """Serves the `/logSearch` requests of one process; `archive` is None for hollow nodes."""
 
     def __init__(self, archive: LogArchive | None, clock: Clock) -> None:
         self._archive = archive
@@ -40,7 +40,7 @@ class LogSearches:
         self._threads = asyncio.Semaphore(THREADS)
 
     def answer(self, agent: Agent, namespace: str, text: Callable[[str], str]) -> Stream:
-        """Return the answer to a request whose parameters `text` returns.
+        """Stream the result of a log search; `text(name)` returns a query parameter.
 
         Raises:
             BadRequestError: a parameter is invalid.
@@ -84,7 +84,7 @@ class LogSearches:
     async def _hollow(
         self, agent: Agent, selected: Callable[[Description], bool], query: LogQuery, text: Pattern
     ) -> _Batches:
-        """Yield the one line that `kubectl logs` shows of each hollow container."""
+        """Yield search batches from the simulated logs of hollow containers, one batch per pass."""
         seen: set[str] = set()
         options = LogOptions(timestamps=True)
         while True:

@@ -35,7 +35,10 @@ async def node_logs(root: Path, parts: Sequence[str]) -> Reply:
 
 
 def _open(root: Path, path: Path) -> int:
-    """Open a file or directory, after a check of where its links have led: pods may make some."""
+    """Open `path` for reading, if it resolves to a file or directory below `root`.
+
+    Symlinks are checked because pods may create them. Return the file descriptor.
+    """
     handle = os.open(path, os.O_PATH)
     try:
         found, mode = Path(f"/proc/self/fd/{handle}"), os.fstat(handle).st_mode
@@ -48,7 +51,7 @@ def _open(root: Path, path: Path) -> int:
 
 
 def _listing(root: Path, path: Path) -> bytes | None:
-    """Return the page of a directory, None for a file."""
+    """Return an HTML listing if `path` is a directory; None if it is a file."""
     opened = _open(root, path)
     try:
         if not stat.S_ISDIR(os.fstat(opened).st_mode):

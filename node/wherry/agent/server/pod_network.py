@@ -1,4 +1,7 @@
-"""Serves `wherry.api.objects.pod_network`."""
+"""Serves the pod network checks of `wherry why`: listening sockets, and a test connection.
+
+The response types are in `wherry.api.objects.pod_network`.
+"""
 
 import asyncio
 import re

@@ -86,15 +86,15 @@ class Asked:
         self._query = Query(query)
 
     def text(self, name: str) -> str:
-        """Return the first value of a parameter, "" where it is absent."""
+        """Return the first value of the query parameter `name`; "" if it is absent."""
         return self._query.text(name)
 
     def texts(self, name: str) -> Sequence[str]:
-        """Return all values of a parameter."""
+        """Return all values of the query parameter `name`."""
         return self._query.texts(name)
 
     def flag(self, *names: str) -> bool:
-        """Tell whether one of the parameters is `1` or `true`."""
+        """Tell whether any of the query parameters `names` is `1` or `true`."""
         return any(self.text(name).lower() in ("1", "true") for name in names)
 
 
@@ -129,7 +129,7 @@ class AgentServer:
         self._pages = cache(lambda agent: StatsPages(agent, inspector, clock))
 
     async def handle(self, request: Request) -> Reply:
-        """Answer one request."""
+        """Authorize and route one HTTP request; errors become Kubernetes Status responses."""
         try:
             asked = Asked(request)
             if self._files and asked.parts[:-1] == ["volumes"] and asked.text("action") == "send":
@@ -185,7 +185,10 @@ class AgentServer:
     async def _pod_route(
         self, request: Asked, verb: str, namespace: str, pod: str, rest: list[str]
     ) -> Reply:
-        """Route a request about one pod; the kubelet's paths may name its uid before the container."""
+        """Route a request about one pod, such as logs or exec.
+
+        As in the kubelet's paths, `rest` may have the pod's uid before the container's name.
+        """
         match verb, rest:
             case "containerLogs", [container]:
                 if request.method != "GET":
@@ -285,7 +288,10 @@ class AgentServer:
         return _tunnel(request, url)
 
     async def _dial(self, request: Asked, namespace: str, name: str) -> Reply:
-        """Connect to a port of the pod's address: for the API server's proxy, not only loopback."""
+        """Tunnel the request to a TCP port of the pod's IP, for the API server's proxy.
+
+        Unlike port-forward, this does not connect to the pod's loopback address.
+        """
         agent, worker = self._find(namespace, name)
         _require_upgrade(request)
         sandbox = worker.runtime.sandbox
@@ -324,13 +330,16 @@ def listen(
     resources: NodeResources | None = None,
     files: VolumeFiles | None = None,
 ) -> HttpServer:
-    """Return the server that answers for `agents`, to be run."""
+    """Create the HTTPS server for `agents`; the caller has to run it."""
     handler = AgentServer(agents, api, clock, resources, files).handle
     return HttpServer(handler, host=host, port=port, clock=clock, tls=tls, limits=LIMITS)
 
 
 def _as_pod(found: RuntimePod) -> dict[str, Any]:
-    """Describe a pod by what the runtime knows; the API may no longer have it."""
+    """Return a minimal Pod JSON for `/runningpods`, from runtime data alone.
+
+    The API may no longer have the pod.
+    """
     ref = found.pod
     return {
         "metadata": {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid},

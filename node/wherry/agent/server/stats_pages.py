@@ -1,4 +1,4 @@
-"""Measures one node for each page of statistics that its server is asked for."""
+"""Serves a node's `/stats/summary` and `/metrics` pages, measuring anew for each request."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -18,7 +18,10 @@ from wherry.api.objects import ObjectMeta
 
 
 class StatsPages:
-    """Renders the pages; a page that needs the runtime raises `UnavailableError` while that is down."""
+    """Renders one node's `/stats/summary` and `/metrics` pages.
+
+    A page that needs the container runtime raises `UnavailableError` while the runtime is down.
+    """
 
     def __init__(self, agent: Agent, inspector: Inspector, clock: Clock) -> None:
         self._agent = agent
@@ -27,7 +30,7 @@ class StatsPages:
         self._meter = UsageMeter(agent.runtime, agent.machine, clock)
 
     async def summary(self, *, only_cpu_and_memory: bool) -> Json:
-        """Return `/stats/summary`, after a second if there is no earlier sample for its rates."""
+        """Return `/stats/summary`; without a recent cpu sample, measuring takes a second."""
         rates = await self._meter.measure()
         node = await self._measure(rates.containers)
         if not only_cpu_and_memory:
@@ -35,7 +38,7 @@ class StatsPages:
         return summary(node, rates, only_cpu_and_memory=only_cpu_and_memory)
 
     async def metrics(self, page: str) -> bytes:
-        """Return `/metrics` or a page below it, by the last part of its path."""
+        """Return a Prometheus page; `page` is `metrics`, `resource`, `cadvisor` or `probes`."""
         if page == "metrics":
             return await self._own_metrics()
         if page == "probes":
@@ -88,7 +91,10 @@ class StatsPages:
         )
 
     async def _placed(self, containers: Sequence[ContainerStats]) -> list[Placed]:
-        """Return the containers' pods, also those without a worker or gone from the API."""
+        """Return (Pod, runtime state) for the pods of `containers`.
+
+        A pod without a worker, or gone from the API, gets a Pod that has only metadata.
+        """
         workers = {w.ref: w for w in self._agent.workers()}
         placed = []
         for ref in dict.fromkeys(c.pod for c in containers):

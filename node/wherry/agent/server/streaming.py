@@ -22,7 +22,7 @@ _DROPPED: Final = ("host", "authorization", "content-length")
 
 
 def rewritten_head(request: Request, url: str) -> bytes:
-    """Return the request's head as the stream server shall see it."""
+    """Return the HTTP head of `request`, rewritten for the runtime's stream server at `url`."""
     parts = urlsplit(url)
     target = parts.path + (f"?{parts.query}" if parts.query else "")
     lines = [f"{request.method} {target} HTTP/1.1", f"Host: {parts.netloc}"]
@@ -33,7 +33,7 @@ def rewritten_head(request: Request, url: str) -> bytes:
 
 
 async def splice(request: Request, url: str, client: Tunnel) -> None:
-    """Connect to the stream server and copy both ways until one side ends.
+    """Forward an upgrade request to the runtime's stream server, then relay both ways.
 
     Raises:
         UnavailableError: the stream server does not answer.
@@ -48,7 +48,7 @@ async def splice(request: Request, url: str, client: Tunnel) -> None:
 
 
 async def dial(host: str, port: int) -> Callable[[Tunnel], Awaitable[None]]:
-    """Connect to a pod; return a function that joins the client's connection to this one.
+    """Open a TCP connection to a pod; return a function that relays a client's tunnel to it.
 
     Raises:
         ServiceUnavailableError: the connection failed; the message is Go's.

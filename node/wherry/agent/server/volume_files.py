@@ -109,7 +109,7 @@ class VolumeFiles:
         }
 
     async def run(self) -> None:
-        """Remove what was incoming when the agent last ended."""
+        """Remove the partial volume copies that an earlier agent left, then allow transfers."""
         with suppress(CopyError), file_thread() as thread:
             await asyncio.wrap_future(thread.submit(remove_tree, self._root / INCOMING))
         self._tidy.set()
@@ -126,7 +126,10 @@ class VolumeFiles:
         raise ForbiddenError(f"volume {volume} is not being moved to the node of this client")
 
     def answer(self, request: Request, volume: str, parameter: Callable[[str], str]) -> Upgrade:
-        """Return the reply to a request that `Access` or `check_peer` has allowed."""
+        """Return the upgrade reply that runs a volume `action`, such as export or import.
+
+        The caller must have authorized the request by `Access` or `check_peer`.
+        """
         action = self._actions.get(parameter("action"))
         if not (
             action and request.method == "POST" and request.upgrade and _NAME.fullmatch(volume)
@@ -215,7 +218,10 @@ class VolumeFiles:
         return done
 
     async def _until_unused(self, transfer: _Transfer) -> None:
-        """Wait for the marks of `LocalDriver` to go: a pod that was deleted by force runs on a while."""
+        """Wait until no pod directory marks the volume as in use; raise `CopyError` on timeout.
+
+        `LocalDriver` writes these marks. A pod that was deleted by force runs on for a while.
+        """
         pattern = f"*/{STATE}/group-*/{transfer.volume}"
         for _ in range(int(SILENCE_S / 0.2)):
             if not await transfer.call(lambda: any(self._pods.glob(pattern))):
@@ -253,7 +259,7 @@ class VolumeFiles:
         return Done(incoming.writer.tally, self._node, [str(former)] if replace else [])
 
     async def _receive(self, transfer: _Transfer, source: Channel, incoming: Incoming) -> Tally:
-        """Write a tree to the disk; return the tally of its sender."""
+        """Receive a volume's files from `source` and sync them; return the sender's `Tally`."""
         transfer.progress = Progress("copying", incoming.writer.tally)
         sent = await source.receive_tree(incoming.write, transfer.thread)
         transfer.progress = Progress("syncing", incoming.writer.tally)
@@ -303,7 +309,7 @@ class VolumeFiles:
 
 
 async def _ask(connection: Connection, node: str, volume: str) -> None:
-    """Ask another agent for a volume; a node is known by the name in its certificate."""
+    """Request a volume's files from the agent of `node`, after checking its certificate's name."""
     from wherry.pki.certificates import identity  # loads cryptography, which few agents need
 
     tls: ssl.SSLObject = connection.writer.get_extra_info("ssl_object")

@@ -36,7 +36,7 @@ class ContainerConfigError(WherryError):
 
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
-    """The node's facts in the downward API; amounts are the allocatable ones."""
+    """The node's name, IPs and allocatable resources, as the downward API needs them."""
 
     name: str
     ip: str
@@ -58,7 +58,7 @@ class References:
 
 
 def expand(text: str, values: Mapping[str, str]) -> str:
-    """Replace `$(NAME)` by its value; an unknown name stays, `$$` becomes `$`."""
+    """Expand `$(NAME)` in `text` from `values`; an unknown name stays, `$$` becomes `$`."""
 
     def one(found: re.Match[str]) -> str:
         name = found[1]
@@ -76,7 +76,7 @@ def environment(
     node: NodeFacts,
     pod_ips: tuple[str, ...],
 ) -> dict[str, str]:
-    """Return the variables of a container.
+    """Return a container's environment variables, from Services, `envFrom` and `env`.
 
     Raises:
         ContainerConfigError: a ConfigMap, Secret or key that is not optional is missing, or a
@@ -187,7 +187,7 @@ def _text(encoded: str) -> str:
 
 
 def field_value(pod: Pod, path: str, node: NodeFacts, pod_ips: tuple[str, ...]) -> str:
-    """Return a field of the pod as text.
+    """Return the value of the downward API `fieldPath` `path`, such as `status.podIP`.
 
     Raises:
         ContainerConfigError: the field is not one that the downward API serves.
@@ -236,7 +236,9 @@ def _printable(char: str) -> str:
 def resource_value(
     container: Container, resource: str, divisor: str, node: NodeFacts, pod: Pod | None = None
 ) -> str:
-    """Return `limits.memory` and the like in units of `divisor` (0: one), rounded up.
+    """Return a `resourceFieldRef` such as `limits.memory` in units of `divisor`, rounded up.
+
+    A `divisor` of 0 counts as 1.
 
     A limit that is not set is the pod's, else the node's allocatable amount.
     """
@@ -253,7 +255,7 @@ def resource_value(
 def service_variables(
     services: Iterable[Service], namespace: str, *, links: bool
 ) -> dict[str, str]:
-    """Return the variables that name Services, as docker links did.
+    """Return the environment variables for Services, such as `NAME_SERVICE_HOST`.
 
     The Service `default/kubernetes` is always named; the pod's own namespace's only where
     `links` (enableServiceLinks) asks for it.

@@ -17,7 +17,7 @@ class HttpHeader(View, frozen=True, kw_only=True):
 
 
 class HttpGetAction(View, frozen=True, kw_only=True):
-    """A request; `port` is a number or a container port's name."""
+    """The `httpGet` of a probe or hook; `port` is a number or a container port's name."""
 
     path: str = "/"
     port: int | str = 0
@@ -27,7 +27,7 @@ class HttpGetAction(View, frozen=True, kw_only=True):
 
 
 class TcpSocketAction(View, frozen=True, kw_only=True):
-    """A connection that has to open."""
+    """The `tcpSocket` of a probe, which passes if the connection opens."""
 
     port: int | str = 0
     host: str = ""
@@ -41,7 +41,7 @@ class GrpcAction(View, frozen=True, kw_only=True):
 
 
 class SleepAction(View, frozen=True, kw_only=True):
-    """A pause, as preStop hook."""
+    """The `sleep` action of a lifecycle hook."""
 
     seconds: int = 0
 
@@ -70,7 +70,7 @@ class LifecycleHandler(View, frozen=True, kw_only=True):
 
 
 class Lifecycle(View, frozen=True, kw_only=True):
-    """`.lifecycle`."""
+    """A container's `.lifecycle`: its postStart and preStop hooks, and its stop signal."""
 
     post_start: LifecycleHandler | None = None
     pre_stop: LifecycleHandler | None = None

@@ -28,12 +28,12 @@ def amount(resource: str, quantity: Quantity) -> int:
 
 
 def millicores(amounts: dict[str, Quantity]) -> int:
-    """Return the cpu of a resource list, 0 where it is not named."""
+    """Return the cpu of a resource list in millicores; 0 if it has none."""
     return cpu_millicores(str(amounts.get("cpu", "0")))
 
 
 def memory_bytes(amounts: dict[str, Quantity]) -> int:
-    """Return the memory of a resource list, 0 where it is not named."""
+    """Return the memory of a resource list in bytes; 0 if it has none."""
     return whole(str(amounts.get("memory", "0")))
 
 
@@ -56,19 +56,22 @@ def pod_requests(pod: Pod) -> Counter[str]:
 
 
 def pod_limits(pod: Pod) -> Counter[str]:
-    """Return the pod's own limits, else the sum of those that containers have, and its overhead."""
+    """Return the pod-level limits, else the sums of the containers' limits, plus `overhead`."""
     own, overhead = pod.spec.resources or NO_RESOURCES, amounts_of(pod.spec.overhead)
     limits = {**peak_of(pod, lambda c: c.resources.limits), **amounts_of(own.limits)}
     return Counter({name: value + overhead[name] for name, value in limits.items() if value})
 
 
 def amounts_of(quantities: Mapping[str, Quantity]) -> Counter[str]:
-    """Return the `amount` of each resource in a resource list."""
+    """Convert a resource list to integers: millicores for cpu, whole units for all else."""
     return Counter({name: amount(name, quantity) for name, quantity in quantities.items()})
 
 
 def peak_of(pod: Pod, of: Callable[[Container], Mapping[str, Quantity]]) -> Counter[str]:
-    """Return the highest sum at any time; init containers run one by one, beside earlier sidecars."""
+    """Return the pod's effective requests or limits, which `of` reads from each container.
+
+    That is the highest sum at any time: init containers run one by one, beside earlier sidecars.
+    """
     running, peak = Counter[str](), Counter[str]()
     for container in pod.spec.init_containers:
         if container.sidecar:
@@ -157,7 +160,7 @@ def with_pod_level(pod: Pod, of: ResourceRequirements | None) -> Pod:
 
 
 def as_reported(pod: Pod) -> Pod:
-    """Return the pod with the resources that its status shows."""
+    """Return `pod` with the cpu and memory from its status in place of those in its spec."""
     statuses = (*pod.status.container_statuses, *pod.status.init_container_statuses)
     containers = with_resources(pod, {s.name: s.resources for s in statuses})
     return with_pod_level(containers, pod.status.resources)

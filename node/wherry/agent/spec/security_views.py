@@ -20,14 +20,14 @@ class SeLinuxOptions(View, frozen=True, kw_only=True):
 
 
 class Capabilities(View, frozen=True, kw_only=True):
-    """Names without `CAP_`, or ALL."""
+    """The Linux capabilities to add and drop, named without `CAP_`, or ALL."""
 
     add: list[str] = []
     drop: list[str] = []
 
 
 class SecurityContext(View, frozen=True, kw_only=True):
-    """A container's `.securityContext`; None means: as the pod says."""
+    """A container's `.securityContext`; a field that is None is inherited from the pod."""
 
     privileged: bool = False
     run_as_user: int | None = None

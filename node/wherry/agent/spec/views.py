@@ -49,7 +49,7 @@ class FileKeySelector(View, frozen=True, kw_only=True):
 
 
 class EnvVarSource(View, frozen=True, kw_only=True):
-    """Where an environment variable's value comes from; one is set."""
+    """The `valueFrom` of an environment variable; exactly one field is set."""
 
     config_map_key_ref: KeySelector | None = None
     secret_key_ref: KeySelector | None = None
@@ -59,7 +59,7 @@ class EnvVarSource(View, frozen=True, kw_only=True):
 
 
 class EnvVar(View, frozen=True, kw_only=True):
-    """Entry of `.env`."""
+    """An entry of a container's `.env`."""
 
     name: str = ""
     value: str = ""
@@ -94,7 +94,7 @@ class VolumeMount(View, frozen=True, kw_only=True):
 
     @property
     def path(self) -> str:
-        """Return the absolute `mountPath`: the runtime orders mounts by the depth of that."""
+        """Return `mountPath` as an absolute path, since the runtime orders mounts by depth."""
         return self.mount_path if self.mount_path.startswith("/") else f"/{self.mount_path}"
 
 
@@ -106,7 +106,7 @@ class ResizePolicy(View, frozen=True, kw_only=True):
 
 
 class Container(View, frozen=True, kw_only=True):
-    """A container, whole."""
+    """An app, init or ephemeral container of a Pod's spec, with all fields the agent uses."""
 
     name: str = ""
     image: str = ""
@@ -137,7 +137,7 @@ class Container(View, frozen=True, kw_only=True):
 
     @property
     def sidecar(self) -> bool:
-        """Tell whether an init container is one that keeps running."""
+        """Tell whether this init container is a sidecar, with `restartPolicy: Always`."""
         return self.restart_policy == "Always"
 
 
@@ -149,7 +149,7 @@ class DnsOption(View, frozen=True, kw_only=True):
 
 
 class PodDnsConfig(View, frozen=True, kw_only=True):
-    """`.dnsConfig`."""
+    """A Pod's `.spec.dnsConfig`: additions to its resolv.conf."""
 
     nameservers: list[str] = []
     searches: list[str] = []
@@ -164,7 +164,7 @@ class HostAlias(View, frozen=True, kw_only=True):
 
 
 class ReadinessGate(View, frozen=True, kw_only=True):
-    """A condition that another component sets, and that Ready waits for."""
+    """An entry of `.readinessGates`: a condition, set by others, that Ready waits for."""
 
     condition_type: str = ""
 
@@ -210,7 +210,7 @@ class PodSpec(View, frozen=True, kw_only=True):
 
     @property
     def sidecars(self) -> list[Container]:
-        """Return the init containers that keep running, in their order."""
+        """Return the init containers with `restartPolicy: Always`, in their order."""
         return [c for c in self.init_containers if c.sidecar]
 
     @property
@@ -240,7 +240,7 @@ class ContainerStatus(View, frozen=True, kw_only=True):
 
 
 class PodStatus(View, frozen=True, kw_only=True):
-    """A Pod's `.status`, as far as the next one is made from it."""
+    """The fields of a Pod's `.status` that the agent needs to compute the next status."""
 
     phase: str = ""
     reason: str = ""
@@ -267,7 +267,10 @@ class Pod(View, frozen=True, kw_only=True):
 
     @property
     def static(self) -> bool:
-        """Tell whether the pod comes from a file of the node; an annotation alone does not count."""
+        """Tell whether this is a static pod, read from a manifest file on the node.
+
+        The `kubernetes.io/config.source` annotation on a pod from the API does not count.
+        """
         return not self.metadata.resource_version and CONFIG_SOURCE in self.metadata.annotations
 
     @property
@@ -295,7 +298,9 @@ class Pod(View, frozen=True, kw_only=True):
 
     @property
     def owners(self) -> tuple[str, ...]:
-        """Return the owners as `Kind/name`, with the Deployment or CronJob that one is named after.
+        """Return the pod's owners as `Kind/name`, plus the Deployment or CronJob above them.
+
+        Those two are inferred from the name of the ReplicaSet or Job.
 
         A node may not read ReplicaSets and Jobs. A Deployment appends the pods' template hash to
         its name, and a CronJob the scheduled time in minutes.

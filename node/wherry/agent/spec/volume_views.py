@@ -10,7 +10,7 @@ Quantity = str | int | float
 
 
 class FieldRef(View, frozen=True, kw_only=True):
-    """A field of the pod, as `metadata.labels['app']`."""
+    """A downward API `fieldRef`, which names a pod field such as `metadata.labels['app']`."""
 
     field_path: str = ""
 
@@ -24,7 +24,7 @@ class ResourceFieldRef(View, frozen=True, kw_only=True):
 
 
 class KeyToPath(View, frozen=True, kw_only=True):
-    """Entry of `.items` of a projected object."""
+    """An entry of `.items` in a ConfigMap or Secret volume: maps a key to a file path."""
 
     key: str = ""
     path: str = ""
@@ -32,7 +32,7 @@ class KeyToPath(View, frozen=True, kw_only=True):
 
 
 class EmptyDirSource(View, frozen=True, kw_only=True):
-    """A directory that lives as long as the pod."""
+    """An `emptyDir` volume: a directory that lives as long as the pod."""
 
     medium: str = ""
     size_limit: Quantity | None = None
@@ -56,7 +56,7 @@ class InlineCSISource(View, frozen=True, kw_only=True):
 
 
 class ImageSource(View, frozen=True, kw_only=True):
-    """The files of an image, which the runtime mounts."""
+    """An `image` volume: the files of an OCI image, which the runtime mounts."""
 
     reference: str = ""
     pull_policy: str = ""
@@ -70,7 +70,7 @@ class VolumeDevice(View, frozen=True, kw_only=True):
 
 
 class ConfigMapSource(View, frozen=True, kw_only=True):
-    """Keys of a ConfigMap as files."""
+    """A `configMap` volume or projection, which shows a ConfigMap's keys as files."""
 
     name: str = ""
     items: list[KeyToPath] = []
@@ -79,7 +79,7 @@ class ConfigMapSource(View, frozen=True, kw_only=True):
 
 
 class SecretSource(View, frozen=True, kw_only=True):
-    """Keys of a Secret as files."""
+    """A `secret` volume, which shows a Secret's keys as files."""
 
     secret_name: str = ""
     items: list[KeyToPath] = []
@@ -88,7 +88,7 @@ class SecretSource(View, frozen=True, kw_only=True):
 
 
 class SecretProjection(View, frozen=True, kw_only=True):
-    """As `SecretSource`, inside a projected volume, where the field is called `name`."""
+    """A `secret` source of a projected volume; it has `name` in place of `secretName`."""
 
     name: str = ""
     items: list[KeyToPath] = []
@@ -96,7 +96,7 @@ class SecretProjection(View, frozen=True, kw_only=True):
 
 
 class DownwardFile(View, frozen=True, kw_only=True):
-    """A field of the pod as a file."""
+    """An item of a `downwardAPI` volume: a pod field or container resource as a file."""
 
     path: str = ""
     field_ref: FieldRef | None = None
@@ -105,7 +105,7 @@ class DownwardFile(View, frozen=True, kw_only=True):
 
 
 class DownwardSource(View, frozen=True, kw_only=True):
-    """`downwardAPI`."""
+    """A `downwardAPI` volume or projection, which shows fields of the pod as files."""
 
     items: list[DownwardFile] = []
     default_mode: int = 0o644
@@ -130,7 +130,7 @@ class BundleProjection(View, frozen=True, kw_only=True):
 
 
 class CertificateProjection(View, frozen=True, kw_only=True):
-    """A key that the agent makes, and its certificate from a signer."""
+    """A `podCertificate` projection: a key that the agent generates, and its certificate."""
 
     signer_name: str = ""
     key_type: str = ""
@@ -153,14 +153,14 @@ class Projection(View, frozen=True, kw_only=True):
 
 
 class ProjectedSource(View, frozen=True, kw_only=True):
-    """Several sources in one directory."""
+    """A `projected` volume, which merges several sources into one directory."""
 
     sources: list[Projection] = []
     default_mode: int = 0o644
 
 
 class Volume(View, frozen=True, kw_only=True):
-    """Entry of `.volumes`; one source is set, and an unknown one is none of these."""
+    """An entry of a Pod's `.spec.volumes`; all sources are None for an unsupported type."""
 
     name: str = ""
     empty_dir: EmptyDirSource | None = None
@@ -176,7 +176,7 @@ class Volume(View, frozen=True, kw_only=True):
     image: ImageSource | None = None
 
     def claim_name(self, pod_name: str) -> str:
-        """Return the name of the claim behind the volume, "" if there is none."""
+        """Return the name of the volume's PersistentVolumeClaim; "" if it has none."""
         if self.persistent_volume_claim is not None:
             return self.persistent_volume_claim.claim_name
         return f"{pod_name}-{self.name}" if self.ephemeral is not None else ""

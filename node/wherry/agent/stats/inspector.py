@@ -34,10 +34,10 @@ MAX_REST_S: Final = 120.0
 
 
 class Inspector:
-    """Measures pods by the runtime's figures alone, as a hollow node does."""
+    """Measures pods' resource usage from the runtime's stats alone, as a hollow node does."""
 
     async def pods(self, pods: Sequence[Placed], stats: Iterable[ContainerStats]) -> list[PodStats]:
-        """Return the figures of these pods, without those of volumes and logs."""
+        """Return each pod's cpu, memory and rootfs usage from `stats`, without volumes and logs."""
         by_id = {s.id: s for s in stats}
         found = []
         for pod, runtime in pods:
@@ -60,7 +60,7 @@ class Inspector:
         return found
 
     async def with_files(self, pods: Iterable[PodStats], *, fresh: bool = False) -> list[PodStats]:
-        """Add the figures of volumes and logs."""
+        """Return `pods` with the disk usage of their volumes and logs added."""
         return [replace(p, files=await self.files(p.pod, fresh=fresh)) for p in pods]
 
     async def files(self, pod: Pod, *, fresh: bool = False) -> Files:
@@ -68,28 +68,28 @@ class Inspector:
         return Files()
 
     async def disk_use(self, cgroups: Sequence[str]) -> Mapping[str, DiskUse]:
-        """Return swap and disk I/O by the path of the cgroup."""
+        """Return swap and disk I/O by cgroup path; empty here, where there are no cgroups."""
         return {}
 
     def volume_counts(self, pods: Iterable[Pod]) -> Mapping[tuple[str, str], int]:
-        """Return the number of volumes by plugin and state."""
+        """Return the number of volumes by plugin and state; empty here, on hollow nodes."""
         return {}
 
     async def all_pods(self) -> CgroupStats | None:
-        """Return the cgroup above all pods."""
+        """Return the counters of the `kubepods` cgroup; None here, on hollow nodes."""
         return None
 
     async def image_filesystem(self) -> Filesystem | None:
-        """Return the file system of images and writable layers."""
+        """Return the file system of images and writable layers; None here, on hollow nodes."""
         return None
 
     def network(self) -> list[Interface]:
-        """Return the node's interfaces."""
+        """Return the counters of the node's network interfaces; none here, on hollow nodes."""
         return []
 
 
 class LinuxInspector(Inspector):
-    """Measures pods by the runtime's figures, and also by cgroups, interfaces and files."""
+    """Measures pods' resource usage from the runtime, cgroups, network interfaces and files."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ class LinuxInspector(Inspector):
         self._images = ""
 
     async def pods(self, pods: Sequence[Placed], stats: Iterable[ContainerStats]) -> list[PodStats]:
-        """Add the counters of cgroups and interfaces."""
+        """Return each pod's usage, with the counters of its cgroups and network interfaces."""
         driver = await self._runtime.cgroup_driver()
         known = zip(await super().pods(pods, stats), pods, strict=True)
         return await asyncio.to_thread(
@@ -130,7 +130,10 @@ class LinuxInspector(Inspector):
         return PodStats(stats.pod, kernel.cgroup(path), containers, kernel.network(sandbox))
 
     async def files(self, pod: Pod, *, fresh: bool = False) -> Files:
-        """Walk the pod's volumes and logs, the less often the longer that takes."""
+        """Return the disk usage of the pod's volumes and logs, by walking their files.
+
+        Unless `fresh`, a result is reused, for longer if the walk was slow.
+        """
         began, uid = self._clock.monotonic(), pod.metadata.uid
         self._files = {key: kept for key, kept in self._files.items() if began < kept[0]}
         if uid in self._files and not fresh:
@@ -142,15 +145,15 @@ class LinuxInspector(Inspector):
         return files
 
     async def disk_use(self, cgroups: Sequence[str]) -> Mapping[str, DiskUse]:
-        """Read the cgroups' files."""
+        """Return swap usage and disk I/O for each cgroup path in `cgroups`."""
         return await asyncio.to_thread(lambda: {p: self._kernel.disk_use(p) for p in cgroups})
 
     def volume_counts(self, pods: Iterable[Pod]) -> Mapping[tuple[str, str], int]:
-        """Count the volumes that these pods need, and those that are set up."""
+        """Count the volumes that `pods` need and those that are set up, by plugin and state."""
         return self._volumes.counts(pods)
 
     async def all_pods(self) -> CgroupStats:
-        """Read `kubepods`."""
+        """Return the counters of the `kubepods` cgroup, which covers all pods."""
         driver = await self._runtime.cgroup_driver()
         return self._kernel.cgroup(driver_path(cgroup_of_class("Guaranteed", self._root), driver))
 
@@ -163,7 +166,7 @@ class LinuxInspector(Inspector):
             return None
 
     def network(self) -> list[Interface]:
-        """Read the interfaces of the agent's own namespace."""
+        """Return the traffic counters of the node's network interfaces."""
         return interfaces()
 
 

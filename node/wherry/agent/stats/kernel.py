@@ -27,7 +27,10 @@ class KernelCounters:
         self.unified = (base / "cgroup.controllers").exists()
 
     def cgroup(self, path: str) -> CgroupStats:
-        """Return a cgroup's counters; its working set is its memory without inactive page cache."""
+        """Return the counters of the cgroup `path`.
+
+        Its working set is its memory usage without inactive page cache.
+        """
         cpu, memory = self._table(path, "cpu.stat"), self._table(path, "memory.stat")
         if self.unified:
             usage = self._number(path, "memory.current")
@@ -91,7 +94,7 @@ class KernelCounters:
         return next((f"{path}/{name}" for name in found), "")
 
     def network(self, path: str) -> list[Interface]:
-        """Return the interfaces that the processes of a cgroup see."""
+        """Return the counters of the network interfaces that the cgroup's processes see."""
         pids = read_text(f"{self._directory(path, 'memory')}/cgroup.procs").split()
         return interfaces(pids[0]) if pids else []
 
@@ -125,7 +128,7 @@ def _device(number: str) -> str:
 
 
 def interfaces(pid: str = "self") -> list[Interface]:
-    """Return the interfaces of a process, without loopback and the node's ends of veth pairs."""
+    """Return the counters of the network interfaces that `pid` sees, except `lo` and `veth*`."""
     found = []
     for line in read_text(f"/proc/{pid}/net/dev").splitlines()[2:]:
         name, _, rest = line.strip().rpartition(":")

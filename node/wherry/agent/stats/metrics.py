@@ -18,7 +18,7 @@ Labels = Mapping[str, str]
 
 
 class _Page:
-    """Samples by metric; a name that ends in `_total` is a counter, every other a gauge."""
+    """A Prometheus page being built; names ending in `_total` are counters, others gauges."""
 
     def __init__(self, at: float | None = None) -> None:
         self._at = at
@@ -155,7 +155,7 @@ def _add_network(page: _Page, labels: Labels, interfaces: Iterable[Interface]) -
 
 
 def probe_metrics(pods: Iterable[tuple[PodRef, ProbeCounts]]) -> bytes:
-    """Return `/metrics/probes`."""
+    """Return the Prometheus page `/metrics/probes`, with probe results and durations."""
     page = _Page()
     for pod, counts in pods:
         of_pod = {"namespace": pod.namespace, "pod": pod.name, "pod_uid": pod.uid}
@@ -176,7 +176,10 @@ def kubelet_metrics(
     claims: Mapping[tuple[str, str], VolumeUsage],
     volumes: Mapping[tuple[str, str], int],
 ) -> bytes:
-    """Return the node's part of `/metrics`; `claims` are by namespace and name, `volumes` by plugin and state."""
+    """Return the node's pod, container and volume gauges for `/metrics`.
+
+    `claims` is keyed by PVC namespace and name, `volumes` by plugin and state.
+    """
     page = _Page()
     page.add({"node": node}, "kubelet", node_name=1)
     page.add(version.BUILD_LABELS, "kubernetes", build_info=1)

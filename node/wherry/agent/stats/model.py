@@ -41,14 +41,14 @@ class DiskIo(NamedTuple):
 
 
 class DiskUse(NamedTuple):
-    """The counters of a cgroup that are read only for `/metrics/cadvisor`."""
+    """A cgroup's swap usage and disk I/O, which are read only for `/metrics/cadvisor`."""
 
     swap_bytes: int
     io: Sequence[DiskIo]
 
 
 class Traffic(NamedTuple):
-    """One direction of a network interface."""
+    """The counters of a network interface in one direction, received or sent."""
 
     bytes: int
     packets: int
@@ -72,13 +72,13 @@ class Space(NamedTuple):
 
 
 def total(*spaces: Space) -> Space:
-    """Return the sum."""
+    """Return the sum of the bytes and inodes of `spaces`."""
     return Space(sum(s.bytes for s in spaces), sum(s.inodes for s in spaces))
 
 
 @dataclass(frozen=True, slots=True)
 class Files:
-    """A pod's volumes, and its logs by container name."""
+    """The disk usage of a pod's volumes, and of its logs by container name."""
 
     volumes: Sequence[VolumeUsage] = ()
     logs: Mapping[str, Space] = field(default_factory=dict)
@@ -92,7 +92,7 @@ class Files:
 
 @dataclass(frozen=True, slots=True)
 class RunningContainer:
-    """A running container; `rootfs` is its writable layer."""
+    """A running container's resource usage; `rootfs` is that of its writable layer."""
 
     record: ContainerRecord
     cgroup: CgroupStats
@@ -101,7 +101,7 @@ class RunningContainer:
 
 @dataclass(frozen=True, slots=True)
 class PodStats:
-    """A pod; its cgroup also counts the sandbox, ended containers and volumes in memory."""
+    """A pod's resource usage; `cgroup` includes sandbox, ended containers and tmpfs volumes."""
 
     pod: Pod
     cgroup: CgroupStats
@@ -120,5 +120,5 @@ class PodStats:
         return total(self.rootfs, self.files.ephemeral)
 
     def ephemeral_bytes(self, container: RunningContainer) -> int:
-        """Return one container's ephemeral storage."""
+        """Return a container's ephemeral storage usage: its writable layer plus its logs."""
         return container.rootfs.bytes + self.files.logs.get(container.record.name, Space()).bytes

@@ -1,4 +1,4 @@
-"""`/stats/summary`. Source: the kubelet's `stats/v1alpha1`."""
+"""Renders the JSON of `/stats/summary`, in the kubelet's `stats/v1alpha1` format."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -15,7 +15,10 @@ Json = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class NodeStats:
-    """A node and its pods at one moment; `whole` is the machine, `all_pods` the cgroup `kubepods`."""
+    """The resource usage of a node and its pods at one moment.
+
+    `whole` is that of the machine, and `all_pods` that of the cgroup `kubepods`.
+    """
 
     name: str
     at: float
@@ -30,7 +33,10 @@ class NodeStats:
 
 
 def summary(node: NodeStats, rates: Usage, *, only_cpu_and_memory: bool = False) -> Json:
-    """Return the summary; rates are over `windowSeconds`, a field of ours."""
+    """Return the JSON of `/stats/summary`.
+
+    Cpu rates are averaged over `windowSeconds`, a field that only Wherry has.
+    """
     return _Summary(node, rates, brief=only_cpu_and_memory).render()
 
 

@@ -32,13 +32,13 @@ class CountingMachine(Protocol):
     """A machine with a counter of its cpu time."""
 
     def cpu_usage_ns(self) -> int | None:
-        """Return the cpu time used since the machine is up; None: sum that of the containers."""
+        """Return the machine's cpu time since boot; None means to sum the containers' instead."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """All counters at one moment; `machine_ns` is cpu time of the whole machine."""
+    """The containers' usage counters at one moment, and the machine's cpu time `machine_ns`."""
 
     at: float
     containers: tuple[ContainerStats, ...]
@@ -46,7 +46,7 @@ class Sample:
 
     @property
     def cpu_ns(self) -> dict[str, int]:
-        """Return the counters by container id."""
+        """Return the cumulative cpu time in nanoseconds by container id."""
         return {c.id: c.cpu_usage_ns for c in self.containers}
 
 
@@ -63,7 +63,7 @@ class Usage:
 
 
 def usage(before: Sample, after: Sample) -> Usage:
-    """Compare two samples; a container that was not there before has no rate."""
+    """Return the cpu rates between two samples; a container new in `after` has no rate."""
     window_s = after.at - before.at
     was = before.cpu_ns
     rates = {c: _rate(was[c], ns, window_s) for c, ns in after.cpu_ns.items() if c in was}
@@ -76,14 +76,14 @@ def _rate(before: int, after: int, window_s: float) -> int:
 
 
 def comparable(before: Sample | None, now: float, running: Sequence[ContainerStats]) -> bool:
-    """Tell whether an earlier sample has the right age, and a counter of the same containers."""
+    """Tell whether `before` is 1 to 60 s old and has a counter for each `running` container."""
     if before is None or not LEAST_S <= now - before.at <= MAX_S:
         return False
     return {c.id for c in running} <= before.cpu_ns.keys()
 
 
 class UsageMeter:
-    """Asks a runtime and a machine for their counters."""
+    """Measures cpu usage rates by sampling the counters of a runtime and a machine."""
 
     def __init__(self, runtime: Counting, machine: CountingMachine, clock: Clock) -> None:
         self._runtime = runtime

@@ -55,7 +55,10 @@ T = TypeVar("T", TrustBundle, CertificateRequest)
 
 
 class PendingError(MountError):
-    """A certificate or the bundles are not here yet; a volume that has files keeps them."""
+    """A pod certificate or the ClusterTrustBundles are not available yet.
+
+    A volume that already has files keeps them.
+    """
 
 
 @dataclass(slots=True)
@@ -71,7 +74,10 @@ class _Slot:
 
 
 class PodCertificates(PodPlugin):
-    """The certificates of one node's pods; `changed` gets the uid of a pod whose files are old."""
+    """Provides the `podCertificate` and `clusterTrustBundle` projections of a node's pods.
+
+    `changed` is called with the uid of a pod whose volume files need an update.
+    """
 
     def __init__(
         self,
@@ -104,7 +110,7 @@ class PodCertificates(PodPlugin):
         """The pods' certificates by pod uid, and then by volume and index of the source."""
 
     async def run(self) -> None:
-        """Own the watches and the renewals until cancelled."""
+        """Run the watches and the certificate renewal tasks, until cancelled."""
         async with self._tasks:
             await asyncio.Future()
 
@@ -142,7 +148,7 @@ class PodCertificates(PodPlugin):
         return found
 
     async def release(self, pod: PodRef) -> None:
-        """Drop the keys of a pod that has ended."""
+        """Stop renewing the certificates of an ended pod, and drop its private keys."""
         for slot in self._slots.pop(pod.uid, {}).values():
             if slot.task is not None:
                 slot.task.cancel()
@@ -221,7 +227,10 @@ class PodCertificates(PodPlugin):
             await self._until_due(slot, status, roots)
 
     async def _until_due(self, slot: _Slot, status: CertificateStatus, roots: set[str]) -> None:
-        """Wait for the refresh time; the monotonic clock holds on a node whose date is behind."""
+        """Wait until `beginRefreshAt`, or until the signer's trust bundles differ from `roots`.
+
+        The monotonic clock is checked too, so that renewal works on a node whose date is behind.
+        """
         due_at = parse_time(status.begin_refresh_at)
         began, young_s = self._clock.monotonic(), due_at - parse_time(status.not_before)
         while self._roots(slot) == roots:
@@ -234,7 +243,7 @@ class PodCertificates(PodPlugin):
                 return
 
     async def _obtain(self, slot: _Slot) -> tuple[bytes, CertificateStatus]:
-        """Return a new key and the signer's answer.
+        """Generate a key, submit a PodCertificateRequest, and return the key and issued status.
 
         Raises:
             MountError: the signer has refused, or has not answered.
@@ -285,7 +294,7 @@ class PodCertificates(PodPlugin):
 
 
 def _blocks(text: str) -> list[bytes]:
-    """Return the certificates of a PEM text, without what stands between them."""
+    """Return each certificate of a PEM text as a normalized block, dropping other text."""
     bodies = ("".join(body.split()) for body in _BLOCK.findall(text))
     lines = ("".join(f"{b[at : at + 64]}\n" for at in range(0, len(b), 64)) for b in bodies)
     return [f"-----BEGIN CERTIFICATE-----\n{b}-----END CERTIFICATE-----\n".encode() for b in lines]

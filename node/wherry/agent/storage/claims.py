@@ -25,7 +25,9 @@ _decode = Decoder(PersistentVolume)
 
 
 async def bound_volume(api: Api, pod: Pod, volume: Volume, state: Path) -> PersistentVolume:
-    """Return the PersistentVolume of a pod's volume; `state` is the directory of the checkpoint.
+    """Return the PersistentVolume bound to the claim of a pod's `volume`.
+
+    The result is cached in a file in the directory `state`.
 
     Raises:
         WherryError: the pod cannot use the claim, or no master answers at the first time.

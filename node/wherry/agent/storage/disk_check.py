@@ -35,11 +35,11 @@ class DiskCheck:
         self._trouble = Trouble(log, "the agent's directories can be written again")
 
     def problem(self) -> str | None:
-        """Return cause and remedy while a directory cannot be written."""
+        """Return cause and remedy while a directory cannot be written; otherwise None."""
         return self._trouble.message
 
     async def run(self) -> None:
-        """Check until cancelled."""
+        """Test every 10 s whether the agent's directories can be written, until cancelled."""
         while True:
             if why := await self._check():
                 self._trouble.failed(f"no pod can start on this node: {why}")

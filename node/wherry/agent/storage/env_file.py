@@ -16,7 +16,7 @@ _LINE: Final = re.compile(r"[ \t]*+(?:([^\s=#][^\s=]*)='([^']*)'[ \t]*)?(?:#.*)?
 
 
 def read_env_file(volume: Path, path: str) -> dict[str, str]:
-    """Return the variables, none if the file does not exist.
+    """Return the variables of the env file `path` in `volume`; {} if it does not exist.
 
     Raises:
         ContainerConfigError: the file cannot be read or parsed.
@@ -30,7 +30,10 @@ def read_env_file(volume: Path, path: str) -> dict[str, str]:
 
 
 def _read(volume: Path, path: str) -> bytes:
-    """Follow no symbolic link: containers write the volume, and the agent could read any file."""
+    """Read the regular file `path` in `volume` without following any symbolic link.
+
+    Containers write the volume, and a link could make the agent read any file of the node.
+    """
     with ExitStack() as held:
         fd = held.enter_context(pinned(volume))
         for name in PurePosixPath(path.lstrip("/")).parts:

@@ -65,7 +65,10 @@ class _Mounted:
 
 
 class Expansion:
-    """The volumes that can grow; `event` records an event about a pod: (pod, type, reason, message)."""
+    """Grows the file systems of mounted volumes when their PersistentVolumeClaims are resized.
+
+    `event` records an event about a pod: (pod, type, reason, message).
+    """
 
     def __init__(
         self, api: Api, node: str, clock: Clock, event: Callable[[Pod, str, str, str], None]
@@ -80,18 +83,21 @@ class Expansion:
     def follow(
         self, request: Request, grow: Grow, can_grow: Callable[[], bool] = lambda: True
     ) -> None:
-        """Look after a volume that is mounted, if it has a claim and the pod may write to it."""
+        """Track a mounted volume for expansion, if it has a claim that the pod may write to."""
         if request.persistent is not None and not request.read_only:
             size_bytes = request.persistent.capacity_bytes
             self._mounted[request.directory] = _Mounted(request, grow, can_grow, size_bytes)
             self._wake.set()
 
     def forget(self, directory: Path) -> None:
-        """Leave a volume alone that is about to be unmounted."""
+        """Stop tracking the volume in `directory` for expansion, before it is unmounted."""
         self._mounted.pop(directory, None)
 
     async def run(self) -> None:
-        """Look at the claims after each mount and periodically; a pod's worker never waits for that."""
+        """Expand mounted volumes whose claims have grown, until cancelled.
+
+        The claims are read after each mount and every 30 s; a pod's worker never waits for that.
+        """
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(PERIOD_S if self._mounted else None):
@@ -113,7 +119,7 @@ class Expansion:
                     self._event(request.pod, "Warning", "FileSystemResizeFailed", text)
 
     async def _expand(self, mounted: _Mounted) -> bool:
-        """Return whether the file system was grown."""
+        """Grow a volume's file system if its claim calls for that; return whether it grew."""
         meta = mounted.request.pod.metadata
         name = mounted.request.volume.claim_name(meta.name)
         try:

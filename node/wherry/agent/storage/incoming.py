@@ -1,4 +1,7 @@
-"""Receives a tree beside the volumes, where no pod sees it, and then puts it in place by renaming."""
+"""Receives a volume's files in a staging directory, then renames them into place.
+
+No pod sees the files before that.
+"""
 
 import ctypes
 import errno
@@ -21,10 +24,12 @@ _CURRENT_DIRECTORY: Final = -100
 
 
 class Incoming:
-    """A tree for the directory `target`. All methods block, and raise `OSError`.
+    """A directory tree being received in a staging directory, to be moved to `target`.
 
-    With `merge`, `write` fails at the first entry that `target` has already; with `overwrite` too,
-    only if one of the two is a directory and the other is not.
+    All methods block, and raise `OSError`.
+
+    With `merge`, `write` fails at the first entry that `target` has already. With `overwrite` too,
+    it fails only if one of the two is a directory and the other is not.
     """
 
     def __init__(self, target: Path, *, merge: bool = False, overwrite: bool = False) -> None:
@@ -36,7 +41,7 @@ class Incoming:
         self._compare = merge and not _empty(target)
 
     def write(self, entries: list[Entry]) -> None:
-        """Write the next entries."""
+        """Write the next received entries; raise `OSError` on a conflict with the target."""
         if not self._compare:
             self.writer.write(entries)
             return
@@ -51,7 +56,7 @@ class Incoming:
                     raise _exists(path, "is in the volume already; --overwrite or --replace")
 
     def sync(self) -> None:
-        """Bring the whole tree to the disk."""
+        """Flush the received files to disk; raise `OSError` if the transfer is incomplete."""
         if not self.writer.complete:
             raise OSError(errno.EPROTO, "the tree has ended early")
         fd = os.open(self.path, DIRECTORY_FLAGS)
@@ -61,7 +66,7 @@ class Incoming:
             os.close(fd)
 
     def place(self) -> None:
-        """Make the tree the new directory `target`."""
+        """Rename the received tree to the target directory, which must not exist yet."""
         _rename(self.path, self._target, _NO_REPLACE)
         sync_directory(self._target.parent)
 
@@ -73,7 +78,10 @@ class Incoming:
         sync_directory(self._target.parent)
 
     def merge(self) -> None:
-        """Move the entries into `target`, which pods may use; an empty one gets the tree's owner."""
+        """Move the received entries into the target directory, which pods may be using.
+
+        An empty target also gets the owner and mode of the received tree.
+        """
         make_open_directory(self._target)
         if _empty(self._target):
             top = self.path.stat()
@@ -103,7 +111,7 @@ class Incoming:
             os.close(source)
 
     def discard(self) -> None:
-        """Remove what has not been put in place."""
+        """Delete the staging directory, with any received files not moved to the target."""
         self.writer.close()
         remove_tree(self.path)
 

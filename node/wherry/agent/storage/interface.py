@@ -16,7 +16,7 @@ STATE: Final = "volume-state"
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One volume of one pod.
+    """The input of a `VolumeDriver`: one volume of one pod, with its directory.
 
     Attributes:
         pod: The pod.
@@ -34,7 +34,7 @@ class Request:
 
     @property
     def source(self) -> Volume | PersistentVolumeSpec:
-        """The pod's volume or its PersistentVolume's spec, whichever has the source, such as `nfs`."""
+        """The object that has the volume source, such as `nfs`: the PV's spec, else the volume."""
         return self.volume if self.persistent is None else self.persistent.spec
 
     @property
@@ -52,12 +52,12 @@ class Request:
 
     @property
     def mount_options(self) -> list[str]:
-        """The options of the PersistentVolume."""
+        """The PersistentVolume's `mountOptions`; empty for an inline volume."""
         return self.persistent.spec.mount_options if self.persistent is not None else []
 
     @property
     def read_only(self) -> bool:
-        """Whether the pod only reads the claim, which it may name in several volumes."""
+        """Whether the volume is a claim that the pod marks `readOnly` wherever it names it."""
         own = self.volume.persistent_volume_claim
         claims = (volume.persistent_volume_claim for volume in self.pod.spec.volumes)
         return own is not None and all(
@@ -78,7 +78,7 @@ class Mounted:
 
 @dataclass(frozen=True, slots=True)
 class VolumeUsage:
-    """The figures of a volume; an `ephemeral` one counts as the pod's ephemeral storage."""
+    """A volume's usage in bytes and inodes; `ephemeral` ones count as ephemeral storage."""
 
     name: str = ""
     used_bytes: int = 0
@@ -92,7 +92,10 @@ class VolumeUsage:
 
 
 class VolumeDriver(Protocol):
-    """One kind of volume. Calls are idempotent, and raise a `WherryError` or an `OSError`."""
+    """Sets up, tears down and measures one type of volume.
+
+    Calls are idempotent, and raise a `WherryError` or an `OSError`.
+    """
 
     async def set_up(self, request: Request) -> Mounted:
         """Make the volume, or adopt the one that an earlier agent made."""
@@ -103,5 +106,5 @@ class VolumeDriver(Protocol):
         ...
 
     async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
-        """Measure a volume that is set up at `path`; None if its kind has no figures."""
+        """Return the usage of a volume set up at `path`; None if its type reports none."""
         ...

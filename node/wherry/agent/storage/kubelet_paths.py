@@ -1,4 +1,4 @@
-"""Shows the volumes that hold a pod's data where the kubelet has them, for backup agents.
+"""Bind-mounts pods' data volumes at the kubelet's paths, where backup agents look for them.
 
     <kubelet-dir>/pods/<uid>/volumes/kubernetes.io~<plugin>/<name of the volume or PersistentVolume>
 
@@ -17,7 +17,7 @@ SHOWN: Final = ("kubernetes.io~empty-dir", "kubernetes.io~local-volume", "kubern
 
 
 def show(volume: Path, target: Path, mounter: Mounter) -> None:
-    """Mount `volume` on `target`, unless it is there."""
+    """Bind-mount `volume` on `target`, unless that is already a mount or the same path."""
     if target.resolve() == volume.resolve() or is_mount(target):
         return
     # The machine's other users stay out: many volumes have the mode 0777.
@@ -27,7 +27,7 @@ def show(volume: Path, target: Path, mounter: Mounter) -> None:
 
 
 def hide(pod_dir: Path, mounter: Mounter) -> None:
-    """Unmount what `show` has mounted for a pod, and remove the empty directories."""
+    """Unmount a pod's bind mounts below `--kubelet-dir`, and remove the empty directories."""
     plugins = [pod_dir / "volumes" / plugin for plugin in SHOWN]
     for plugin in filter(Path.is_dir, plugins):
         for target in plugin.iterdir():

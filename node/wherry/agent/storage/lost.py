@@ -26,7 +26,10 @@ _ANSWER_S: Final = 5.0
 
 
 async def refuse_lost(api: Api, threads: VolumeThreads, request: Request) -> None:
-    """Raise `MountError` if the pod must wait for a restore; ask for one if the disk is new."""
+    """Raise `MountError` if a node-local volume has lost its files and has a backup.
+
+    If a local-path volume's directory is missing, also request a restore by a Node annotation.
+    """
     volume, node = request.persistent, request.pod.spec.node_name
     source = (volume.spec.local or volume.spec.host_path) if volume is not None else None
     if volume is None or source is None or (ref := volume.spec.claim_ref) is None:

@@ -31,7 +31,10 @@ def plugin_name(directory: Path, request: Request | None) -> str:
 
 @contextmanager
 def timed(operation: str, directory: Path, request: Request | None) -> Iterator[None]:
-    """Measure a call of a driver; `request` is None for a volume of an earlier agent."""
+    """Record a volume operation's duration and outcome in the `storage_operation_*` metrics.
+
+    `request` is None for a volume that an earlier agent set up.
+    """
     labels, status = (plugin_name(directory, request), operation), "fail-unknown"
     with _SECONDS.time() as timer:
         try:

@@ -30,22 +30,25 @@ _NO_SIGNATURE: Final = 2
 
 
 class Mounter(Protocol):
-    """The node's mounts. A call that fails raises `MountError`."""
+    """The interface for mounting, formatting and growing file systems on the node.
+
+    A call that fails raises `MountError`.
+    """
 
     def tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
         """Mount a tmpfs on `path` unless one is there; size 0 is the kernel's default."""
         ...
 
     def hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
-        """Mount huge pages on `path` unless they are there."""
+        """Mount a hugetlbfs with pages of `page_bytes` on `path`, unless it is mounted."""
         ...
 
     def bind(self, source: Path, path: Path) -> None:
-        """Show a file or directory at `path`, which exists."""
+        """Bind-mount the file or directory `source` on `path`, which must exist."""
         ...
 
     async def mount(self, source: str, path: Path, fs_type: str, options: Sequence[str]) -> None:
-        """Mount any file system, which may take long."""
+        """Mount `source` on `path` as a file system of `fs_type`, which may take long."""
         ...
 
     async def format(self, device: Path, fs_type: str) -> None:
@@ -66,7 +69,7 @@ class Mounter(Protocol):
 
 
 class LinuxMounter:
-    """The kernel's mounts."""
+    """The `Mounter` of a real node, which uses mount(2) and the system's mount and mkfs tools."""
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
@@ -88,7 +91,7 @@ class LinuxMounter:
         self._noswap = False
 
     def hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
-        """Mount a hugetlbfs."""
+        """Mount a hugetlbfs with pages of `page_bytes` on `path`, unless it is mounted."""
         self._memory("hugetlbfs", path, (f"pagesize={page_bytes}", *options))
 
     def _memory(self, fs_type: str, path: Path, options: Sequence[str]) -> None:
@@ -100,7 +103,7 @@ class LinuxMounter:
             raise _failure(f"mount of {fs_type} on {path}")
 
     def bind(self, source: Path, path: Path) -> None:
-        """Make a bind mount."""
+        """Bind-mount `source` on `path`."""
         if self._libc.mount(bytes(source), bytes(path), None, _BIND, None):
             raise _failure(f"bind mount on {path}")
 
@@ -114,7 +117,10 @@ class LinuxMounter:
             raise MountError(f"mount failed: exit status {code}: {output}")
 
     async def format(self, device: Path, fs_type: str) -> None:
-        """Run mkfs if blkid finds nothing; blkid prints a message if it cannot read the device."""
+        """Create a file system on `device` if blkid finds it blank.
+
+        A device that blkid cannot read, which makes it print a message, is left alone.
+        """
         if await _run(MOUNT_TIMEOUT_S, "blkid", "-p", str(device)) != (_NO_SIGNATURE, ""):
             return
         if not fs_type.isalnum():
@@ -124,7 +130,7 @@ class LinuxMounter:
             raise MountError(f'format of disk "{device}" failed: {output}')
 
     async def grow(self, device: Path, path: Path) -> None:
-        """Run the file system's own program."""
+        """Grow the ext3, ext4, xfs or btrfs file system mounted on `path` to fill `device`."""
         _, found = await _run(MOUNT_TIMEOUT_S, "blkid", "-p", "-ovalue", "-sTYPE", str(device))
         match found:
             case "ext3" | "ext4":
@@ -140,7 +146,7 @@ class LinuxMounter:
             raise MountError(f"resize of device {device} failed: {output}")
 
     def unmount(self, path: Path) -> None:
-        """Detach every mount on `path`; that does not wait for users or for a dead NFS server."""
+        """Lazily unmount every mount on `path`, without waiting for users or a dead NFS server."""
         # As a slave first: else the mounts below a bind mount would vanish at its source too.
         while not self._libc.mount(None, bytes(path), None, _RECURSIVE | _SLAVE, None):
             if self._libc.umount2(bytes(path), _DETACH | _NOFOLLOW):
@@ -150,7 +156,7 @@ class LinuxMounter:
             self._libc.umount2(bytes(path), _DETACH | _NOFOLLOW)
 
     def below(self, path: Path) -> list[Path]:
-        """Read the mount table."""
+        """Return the mount points at or below `path` from the mount table, outer ones first."""
         lines = Path("/proc/thread-self/mounts").read_bytes().split(b"\n")[:-1]
         points = (Path(_unescaped(line.split(b" ")[1])) for line in lines)
         real = path.resolve()
@@ -171,7 +177,10 @@ def _failure(what: str) -> MountError:
 
 
 async def _run(timeout_s: float, *command: str) -> tuple[int, str]:
-    """Return exit code and output; a command that is interrupted is killed with its helpers."""
+    """Run `command` and return its exit code and output.
+
+    On a timeout or cancellation, its whole process group is killed.
+    """
     try:
         process = await asyncio.create_subprocess_exec(
             *command,

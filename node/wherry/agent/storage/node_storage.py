@@ -124,7 +124,7 @@ class NodeStorage(PodPlugin):
         return ContainerEdits(devices=devices, groups=groups) if devices or groups else None
 
     async def release(self, pod: PodRef) -> None:
-        """Tear the volumes down: once the pod has ended, its claims may be deleted or used elsewhere."""
+        """Tear down an ended pod's volumes, so that its claims can be deleted or used elsewhere."""
         try:
             await self.volumes.tear_down(pod.uid)
         except MountError as error:
@@ -132,7 +132,7 @@ class NodeStorage(PodPlugin):
             raise
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run plugin registration, CSI upkeep, volume expansion and local-path reclaiming."""
         watcher = PluginWatcher(self.kubelet_dir, self.plugin_handlers)
         async with asyncio.TaskGroup() as tasks:
             for part in (self._reclaimer, self._csi, self._csi.plugins, self._expansion, watcher):

@@ -41,7 +41,7 @@ class VolumeFile:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Names of the objects in the pod's namespace that the pod refers to."""
+    """The names of the ConfigMaps and Secrets that a pod refers to in its namespace."""
 
     config_maps: frozenset[str] = frozenset()
     secrets: frozenset[str] = frozenset()
@@ -181,7 +181,7 @@ def _certificate_files(source: Projection, content: Credential | bytes) -> list[
 
 
 def _private(path: str, data: bytes, mode: int, pod: Pod) -> VolumeFile:
-    """Return a file that is private to the pod's user and group, if either is known."""
+    """Return a token or key file, with mode 0600 if the pod has one `runAsUser` or `fsGroup`."""
     owner = _only_user(pod)
     if owner is not None or pod.spec.security_context.fs_group is not None:
         mode = 0o600

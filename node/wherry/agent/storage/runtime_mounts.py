@@ -22,7 +22,7 @@ async def for_runtime(
     handler: str,
     pull: Callable[[Container], Awaitable[Image]],
 ) -> tuple[Mount, ...]:
-    """Return a container's mounts with the ids of their images, and recursive where asked for.
+    """Complete a container's mounts: pull image volumes, and resolve `recursiveReadOnly`.
 
     Raises:
         ContainerConfigError: the runtime lacks a feature that a mount needs.
@@ -66,7 +66,10 @@ def _recursive(mount: VolumeMount) -> bool:
 
 
 def mount_annotations(mounts: Sequence[Mount]) -> dict[str, str]:
-    """Return the annotations from which `mount_statuses` reads whether `IfPossible` was enabled."""
+    """Return the container annotation that records whether a mount is recursively read-only.
+
+    `mount_statuses` reads it to tell whether `IfPossible` was enabled.
+    """
     return {_RECURSIVE: "true"} if any(mount.recursive_readonly for mount in mounts) else {}
 
 

@@ -32,7 +32,7 @@ R = TypeVar("R")
 
 
 class _Thread(threading.Thread, Executor):
-    """An executor for one call."""
+    """An executor that runs a single call in a thread of its own."""
 
     steps = 0
     _work: Callable[[], object]
@@ -54,7 +54,7 @@ class _Thread(threading.Thread, Executor):
 
 
 def report_progress() -> None:
-    """Tell the callers that wait for the current thread that it is not blocked."""
+    """Signal from a volume's thread that it is making progress, so that callers keep waiting."""
     if isinstance(thread := threading.current_thread(), _Thread):
         thread.steps += 1
 
@@ -68,7 +68,7 @@ class _Call:
 
 
 class VolumeThreads:
-    """The calls under way, by the path of their volume."""
+    """Runs blocking file system calls, one thread per volume at a time, and detects hangs."""
 
     def __init__(self, blocked_s: float = BLOCKED_S) -> None:
         self._blocked_s = blocked_s
@@ -77,7 +77,9 @@ class VolumeThreads:
     async def call(
         self, volume: Path, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs
     ) -> R:
-        """Run `function` after the volume's earlier calls; a cancelled caller does not interrupt it.
+        """Run `function` in a thread, after the earlier calls on `volume`; return its result.
+
+        Cancelling the caller does not interrupt the thread.
 
         Raises:
             MountError: this call or an earlier one is blocked.

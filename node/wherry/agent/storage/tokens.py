@@ -28,7 +28,7 @@ class _Token:
 
 
 class TokenSource:
-    """Asks for tokens and keeps them in memory."""
+    """Requests ServiceAccount tokens for pods by TokenRequest, and caches them in memory."""
 
     def __init__(self, api: Api, clock: Clock) -> None:
         self._api = api
@@ -36,7 +36,7 @@ class TokenSource:
         self._tokens: dict[tuple[str, str, int], _Token] = {}
 
     async def token(self, pod: Pod, wanted: TokenProjection) -> str:
-        """Return a token that is bound to the pod and still young; see `status`."""
+        """Return a ServiceAccount token bound to `pod`, cached until 80 % of its life is over."""
         return (await self.status(pod, wanted))["token"]
 
     async def status(self, pod: Pod, wanted: TokenProjection) -> dict[str, str]:

@@ -30,7 +30,7 @@ _GROUP_DIRECTORY: Final = 0o2770
 
 @contextlib.contextmanager
 def pinned(name: str | Path, parent: int | None = None) -> Iterator[int]:
-    """Hold a file of any type without opening it; of a symbolic link, the link itself."""
+    """Yield an `O_PATH` descriptor of a file of any type, without following a final symlink."""
     fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=parent)
     try:
         yield fd
@@ -39,7 +39,7 @@ def pinned(name: str | Path, parent: int | None = None) -> Iterator[int]:
 
 
 def path_of(fd: int) -> Path:
-    """Return a path that means the file of `fd`, whatever is renamed."""
+    """Return the /proc/self/fd path of `fd`, which stays valid when the file is renamed."""
     return Path(f"/proc/self/fd/{fd}")
 
 
@@ -125,7 +125,10 @@ def remove_tree(path: Path) -> None:
 
 
 def make_open_directory(path: Path, group: int | None = None, *, durable: bool = False) -> None:
-    """Make a directory that any user may write, in one step; one that exists keeps its mode."""
+    """Atomically create a directory with mode 0777, or 2777 if it is to belong to `group`.
+
+    An existing directory is left as it is. With `durable`, the parent is synced to disk.
+    """
     if path.is_dir():
         return
     fresh = path.with_name(f".{path.name}")
@@ -154,7 +157,7 @@ def measure(path: Path) -> tuple[int, int]:
 
 
 def file_system_usage(path: Path) -> VolumeUsage:
-    """Return the figures of the whole file system that holds `path`."""
+    """Return the bytes and inodes of the whole file system that holds `path`."""
     fs = os.statvfs(path)
     return VolumeUsage(
         used_bytes=(fs.f_blocks - fs.f_bfree) * fs.f_frsize,
@@ -167,7 +170,10 @@ def file_system_usage(path: Path) -> VolumeUsage:
 
 
 def directory_usage(path: Path) -> VolumeUsage:
-    """Return the figures of a directory that is ephemeral storage on the node's disk."""
+    """Return the usage of the files in `path`, marked as ephemeral storage.
+
+    Capacity and free space are those of the file system.
+    """
     used, inodes = measure(path)
     return replace(file_system_usage(path), used_bytes=used, inodes_used=inodes, ephemeral=True)
 
@@ -192,7 +198,7 @@ def give_to_group(path: Path, group: int, policy: str) -> None:
 
 
 def _give(path: Path, status: os.stat_result, group: int) -> str | None:
-    """Change one file; return the reason if that fails."""
+    """Give one file to `group` with read and write access; return the error text or None."""
     if stat.S_ISLNK(status.st_mode):
         return None
     added = _GROUP_DIRECTORY if _is_directory(status) else _GROUP_FILE

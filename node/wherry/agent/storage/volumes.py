@@ -70,7 +70,10 @@ class _Ready:
 
 
 class Volumes:
-    """The volumes of all pods below `root`; `drivers` are by the field that holds their source."""
+    """Sets up, mounts and tears down the volumes of all pods below `root`.
+
+    `drivers` is keyed by the name of the volume source field, such as `empty_dir`.
+    """
 
     def __init__(
         self,
@@ -98,7 +101,7 @@ class Volumes:
         return self._root / "pods" / uid
 
     def pods(self) -> list[str]:
-        """Return the uids that have a directory."""
+        """Return the uids of the pods that have a directory in `<root>/pods`."""
         base = self._root / "pods"
         return sorted(p.name for p in base.iterdir()) if base.is_dir() else []
 
@@ -109,7 +112,7 @@ class Volumes:
         return None
 
     def written(self, pod: Pod, volume: Volume) -> bool:
-        """Tell whether a volume that is made from API objects has its files."""
+        """Tell whether a configMap, secret, downwardAPI or projected volume has its files."""
         directory = self._directory(pod, volume, volume.name)
         return directory is not None and volume.nfs is None and written(directory)
 
@@ -139,7 +142,9 @@ class Volumes:
             await self._show(request, mounted.path)
 
     def _reserve(self, request: Request) -> None:
-        """Give a ReadWriteOncePod volume to one pod, until that pod's containers have ended and it is unmounted.
+        """Reserve a ReadWriteOncePod volume for the pod; raise `MountError` if another has it.
+
+        The reservation lasts until the pod's containers have ended and the volume is unmounted.
 
         The scheduler checks this too, but not for a pod with `nodeName`, and not against a pod that
         was deleted by force. The mark is a file, so it outlasts the agent. This method does not
@@ -192,7 +197,7 @@ class Volumes:
         return ready
 
     async def env_file(self, pod: Pod, volume: str, path: str) -> dict[str, str]:
-        """Return the variables in a file of a volume that is set up."""
+        """Return the variables of the env file `path` (`fileKeyRef`) in the pod's `volume`."""
         top = self._get(pod, volume).mounted.path
         return await self._threads.call(top, read_env_file, top, path)
 
@@ -214,7 +219,7 @@ class Volumes:
         )
 
     def groups(self, pod: Pod) -> tuple[int, ...]:
-        """Return the supplemental groups that the pod's PersistentVolumes name.
+        """Return the group ids in the `pv.beta.kubernetes.io/gid` annotations of the pod's PVs.
 
         Raises:
             ContainerConfigError: an annotation is no group id.
@@ -250,7 +255,7 @@ class Volumes:
         return tuple(result)
 
     async def _make_mount_point(self, volume: Path, relative: PurePosixPath, inner: Mount) -> None:
-        """Make the place for a mount inside a read-only volume, where the runtime cannot."""
+        """Create the mount point for `inner` in a read-only volume, where the runtime cannot."""
         source = Path(inner.host_path or "/")  # an image volume has none
         try:
             file = await self._threads.call(source, lambda: source.exists() and not source.is_dir())
@@ -306,11 +311,11 @@ class Volumes:
         )
 
     def message_file(self, uid: str, container: str, attempt: int) -> Path:
-        """Return where a container's termination message is."""
+        """Return the node's path of the termination message file of one run of a container."""
         return self.pod_dir(uid) / "containers" / container / str(attempt)
 
     def write_hosts(self, uid: str, text: str) -> None:
-        """Write /etc/hosts in place: the container's bind mount holds the inode."""
+        """Write the pod's /etc/hosts file in place, since containers bind-mount its inode."""
         path = self.pod_dir(uid) / "etc-hosts"
         path.parent.mkdir(parents=True, exist_ok=True)
         if not path.exists() or path.read_bytes() != text.encode():
@@ -318,7 +323,7 @@ class Volumes:
             path.chmod(0o644)
 
     async def usage(self, pod: Pod) -> list[VolumeUsage]:
-        """Measure the pod's volumes; those without figures are left out."""
+        """Return the usage of each of the pod's volumes, except those that report none."""
         result = []
         for name, ready in list(self._ready.get(pod.metadata.uid, {}).items()):
             try:
@@ -372,7 +377,10 @@ class Volumes:
             raise MountError(f"UnmountVolume.TearDown failed for volume {failures[0]}")
 
     def _begin_tear_down(self, base: Path) -> list[Path]:
-        """Remove the bind mounts, which keep their volumes busy; return the drivers' directories."""
+        """Remove a pod's bind mounts and volume state; return its volumes' directories.
+
+        The bind mounts go first because they keep their volumes busy.
+        """
         if self._apart:
             kubelet_paths.hide(self._kubelet_dir / "pods" / base.name, self._mounter)
         for name in (_SUB_PATHS, STATE):
@@ -392,7 +400,7 @@ def _rendered(volume: Volume) -> bool:
 
 
 def _nested(mounts: Sequence[Mount]) -> Iterator[tuple[int, int, PurePosixPath]]:
-    """Yield the indexes of an outer mount and of one directly inside it, and the path between."""
+    """Yield (outer index, inner index, relative path) for each mount nested in another."""
     paths = [PurePosixPath(os.path.normpath("/" + m.container_path.lstrip("/"))) for m in mounts]
     index = {path: n for n, path in enumerate(paths)}
     for inner, path in enumerate(paths):

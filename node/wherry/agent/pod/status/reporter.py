@@ -44,7 +44,7 @@ class PodReporter:
         self._began = node.clock.now()
 
     def seen(self, pod: Pod) -> None:
-        """Take the pod as the API server has it now."""
+        """Pass the pod's conditions from the API to the writer, which repairs overwritten ones."""
         ours = {c.type: c.status for c in pod.status.conditions if c.type in OURS}
         revision = int(pod.metadata.resource_version or 0)
         self._node.statuses.seen(self._ref.uid, revision, ours)

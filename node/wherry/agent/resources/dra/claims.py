@@ -76,7 +76,7 @@ class ResourceClaims(PodPlugin):
             raise PrepareError(FAILED, f"Failed to prepare dynamic resources: {error}") from error
 
     async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
-        """Return the devices of the claims, or of their single requests, that the container names."""
+        """Return the CDI devices for the container's `resources.claims`; None if it has none."""
         if not container.resources.claims:
             return None
         try:
@@ -117,7 +117,10 @@ class ResourceClaims(PodPlugin):
         ]
 
     async def _find(self, pod: Pod, entry: PodResourceClaim) -> _Record | None:
-        """Return the record of a claim; only at the pod's first use is a master needed."""
+        """Return the record of a pod's ResourceClaim; None if the pod needs no claim for `entry`.
+
+        The API server is read only at the pod's first use of the claim.
+        """
         meta, name = pod.metadata, claim_name(entry, pod.status.resource_claim_statuses)
         if name is None:
             raise WherryError(f'pod "{meta.key}": ResourceClaim not created yet')
@@ -160,7 +163,7 @@ class ResourceClaims(PodPlugin):
         return self._directory / f"{uid}.json"
 
     def _save(self, record: _Record) -> None:
-        """Save a claim's record without a thread, which could go on writing after a cancellation."""
+        """Write a claim's record to disk synchronously, since a thread outlives a cancellation."""
         self._directory.mkdir(mode=0o750, parents=True, exist_ok=True)
         atomic_write(self._path(record.claim.uid), msgspec.json.encode(record), mode=0o600)
         self._records[record.claim.uid] = record

@@ -27,7 +27,10 @@ _SERVICES: Final = ("v1.DRAPlugin", "v1beta1.DRAPlugin")
 
 
 class Drivers:
-    """The `PluginHandler` of the type DRAPlugin. Calls raise `PluginError`."""
+    """The DRA drivers registered on this node; the `PluginHandler` for the type DRAPlugin.
+
+    Failed calls raise `PluginError`.
+    """
 
     def __init__(self, api: Api, node: str) -> None:
         self._api = api
@@ -54,15 +57,21 @@ class Drivers:
         raise PluginError(f"DRA driver {driver} is not registered")
 
     async def prepare(self, driver: str, claim: ObjectReference) -> list[pb.Device]:
-        """Let a driver prepare its devices of a claim; the driver reads the allocation itself."""
+        """Call the driver's NodePrepareResources for `claim`, and return the prepared devices.
+
+        The driver reads the claim's allocation itself.
+        """
         return list((await self._call(driver, "NodePrepareResources", claim)).devices)
 
     async def unprepare(self, driver: str, claim: ObjectReference) -> None:
-        """Undo `prepare`, also one that failed."""
+        """Call the driver's NodeUnprepareResources for `claim`, even after a failed `prepare`."""
         await self._call(driver, "NodeUnprepareResources", claim)
 
     async def _call(self, driver: str, method: str, claim: ObjectReference) -> Any:
-        """Call a DRA driver without a generated stub, which would fit only one of its two services."""
+        """Call `method` on a DRA driver, and return its result for `claim`.
+
+        No generated stub is used, since a stub would fit only one of v1 and v1beta1.
+        """
         plugin = self.find(driver)
         service = next(each for each in _SERVICES if each in plugin.versions)
         request, response = getattr(pb, f"{method}Request"), getattr(pb, f"{method}Response")
@@ -78,7 +87,10 @@ class Drivers:
         return result
 
     async def run(self) -> None:
-        """Delete the slices of absent drivers, after the start and after each loss."""
+        """Delete the node's ResourceSlices of unregistered DRA drivers, until cancelled.
+
+        That happens 30 s after the agent's start, and 30 s after each deregistration.
+        """
         while True:
             self._lost.clear()
             with contextlib.suppress(TimeoutError):

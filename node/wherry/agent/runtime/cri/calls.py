@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 async def reply_of(call: Awaitable[T]) -> T:
-    """Return the answer, or raise the errors of `Runtime`."""
+    """Await a CRI call, raising `UnavailableError` or `RuntimeRefusedError` for gRPC errors."""
     try:
         return await call
     except grpc.aio.AioRpcError as error:
@@ -34,7 +34,7 @@ async def reply_of(call: Awaitable[T]) -> T:
 
 
 async def uninterrupted(call: "grpc.aio.UnaryUnaryCall[Any, T]") -> T:
-    """Return the answer; a task that is cancelled meanwhile ends only when the call has ended.
+    """Return the reply of a CRI call, delaying any cancellation until the call has ended.
 
     When a call is cancelled between `runc create` and `runc start`, containerd forgets the task.
     `runc init` then waits for ever, and the pod's cgroup cannot be removed.
@@ -73,10 +73,11 @@ def _refusal(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedEr
 
 
 async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
-    """Wait until the CRI shows the exit, too: containerd's CRI plugin reads the same events.
+    """Wait until the CRI reports the exit of the container or sandbox with the id `subject`.
 
-    That takes a few milliseconds, sometimes 30. A worker that was woken before would find the
-    container running, and nothing would wake it again. Returns False if it takes too long.
+    containerd's CRI plugin reads the same events as the agent, and lags by a few milliseconds,
+    sometimes 30. A worker that was woken before would find the container running, and nothing would
+    wake it again. Returns False if it takes too long.
     """
     delay_s = 0.002
     while delay_s < MAX_SETTLE_S:

@@ -64,7 +64,9 @@ TASK_FILTER: Final = 'topic~="/tasks/(start|exit|oom)"'
 
 
 class CriRuntime:
-    """Implements `Runtime`; use as an async context manager, which owns the channel.
+    """The `Runtime` that talks to containerd over the CRI.
+
+    Use it as an async context manager, which owns the gRPC channel.
 
     Args:
         endpoint: `unix:///run/containerd/containerd.sock`.
@@ -111,7 +113,7 @@ class CriRuntime:
         return RuntimeVersion(reply.runtime_name, reply.runtime_version)
 
     async def health(self) -> RuntimeHealth:
-        """Return the runtime's conditions as messages."""
+        """Return the messages of the CRI conditions RuntimeReady and NetworkReady, if false."""
         reply = await reply_of(self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S))
         bad = {
             c.type: f"{c.type}=false reason:{c.reason} message:{c.message}"
@@ -132,7 +134,7 @@ class CriRuntime:
         return self._features
 
     async def cgroup_driver(self) -> CgroupDriver:
-        """Return the driver that was given, else the runtime's own.
+        """Return the cgroup driver given to the constructor, or else the runtime's own.
 
         containerd 2 has the call RuntimeConfig; 1.6 and 1.7 show the driver in their configuration.
         """
@@ -174,7 +176,7 @@ class CriRuntime:
         return await self._pods.details()
 
     async def run_sandbox(self, config: SandboxConfig) -> str:
-        """Make and start a sandbox."""
+        """Create and start a pod sandbox, and return its id."""
         request = pb.RunPodSandboxRequest(
             config=sandbox_message(config), runtime_handler=config.runtime_handler
         )
@@ -198,7 +200,7 @@ class CriRuntime:
     async def create_container(
         self, sandbox_id: str, config: ContainerConfig, sandbox: SandboxConfig
     ) -> str:
-        """Make a container."""
+        """Create a container in the sandbox, and return its id."""
         request = pb.CreateContainerRequest(
             pod_sandbox_id=sandbox_id,
             config=container_message(config, sandbox),
@@ -213,7 +215,7 @@ class CriRuntime:
         await uninterrupted(self._runtime.StartContainer(request, timeout=CALL_TIMEOUT_S))
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
-        """Stop the container, waiting a little longer than the grace period."""
+        """Stop the container, killing it after `grace_s`; succeed if it is gone."""
         request = pb.StopContainerRequest(container_id=container_id, timeout=int(grace_s))
         await gone_is_fine(self._runtime.StopContainer(request, timeout=CALL_TIMEOUT_S + grace_s))
 
@@ -229,14 +231,14 @@ class CriRuntime:
         await reply_of(self._runtime.UpdateContainerResources(request, timeout=QUICK_TIMEOUT_S))
 
     async def reopen_log(self, container_id: str) -> None:
-        """Reopen the log file."""
+        """Make containerd reopen the container's log file, after a rotation."""
         request = pb.ReopenContainerLogRequest(container_id=container_id)
         await reply_of(self._runtime.ReopenContainerLog(request, timeout=QUICK_TIMEOUT_S))
 
     async def exec_sync(
         self, container_id: str, command: Sequence[str], timeout_s: float
     ) -> ExecResult:
-        """Run a command; containerd ends it after the timeout."""
+        """Run `command` in the container and return its result; it is killed after `timeout_s`."""
         request = pb.ExecSyncRequest(
             container_id=container_id, cmd=command, timeout=max(int(timeout_s), 1)
         )
@@ -254,7 +256,7 @@ class CriRuntime:
         stderr: bool,
         tty: bool,
     ) -> str:
-        """Return the stream server's URL."""
+        """Return a one-time URL of containerd's stream server that runs `command`."""
         request = pb.ExecRequest(
             container_id=container_id,
             cmd=command,
@@ -268,14 +270,14 @@ class CriRuntime:
     async def attach_url(
         self, container_id: str, *, stdin: bool, stdout: bool, stderr: bool, tty: bool
     ) -> str:
-        """Return the stream server's URL."""
+        """Return a one-time URL of containerd's stream server that attaches to the container."""
         request = pb.AttachRequest(
             container_id=container_id, stdin=stdin, tty=tty, stdout=stdout, stderr=stderr
         )
         return (await reply_of(self._runtime.Attach(request, timeout=QUICK_TIMEOUT_S))).url
 
     async def port_forward_url(self, sandbox_id: str, ports: Sequence[int]) -> str:
-        """Return the stream server's URL."""
+        """Return a one-time URL of containerd's stream server that forwards to the pod's ports."""
         request = pb.PortForwardRequest(pod_sandbox_id=sandbox_id, port=ports)
         return (await reply_of(self._runtime.PortForward(request, timeout=QUICK_TIMEOUT_S))).url
 
@@ -284,11 +286,14 @@ class CriRuntime:
         return sandbox.ip
 
     async def network_namespace(self, sandbox_id: str) -> str:
-        """Return the path that the sandbox's verbose status names."""
+        """Return the path of the sandbox's network namespace, from its verbose CRI status."""
         return await self._pods.network_namespace(sandbox_id)
 
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
-        """Fetch an image, without a deadline: a large one may take hours on a slow link."""
+        """Pull an image and return its id.
+
+        There is no deadline: a large image may take hours on a slow link.
+        """
         login = auth_message(auth) if auth else None
         request = pb.PullImageRequest(image=pb.ImageSpec(image=image), auth=login)
         return (await reply_of(self._images.PullImage(request))).image_ref
@@ -302,13 +307,13 @@ class CriRuntime:
             await program.finish()
 
     async def image(self, image: str) -> Image | None:
-        """Return the image if it is here."""
+        """Return the image with this name or id if it is on the node; otherwise None."""
         request = pb.ImageStatusRequest(image=pb.ImageSpec(image=image))
         reply = await reply_of(self._images.ImageStatus(request, timeout=QUICK_TIMEOUT_S))
         return values.image(reply.image) if reply.image.id else None
 
     async def list_images(self) -> list[Image]:
-        """Return all images; the one of sandboxes is pinned, also where containerd does not say so."""
+        """Return the node's images, with the pause image pinned even if containerd omits that."""
         pause = (await self.configuration()).sandbox_image
         reply = await reply_of(
             self._images.ListImages(pb.ListImagesRequest(), timeout=QUICK_TIMEOUT_S)
@@ -322,7 +327,7 @@ class CriRuntime:
         await gone_is_fine(self._images.RemoveImage(request, timeout=CALL_TIMEOUT_S))
 
     async def image_directory(self) -> str:
-        """Return the snapshotter's directory."""
+        """Return the mount point of containerd's image file system; "" if it reports none."""
         reply = await reply_of(self._images.ImageFsInfo(pb.Empty(), timeout=QUICK_TIMEOUT_S))
         return next((fs.fs_id.mountpoint for fs in reply.image_filesystems), "")
 

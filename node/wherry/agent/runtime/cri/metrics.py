@@ -25,7 +25,10 @@ _operations: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
 
 
 def measured(stub: Stub) -> Stub:
-    """Make a stub's unary calls count; `ListPodSandbox` counts as `list_podsandbox`."""
+    """Instrument the unary methods of a gRPC `stub` with call counts and durations.
+
+    The operation label is the kubelet's: `ListPodSandbox` counts as `list_podsandbox`.
+    """
     for name, method in list(vars(stub).items()):
         if isinstance(method, grpc.aio.UnaryUnaryMultiCallable):
             words = re.findall("[A-Z][a-z]*", name.replace("PodSandbox", "Podsandbox"))
@@ -43,6 +46,6 @@ def _call(operation: str, method: Callable[..., Any], *args: Any, **kwargs: Any)
 
 
 def failed(call: object) -> None:
-    """Count the error of a call."""
+    """Count a failed CRI call in `kubelet_runtime_operations_errors`."""
     if operation := _operations.get(call):
         _ERRORS.labels(operation).inc()

@@ -14,7 +14,7 @@ log = logging.getLogger(__name__)
 
 
 class ForgottenNamespaces:
-    """Removes a namespace that no sandbox names, once two sweeps in a row find no process in it.
+    """Removes network namespaces that belong to no sandbox and were empty in two sweeps.
 
     Only a directory of containerd's own is swept: other runtimes use /var/run/netns too.
     """
@@ -25,7 +25,7 @@ class ForgottenNamespaces:
         self._suspects: set[Path] = set()
 
     async def run(self) -> None:
-        """Sweep until cancelled."""
+        """Remove leaked network namespaces every minute, until cancelled."""
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
@@ -34,7 +34,7 @@ class ForgottenNamespaces:
                 log.info("network namespaces not swept: %s", error)
 
     async def sweep(self) -> None:
-        """Look at every namespace.
+        """Remove the network namespaces without a sandbox that this and the last sweep found empty.
 
         Raises:
             WherryError: containerd does not answer or refuses, or a mount stays.

@@ -29,7 +29,7 @@ class PodReader:
         self._namespaces: dict[str, str] = {}
 
     async def read(self, labels: dict[str, str]) -> list[RuntimePod]:
-        """Return the pods with these labels."""
+        """Return the runtime's pods whose sandboxes and containers have these CRI `labels`."""
         sandboxes = await reply_of(
             self._runtime.ListPodSandbox(
                 pb.ListPodSandboxRequest(filter=pb.PodSandboxFilter(label_selector=labels)),
@@ -73,7 +73,7 @@ class PodReader:
         return runtime_pod(known.pod, sandboxes, containers)
 
     async def details(self) -> list[str]:
-        """Return the verbose part of each sandbox's status."""
+        """Return the JSON `info` of each sandbox's verbose CRI status."""
         call = self._runtime.ListPodSandbox(pb.ListPodSandboxRequest(), timeout=QUICK_TIMEOUT_S)
         return [
             text
@@ -103,7 +103,7 @@ class PodReader:
     async def _sandbox_status(
         self, sandbox_id: str, *, verbose: bool = False
     ) -> pb.PodSandboxStatusResponse:
-        """Return the status; that of a removed sandbox is empty."""
+        """Return a sandbox's CRI status; an empty response if the sandbox was removed."""
         request = pb.PodSandboxStatusRequest(pod_sandbox_id=sandbox_id, verbose=verbose)
         try:
             reply = await reply_of(self._runtime.PodSandboxStatus(request, timeout=QUICK_TIMEOUT_S))

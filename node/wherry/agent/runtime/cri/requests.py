@@ -50,14 +50,17 @@ READONLY_PATHS: Final = (
 
 
 def auth_message(auth: ImageAuth) -> pb.AuthConfig:
-    """Write a login; containerd looks at a token only if there is no user."""
+    """Convert registry credentials to a CRI `AuthConfig`.
+
+    With an identity token the user is left out, since containerd would ignore the token otherwise.
+    """
     if auth.identity_token:
         return pb.AuthConfig(identity_token=auth.identity_token, server_address=auth.server)
     return pb.AuthConfig(username=auth.username, password=auth.password, server_address=auth.server)
 
 
 def sandbox_message(config: SandboxConfig) -> pb.PodSandboxConfig:
-    """Write a sandbox's configuration."""
+    """Convert a sandbox's configuration to the CRI's `PodSandboxConfig`."""
     pod = config.pod
     message = pb.PodSandboxConfig(
         metadata=pb.PodSandboxMetadata(
@@ -95,7 +98,7 @@ def sandbox_message(config: SandboxConfig) -> pb.PodSandboxConfig:
 
 
 def container_message(config: ContainerConfig, sandbox_config: SandboxConfig) -> pb.ContainerConfig:
-    """Write a container's configuration."""
+    """Convert a container's configuration to the CRI's `ContainerConfig`."""
     message = pb.ContainerConfig(
         metadata=pb.ContainerMetadata(name=config.name, attempt=config.attempt),
         image=pb.ImageSpec(image=config.image),
@@ -132,7 +135,7 @@ def container_message(config: ContainerConfig, sandbox_config: SandboxConfig) ->
 
 
 def write_resources(resources: Resources, message: pb.LinuxContainerResources) -> None:
-    """Write cgroup values; 0 leaves a value unchanged."""
+    """Copy cgroup limits into the CRI `message`; for the runtime, 0 leaves a value unchanged."""
     message.cpu_shares = resources.cpu_shares
     message.cpu_quota = resources.cpu_quota_us
     message.cpu_period = resources.cpu_period_us

@@ -1,4 +1,4 @@
-"""Ends shims that containerd has forgotten, because it died while it was starting their sandbox."""
+"""Kills containerd shims that leaked because containerd died while starting their sandbox."""
 
 import asyncio
 import contextlib
@@ -19,7 +19,7 @@ _PROGRAM: Final = "containerd-shim-runc-v2"
 
 
 class ForgottenShims:
-    """A shim is ended when two sweeps in a row find it without a child and unknown to the CRI.
+    """Kills containerd shims that two sweeps in a row find childless and unknown to the CRI.
 
     Shims of other namespaces, such as Docker's, and of another containerd than `endpoint` stay.
     """
@@ -29,7 +29,7 @@ class ForgottenShims:
         self._suspects: set[tuple[int, str]] = set()
 
     async def run(self, runtime: Runtime) -> None:
-        """Sweep until cancelled."""
+        """Kill leaked containerd shims every minute, until cancelled."""
         while True:
             await asyncio.sleep(PERIOD_S)
             with contextlib.suppress(WherryError):  # the relist reports a silent runtime
@@ -38,7 +38,10 @@ class ForgottenShims:
                 await asyncio.to_thread(self.sweep, known)
 
     def sweep(self, sandboxes: Collection[str]) -> None:
-        """Look at every process; `sandboxes` are the ids of those that exist."""
+        """Kill the childless shims that serve none of `sandboxes`, if the last sweep saw them too.
+
+        `sandboxes` are the ids of the sandboxes that exist.
+        """
         found, parents = set(), set()
         for entry in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):

@@ -40,14 +40,14 @@ _STATES: Final[dict[int, ContainerState]] = {
 
 
 def pod_of_labels(labels: Mapping[str, str]) -> PodRef:
-    """Return the pod that the labels name."""
+    """Return the pod that the `io.kubernetes.pod.*` CRI labels of a container name."""
     return PodRef(labels.get(POD_NAMESPACE, ""), labels.get(POD_NAME, ""), labels.get(POD_UID, ""))
 
 
 def sandbox(
     item: pb.PodSandbox | pb.PodSandboxStatus, network: pb.PodSandboxNetworkStatus
 ) -> Sandbox:
-    """Read a sandbox."""
+    """Convert a CRI sandbox and its network status to a `Sandbox`."""
     meta, root_id = item.metadata, item.annotations.get(ROOT_ID_ANNOTATION, "")
     return Sandbox(
         id=item.id,
@@ -66,7 +66,7 @@ def sandbox(
 
 
 def record(status: pb.ContainerStatus, sandbox_id: str) -> ContainerRecord:
-    """Read a container's status."""
+    """Convert a CRI `ContainerStatus` to a `ContainerRecord`."""
     user = status.user.linux if status.user.HasField("linux") else None
     return ContainerRecord(
         id=status.id,
@@ -88,7 +88,7 @@ def record(status: pb.ContainerStatus, sandbox_id: str) -> ContainerRecord:
 
 
 def cgroup_driver(message: pb.RuntimeConfigResponse) -> CgroupDriver:
-    """Read the answer to RuntimeConfig."""
+    """Return the cgroup driver named in the CRI's RuntimeConfig response."""
     systemd = message.HasField("linux") and message.linux.cgroup_driver == pb.SYSTEMD
     return CgroupDriver.SYSTEMD if systemd else CgroupDriver.CGROUPFS
 
@@ -130,7 +130,7 @@ class Configuration:
 
 
 def configuration(text: str) -> Configuration:
-    """Read containerd's configuration from the CRI's `Status`; defaults for other runtimes."""
+    """Parse containerd's JSON configuration from the CRI's `Status`; defaults if that fails."""
     try:
         config = msgspec.json.decode(text or "{}", type=_Config)
     except msgspec.DecodeError:
@@ -154,7 +154,10 @@ def configuration(text: str) -> Configuration:
 def features(
     status: pb.StatusResponse, config: Configuration, version: RuntimeVersion, endpoint: str = ""
 ) -> RuntimeFeatures:
-    """Read the runtime's features; all but containerd are assumed to have the unreported ones."""
+    """Derive the runtime's features from its CRI status, configuration and version.
+
+    Runtimes other than containerd are assumed to have the features that the CRI does not report.
+    """
     other = version.name != "containerd"
     release = tuple(int(number) for number in re.findall(r"\d+", version.version)[:2])
     # containerd 2 does not show the settings of its image service; this is their default. A
@@ -180,7 +183,7 @@ def features(
 
 
 def image(message: pb.Image) -> Image:
-    """Read an image."""
+    """Convert a CRI `Image` message to the agent's `Image`."""
     return Image(
         id=message.id,
         tags=tuple(message.repo_tags),
@@ -193,7 +196,7 @@ def image(message: pb.Image) -> Image:
 
 
 def stats(message: pb.ContainerStats) -> ContainerStats:
-    """Read a container's resource usage."""
+    """Convert a CRI `ContainerStats` message to the agent's `ContainerStats`."""
     return ContainerStats(
         id=message.attributes.id,
         name=message.attributes.metadata.name,
@@ -207,7 +210,10 @@ def stats(message: pb.ContainerStats) -> ContainerStats:
 
 
 def event(envelope: events_pb2.Envelope) -> RuntimeEvent | None:
-    """Read an event; None for the end of a process that `exec` started."""
+    """Convert a containerd task event (start, exit, OOM) to a `RuntimeEvent`.
+
+    Return None for other topics, and for the exit of a process that `exec` started.
+    """
     raw = envelope.event.value
     match envelope.topic:
         case "/tasks/exit":

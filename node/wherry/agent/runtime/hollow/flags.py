@@ -24,7 +24,7 @@ class HollowFlags:
     ] = None
 
     def rules(self) -> tuple["Rule", ...]:
-        """Return the rules of the two switches, then those of the file.
+        """Return the simulation rules of the two boolean flags, then those of `--hollow-rules`.
 
         Raises:
             ConfigError: the file cannot be used.

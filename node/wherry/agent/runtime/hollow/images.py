@@ -17,13 +17,13 @@ ones."""
 
 
 class HollowImages:
-    """The image calls of `Runtime`."""
+    """Simulates the image operations of `Runtime` in memory, for hollow nodes."""
 
     def __init__(self) -> None:
         self._images: dict[str, Image] = {}  # by each of their names
 
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:  # noqa: ARG002
-        """Succeed at once, unless the image's name begins with `does-not-exist/`."""
+        """Simulate a pull and return the image's id; names starting `does-not-exist/` fail."""
         if image.startswith(MISSING_PREFIX):
             raise RuntimeRefusedError(
                 "NotFound",
@@ -39,7 +39,7 @@ class HollowImages:
         return pulled.id
 
     async def import_images(self, archive: AsyncIterator[bytes]) -> None:  # noqa: ARG002
-        """Refuse."""
+        """Raise `UnavailableError`: a hollow node cannot import images."""
         raise UnavailableError("a hollow node keeps no images; it pretends to pull any")
 
     async def image(self, image: str) -> Image | None:
@@ -51,7 +51,7 @@ class HollowImages:
         return [image for name, image in self._images.items() if name == image.id]
 
     async def remove_image(self, image_id: str) -> None:
-        """Forget an image, also one that containers use."""
+        """Remove a simulated image, even if containers use it."""
         gone = self._images.get(image_id)
         self._images = {name: image for name, image in self._images.items() if image is not gone}
 

@@ -26,7 +26,7 @@ UNLIMITED_USES: Final = 8 << 20
 
 
 def life_of(annotations: Mapping[str, str], *, init: bool) -> tuple[float, int, str] | None:
-    """Return after how many seconds a container ends, with which code and reason; None: never.
+    """Return (run time in seconds, exit code, reason) of a hollow container; None if endless.
 
     Raises:
         RuntimeRefusedError: an annotation is not the number that it has to be.
@@ -45,12 +45,12 @@ def life_of(annotations: Mapping[str, str], *, init: bool) -> tuple[float, int, 
 
 
 def fails(annotations: Mapping[str, str]) -> bool:
-    """Tell whether a container is to end with another code than 0."""
+    """Tell whether the annotations make a hollow container exit with a code other than 0."""
     return annotations.get(OOM) == "true" or annotations.get(EXIT_CODE, "0").lstrip("0") != ""
 
 
 def seconds(annotations: Mapping[str, str], name: str) -> float:
-    """Return an annotation's seconds, 0 where there is none; "never" is infinite.
+    """Parse the annotation `name` as seconds: 0 if it is absent, infinity for "never".
 
     Raises:
         RuntimeRefusedError: it is no number of seconds.
@@ -74,7 +74,10 @@ def made_up_stats(
     now: float,
     cpu_s: float | None = None,
 ) -> ContainerStats:
-    """Return counters; without `cpu_s` CPU time grows evenly."""
+    """Return simulated cpu and memory usage of a hollow container.
+
+    Without `cpu_s`, it uses a tenth of its cpu request. Memory is a quarter of its limit.
+    """
     if cpu_s is None:
         cpu_s = (now - record.started_at) * max(allowed.cpu_shares * 1000 // 1024 // 10, 1) / 1000
     return ContainerStats(

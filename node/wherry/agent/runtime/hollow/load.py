@@ -1,4 +1,4 @@
-"""A load that hollow pods share, as requests to a Service: with more pods each uses less CPU. Pure.
+"""Simulates a CPU load that hollow pods share, so that with more pods each uses less. Pure.
 
     wherry.io/hollow-load: "3"      pods with the same labels use 3 CPUs together
 
@@ -34,7 +34,7 @@ Group = frozenset[tuple[str, str]]
 
 
 def load_of(annotations: Mapping[str, str]) -> float | None:
-    """Return the CPUs that a pod's group uses, None without the annotation.
+    """Return the number of CPUs in the annotation `wherry.io/hollow-load`; None without it.
 
     Raises:
         RuntimeRefusedError: the annotation is no quantity.
@@ -59,7 +59,10 @@ def group_of(config: SandboxConfig) -> Group:
 
 @dataclass(slots=True)
 class _Use:
-    """A group's shared load; `each_s` is the CPU time, until `at`, of a container that always ran."""
+    """The simulated CPU load of one group of hollow pods.
+
+    `each_s` is the CPU time, up to the time `at`, of a container that has always been running.
+    """
 
     cpus: float = 0.0
     running: int = 0
@@ -74,20 +77,20 @@ class _Use:
 
 
 class SharedLoad:
-    """The loads of all groups."""
+    """Divides a simulated CPU load among the running containers of each group of hollow pods."""
 
     def __init__(self) -> None:
         self._groups: dict[Group, _Use] = {}
 
     def start(self, group: Group, cpus: float, now: float) -> float:
-        """Add a container to a group; return the group's CPU time, where its own count begins."""
+        """Add a container to a group that shares `cpus`; return its baseline for `used_s`."""
         use = self._groups.setdefault(group, _Use())
         began = use.advance(now)
         use.cpus, use.running = cpus, use.running + 1
         return began
 
     def end(self, group: Group, now: float) -> None:
-        """Remove a container from a group."""
+        """Remove an ended container from its group, so that the others take over its load."""
         use = self._groups[group]
         use.advance(now)
         use.running -= 1
@@ -95,5 +98,5 @@ class SharedLoad:
             del self._groups[group]
 
     def used_s(self, group: Group, began: float, now: float) -> float:
-        """Return the CPU time of a running container that has taken part since `began`."""
+        """Return the CPU seconds that a container has used; `began` is the result of `start`."""
         return self._groups[group].advance(now) - began

@@ -38,11 +38,11 @@ _selector = lru_cache(256)(parse_labels)
 class _Part(
     msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True, omit_defaults=True
 ):
-    """A part of a file of rules."""
+    """The base class of the structs in a hollow rules file; unknown fields are errors."""
 
 
 class Match(_Part, frozen=True, kw_only=True):
-    """The containers that a rule is for; all given fields must match.
+    """Selects the containers that a hollow rule applies to; all given fields must match.
 
     `labels` is a selector as kubectl's `-l`, or a mapping. The others are patterns with `*` and `?`;
     `owner` is `KIND` or `KIND/NAME`.
@@ -67,7 +67,7 @@ class Match(_Part, frozen=True, kw_only=True):
             )
 
     def matches(self, pod: Pod, container: Container) -> bool:
-        """Tell whether the container of this pod is meant."""
+        """Tell whether `container` of `pod` matches all fields of the selector."""
         meta, labels = pod.metadata, self.labels
         owner = self.owner if "/" in self.owner else f"{self.owner}/*"
         return (
@@ -97,13 +97,13 @@ class Creation(_Part, frozen=True, kw_only=True):
     data: dict[_Key, str] = {}
 
     def __post_init__(self) -> None:
-        """Refuse a type that would be dropped."""
+        """Raise `ValueError` if `type` is set on a ConfigMap, where it would be dropped."""
         if self.type and self.kind != "Secret":
             raise ValueError("type: only a Secret has a type")
 
 
 class Rule(_Part, frozen=True, kw_only=True):
-    """How the matching containers behave; None leaves a field to the earlier rules."""
+    """A rule for how matching hollow containers behave; None leaves a field to earlier rules."""
 
     match: Match = Match()
     run_seconds: _Seconds | None = None
@@ -116,7 +116,7 @@ class Rule(_Part, frozen=True, kw_only=True):
     logs: str | None = None
 
     def __post_init__(self) -> None:
-        """Refuse a load that is no quantity."""
+        """Raise `ValueError` if `load` is not a quantity of CPUs."""
         try:
             load_of({} if self.load is None else {LOAD: self.load})
         except RuntimeRefusedError as error:
@@ -134,7 +134,7 @@ KIT_RULES: Final = (COMPLETE_JOBS, CHECK_REFERENCES)
 
 
 def parse_rules(given: str | Path | Sequence[Rule | Mapping[str, Any]]) -> tuple[Rule, ...]:
-    """Return the rules of a YAML text, of a file, or of a list.
+    """Parse the rules for hollow pods from a YAML text, a file, or a list.
 
     Raises:
         ConfigError: they cannot be read; the message names the line or the field.
@@ -150,12 +150,15 @@ def parse_rules(given: str | Path | Sequence[Rule | Mapping[str, Any]]) -> tuple
 
 
 def encode_rules(rules: Sequence[Rule]) -> str:
-    """Return a text that `parse_rules` reads."""
+    """Serialize hollow rules as JSON that `parse_rules` can read."""
     return msgspec.json.encode(_File(tuple(rules))).decode()
 
 
 def settings_of(rules: Sequence[Rule], pod: Pod, container: Container) -> dict[str, str]:
-    """Return how a container behaves, in the words of the annotations."""
+    """Return a hollow container's settings as `wherry.io/hollow-*` annotation keys and values.
+
+    Later rules override earlier ones, and the pod's own annotations override the rules.
+    """
     found: dict[str, str] = {}
     is_init = any(each.name == container.name for each in pod.spec.init_containers)
     for rule in rules:
@@ -172,13 +175,15 @@ def settings_of(rules: Sequence[Rule], pod: Pod, container: Container) -> dict[s
 
 
 def logs_of(rules: Sequence[Rule], pod: Pod, container: Container) -> str | None:
-    """Return what a container writes, if a rule says so."""
+    """Return the `logs` text of the last matching hollow rule that has one; otherwise None."""
     said = (rule.logs for rule in reversed(rules) if _is_for(rule, pod, container))
     return next((text for text in said if text is not None), None)
 
 
 def _is_for(rule: Rule, pod: Pod, container: Container) -> bool:
-    """A rule is for app containers; only if it matches none, for init containers and sidecars.
+    """Tell whether a hollow rule applies to `container`.
+
+    It applies to a matching init container or sidecar only if it matches no app container.
 
     So `{owner: Job}` lets a sidecar outlast its Job's container, and `{container: migrate}` fails
     the init container of that name.
@@ -193,7 +198,10 @@ def _is_for(rule: Rule, pod: Pod, container: Container) -> bool:
 
 
 def checks_references(rules: Sequence[Rule], pod: Pod) -> bool:
-    """Tell whether the pod waits for its ConfigMaps and Secrets; one matching container is enough."""
+    """Tell whether the rules make a hollow pod wait for its ConfigMaps and Secrets.
+
+    The last rule that sets `checkReferences` and matches any of the pod's containers decides.
+    """
     containers = (*pod.spec.init_containers, *pod.spec.containers)
     for rule in reversed(rules):
         if rule.check_references is not None and any(
@@ -204,7 +212,7 @@ def checks_references(rules: Sequence[Rule], pod: Pod) -> bool:
 
 
 def creations_of(rules: Sequence[Rule], pod: Pod, container: Container) -> list[Creation]:
-    """Return the objects that a container creates, those of later rules first."""
+    """Return the Secrets and ConfigMaps that rules have a container create, last rule first."""
     return [
         each
         for rule in reversed(rules)

@@ -14,7 +14,10 @@ Rules = tuple[Rule, ...]
 
 
 class RulesFile:
-    """Passes what `read` returns to `use` whenever it differs from the rules `in_use`."""
+    """Polls the `--hollow-rules` file with `read`, and calls `use` when the rules change.
+
+    `in_use` are the rules at the start.
+    """
 
     def __init__(
         self, read: Callable[[], Rules], in_use: Rules, use: Callable[[Rules], None]
@@ -25,11 +28,11 @@ class RulesFile:
         self._problem: str | None = None
 
     def problem(self) -> str | None:
-        """Return why the file is not used, while it has a mistake."""
+        """Return the error in the rules file while it is invalid; otherwise None."""
         return self._problem
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Read the rules file every second and apply changes, until cancelled."""
         while True:
             await asyncio.sleep(READ_S)
             try:

@@ -106,7 +106,7 @@ class HollowRuntime(HollowImages):
         self.use_pod_cidr(pod_cidr)
 
     def use_pod_cidr(self, pod_cidr: str) -> None:
-        """Give addresses from here; pods that have one keep it."""
+        """Allocate the IPs of new pods from `pod_cidr`; existing pods keep theirs."""
         self._network = ipaddress.IPv4Network(pod_cidr)
 
     async def version(self) -> RuntimeVersion:
@@ -130,11 +130,11 @@ class HollowRuntime(HollowImages):
         return [self._pod(uid) for uid in self._uids]
 
     async def pod_status(self, pod: PodRef) -> RuntimePod:
-        """Return one pod."""
+        """Return the simulated sandboxes and containers of `pod`; empty if it has none."""
         return self._pod(pod.uid) if pod.uid in self._uids else RuntimePod(pod)
 
     async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
-        """Read all of the pod, which costs no call here."""
+        """Return the pod's full status; in memory there is no need to read only `made`."""
         return await self.pod_status(known.pod)
 
     def _pod(self, uid: str) -> RuntimePod:
@@ -143,7 +143,7 @@ class HollowRuntime(HollowImages):
         return runtime_pod(boxes[0].config.pod, [b.sandbox for b in boxes], records)
 
     async def run_sandbox(self, config: SandboxConfig) -> str:
-        """Give the pod an address."""
+        """Create a simulated sandbox, with a pod IP unless on the host network; return its id."""
         siblings = [self._boxes[i] for i in self._uids.get(config.pod.uid, ())]
         if any(b.config.attempt == config.attempt for b in siblings):
             raise RuntimeRefusedError(
@@ -209,7 +209,7 @@ class HollowRuntime(HollowImages):
     async def create_container(
         self, sandbox_id: str, config: ContainerConfig, sandbox: SandboxConfig
     ) -> str:
-        """Make a container."""
+        """Create a simulated container in the sandbox, and return its id."""
         box = self._boxes.get(sandbox_id)
         if box is None:
             raise RuntimeRefusedError("NotFound", f"sandbox {sandbox_id} not found")
@@ -239,7 +239,7 @@ class HollowRuntime(HollowImages):
         return container_id
 
     async def start_container(self, container_id: str) -> None:
-        """Start the container; it ends when its settings say."""
+        """Mark a simulated container as running, and schedule its exit if its settings have one."""
         if self._start_latency_s:
             await asyncio.sleep(self._start_latency_s)
         box, record = self._find(container_id)
@@ -290,11 +290,14 @@ class HollowRuntime(HollowImages):
         self._publish(RuntimeEventKind.EXITED, container_id)
 
     def crash(self, container_id: str, code: int = 1) -> None:
-        """End a container from outside, as a test does."""
+        """Make a simulated container exit with `code` now; for tests."""
         self._end(container_id, code, "Completed" if code == 0 else "Error")
 
     def lose_sandbox(self, sandbox_id: str, *, containers: bool = True) -> None:
-        """Kill a sandbox's shim, or without `containers` only its pause process."""
+        """Simulate the death of a sandbox's shim, which also ends its containers.
+
+        With `containers` False, only the pause process dies.
+        """
         box = self._boxes[sandbox_id]
         for container_id in list(box.containers) if containers else ():
             self._end(container_id, 255, "Unknown")
@@ -335,7 +338,7 @@ class HollowRuntime(HollowImages):
     async def exec_sync(
         self, container_id: str, command: Sequence[str], timeout_s: float
     ) -> ExecResult:
-        """Succeed without running anything."""
+        """Return exit code 0 without running `command`, if the container is running."""
         _, record = self._find(container_id)
         if record.state is not ContainerState.RUNNING:
             raise RuntimeRefusedError("Unknown", f"container {container_id} is not running")
@@ -351,33 +354,37 @@ class HollowRuntime(HollowImages):
         stderr: bool,
         tty: bool,
     ) -> str:
-        """Refuse."""
+        """Raise `RuntimeRefusedError`: a hollow container cannot run commands."""
         raise _no_processes()
 
     async def attach_url(
         self, container_id: str, *, stdin: bool, stdout: bool, stderr: bool, tty: bool
     ) -> str:
-        """Refuse."""
+        """Raise `RuntimeRefusedError`: a hollow container has no process to attach to."""
         raise _no_processes()
 
     async def port_forward_url(self, sandbox_id: str, ports: Sequence[int]) -> str:
-        """Refuse."""
+        """Raise `RuntimeRefusedError`: a hollow pod has no ports to forward to."""
         raise _no_processes()
 
     async def pod_address(self, sandbox: Sandbox) -> str:
-        """Refuse: a hollow pod's address leads nowhere."""
+        """Raise `RuntimeRefusedError`: a hollow pod's IP is not reachable."""
         raise _no_processes()
 
     async def network_namespace(self, sandbox_id: str) -> str:
-        """Refuse: a hollow pod has none."""
+        """Raise `RuntimeRefusedError`: a hollow pod has no network namespace."""
         raise _no_processes()
 
     async def image_directory(self) -> str:
-        """Return none."""
+        """Return "": hollow images are on no file system."""
         return ""
 
     async def stats(self) -> list[ContainerStats]:
-        """Return a tenth of the cpu request, or a part of the load, and a quarter of the memory limit."""
+        """Return simulated usage for each running container.
+
+        Cpu is a tenth of the request, or a share of the pods' load. Memory is a quarter of the
+        limit.
+        """
         now = self._clock.now()
         return [
             made_up_stats(c, box.config.pod, box.resources[c.id], now, self._used_s(box, c.id, now))

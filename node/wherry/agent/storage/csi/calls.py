@@ -25,7 +25,10 @@ _TOKENS: Final = "csi.storage.k8s.io/serviceAccount.tokens"
 
 @dataclass(frozen=True, slots=True)
 class Calls:
-    """The CSI calls for one volume; each raises `PluginError`, or an error of the API."""
+    """The CSI Node service calls for one volume of one pod.
+
+    Each raises `PluginError`, or an error of the API.
+    """
 
     api: Api
     tokens: TokenSource
@@ -34,7 +37,7 @@ class Calls:
     record: Record
 
     async def stage(self) -> None:
-        """Make the volume available to the node."""
+        """Call the driver's NodeStageVolume, which makes the volume available to the node."""
         source = self.record.source
         message = pb.NodeStageVolumeRequest(
             volume_id=source.volume_handle,
@@ -48,7 +51,7 @@ class Calls:
             await node.NodeStageVolume(message, timeout=CALL_TIMEOUT_S)
 
     async def publish(self) -> None:
-        """Make the volume available to the pod."""
+        """Call the driver's NodePublishVolume, which makes the volume available to the pod."""
         record, source = self.record, self.record.source
         message = pb.NodePublishVolumeRequest(
             volume_id=source.volume_handle,
@@ -69,7 +72,7 @@ class Calls:
             await node.NodePublishVolume(message, timeout=CALL_TIMEOUT_S)
 
     async def expand(self, size_bytes: int) -> None:
-        """Grow the file system."""
+        """Call the driver's NodeExpandVolume, which grows the file system to `size_bytes`."""
         source = self.record.source
         message = pb.NodeExpandVolumeRequest(
             volume_id=source.volume_handle,
@@ -83,7 +86,7 @@ class Calls:
             await node.NodeExpandVolume(message, timeout=CALL_TIMEOUT_S)
 
     async def usage(self) -> VolumeUsage:
-        """Ask for the volume's figures."""
+        """Return the volume's bytes and inodes from the driver's NodeGetVolumeStats."""
         message = pb.NodeGetVolumeStatsRequest(
             volume_id=self.record.source.volume_handle,
             volume_path=self.record.target,

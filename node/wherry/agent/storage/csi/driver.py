@@ -167,10 +167,11 @@ class CSIVolumes:
         await asyncio.to_thread(_write, directory, record)
 
     async def _attached(self, pod: Pod, record: Record) -> Record:
-        """Wait until the volume is attached to this node, or a new CSIDriver does without that.
+        """Wait until the VolumeAttachment is attached; return `record` with its publish context.
 
-        If the node can take no further volume and the driver updates its limit, the pod fails: its
-        successor is scheduled by the new limit.
+        The wait also ends if the CSIDriver now has `attachRequired: false`. If the node can take no
+        further volume and the driver updates its limit, the pod fails, so that its successor is
+        scheduled by the new limit.
         """
         source = record.source
         name = attachment_name(source, self._node)
@@ -202,7 +203,10 @@ class CSIVolumes:
         )
 
     async def tear_down(self, directory: Path) -> None:
-        """Unpublish and unstage. Only the driver unmounts, so this waits for a driver that is gone."""
+        """Unpublish a pod's CSI volume, and unstage it if no other pod uses it.
+
+        Only the driver unmounts, so the tear-down cannot finish while the driver is not registered.
+        """
         self._mounted.pop(directory, None)
         self._expansion.forget(directory)
         if (record := self._records.get(directory)) is None:
@@ -237,7 +241,10 @@ class CSIVolumes:
         await self._threads.call(target, _remove, target, parents=4)
 
     async def _unstage(self, directory: Path) -> None:
-        """Unstage a volume that no pod has, and drop the node's record; after a failure it stays."""
+        """Call NodeUnstageVolume if no pod uses the volume, and delete its record in `directory`.
+
+        After a failure the record stays, for a retry.
+        """
         record = self._staged[directory]
         staging, handle = Path(record.staging), record.source.volume_handle
         if any(each.called and each.staging == record.staging for each in self._records.values()):
@@ -272,7 +279,7 @@ class CSIVolumes:
             return True
 
     async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
-        """Return the driver's figures, if it has any."""
+        """Return the volume's usage from NodeGetVolumeStats; None if the driver offers none."""
         record = self._records.get(request.directory)
         plugin = self.plugins.by_name().get(source_of(request).driver)
         if record is None or plugin is None or Can.GET_VOLUME_STATS not in plugin.can:
@@ -283,7 +290,10 @@ class CSIVolumes:
         return await (await self._calls(request, record)).usage()
 
     async def run(self) -> None:
-        """Unstage and republish after each change and periodically; no pod's worker waits for that."""
+        """Retry failed unstages and republish `requiresRepublish` volumes, until cancelled.
+
+        That happens after each change and every 30 s; no pod's worker waits for it.
+        """
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(REFRESH_S if self._mounted or self._staged else None):
@@ -315,7 +325,7 @@ class CSIVolumes:
 
 @contextlib.contextmanager
 def _unknown_is_fine() -> Iterator[None]:
-    """Accept NotFound: a pod whose volume never existed must still be able to end."""
+    """Suppress a CSI driver's NotFound, so that a pod whose volume never existed can end."""
     try:
         yield
     except PluginError as error:
@@ -344,7 +354,8 @@ def _make_directory(path: Path) -> None:
 def _remove(path: Path, parents: int) -> None:
     """Remove a path that the driver has unmounted, and up to `parents` empty directories above it.
 
-    Files in it are an error: if the driver's mount never reached the node, they are the pod's data.
+    Files in `path` are an error: if the driver's mount never reached the node, they are the pod's
+    data.
     """
     with contextlib.suppress(FileNotFoundError):
         (path.rmdir if path.is_dir() and not path.is_symlink() else path.unlink)()

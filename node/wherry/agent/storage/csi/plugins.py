@@ -37,7 +37,7 @@ NODE_IDS: Final = "csi.volume.kubernetes.io/nodeid"
 
 @dataclass(frozen=True, slots=True)
 class NodePlugin:
-    """A registered driver; `can` holds values of `NodeServiceCapability.RPC`."""
+    """A registered CSI driver; `can` holds its `NodeServiceCapability.RPC` values."""
 
     plugin: Plugin
     info: pb.NodeGetInfoResponse
@@ -51,7 +51,9 @@ class NodePlugin:
 
 
 class CSIPlugins:
-    """The `PluginHandler` of the type `CSIPlugin`. Registration needs no master.
+    """The CSI drivers registered on this node; the `PluginHandler` for the type `CSIPlugin`.
+
+    Registration needs no API server.
 
     Args:
         api: The API server.
@@ -75,7 +77,10 @@ class CSIPlugins:
         nodes.add_listener(self._node_changed)
 
     async def register(self, plugin: Plugin) -> None:
-        """Ask a driver about itself."""
+        """Register a CSI driver, after checking its version and reading its node info.
+
+        Raise `PluginError` for an unsupported version, an empty node id or a topology conflict.
+        """
         if not any(v.removeprefix("v").partition(".")[0] == "1" for v in plugin.versions):
             raise PluginError(
                 f"none of the versions specified {list(plugin.versions)} are supported"
@@ -105,11 +110,11 @@ class CSIPlugins:
         self._drivers_changed()
 
     def by_name(self) -> dict[str, NodePlugin]:
-        """Return the drivers; of two with one name, the later."""
+        """Return the registered CSI drivers by name; of two with one name, the later wins."""
         return {each.plugin.name: each for each in self._registered}
 
     async def get(self, name: str) -> NodePlugin:
-        """Return a driver.
+        """Return the registered CSI driver `name`, waiting up to 5 s for its registration.
 
         Raises:
             PluginError: the driver has not registered.
@@ -131,7 +136,7 @@ class CSIPlugins:
             return CSIDriverSpec()
 
     async def update_limit(self, name: str) -> None:
-        """Ask a driver again how many volumes the node can have; after a failure the limit stays."""
+        """Refresh a CSI driver's `max_volumes_per_node` by NodeGetInfo; on failure it stays."""
         if (old := self.by_name().get(name)) is None:
             return
         try:
@@ -145,7 +150,7 @@ class CSIPlugins:
             self._drivers_changed()
 
     async def follow_limits(self) -> None:
-        """Update the limit of each driver with `nodeAllocatableUpdatePeriodSeconds`, until cancelled."""
+        """Refresh CSI drivers' volume limits every `nodeAllocatableUpdatePeriodSeconds`."""
         waited_s: dict[str, float] = {}
         while True:
             async with self._arrived:
@@ -169,11 +174,11 @@ class CSIPlugins:
         self._outdated.set()
 
     def use_changed(self) -> None:
-        """Schedule a write of `volumesInUse`."""
+        """Schedule an update of the Node's `status.volumesInUse`."""
         self._outdated.set()
 
     async def report_use(self) -> None:
-        """Write `volumesInUse` now."""
+        """Write the Node's `status.volumesInUse` now."""
         async with self._reporting:
             patch = {"status": {"volumesInUse": sorted(self._in_use()) or None}}
             await self._api.patch(NODE, self._node, orjson.dumps(patch), subresource="status")

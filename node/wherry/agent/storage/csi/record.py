@@ -16,7 +16,9 @@ from wherry.api.objects.storage import CSISource, SecretReference
 
 
 class Record(msgspec.Struct, frozen=True, rename="camel"):
-    """Written before the first call to the driver, so that a later agent can undo every call.
+    """The on-disk state of a pod's CSI volume.
+
+    It is written before the first call to the driver, so that a later agent can undo every call.
 
     Attributes:
         source: The volume.
@@ -40,7 +42,7 @@ class Record(msgspec.Struct, frozen=True, rename="camel"):
 
 
 def source_of(request: Request) -> CSISource:
-    """Return the volume; an inline one gets a handle of its own."""
+    """Return the CSI source of the volume; an inline volume gets a generated `volumeHandle`."""
     if request.persistent is not None:
         return request.persistent.spec.csi or CSISource()
     inline, meta = request.volume.csi or InlineCSISource(), request.pod.metadata
@@ -78,12 +80,12 @@ def _digest(text: str) -> str:
 
 
 def access_modes(request: Request) -> list[str]:
-    """Return the volume's access modes."""
+    """Return the PersistentVolume's `accessModes`; ReadWriteOnce for an inline volume."""
     return request.persistent.spec.access_modes if request.persistent else ["ReadWriteOnce"]
 
 
 def volume_context(request: Request, record: Record) -> dict[str, str]:
-    """Return the volume's attributes, with the pod's identity if the driver asks for that."""
+    """Return the CSI `volume_context`: `volumeAttributes`, plus pod info if `podInfoOnMount`."""
     pod = request.pod
     identity = {
         "csi.storage.k8s.io/pod.name": pod.metadata.name,

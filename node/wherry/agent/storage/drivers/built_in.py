@@ -20,11 +20,14 @@ class BuiltInDriver:
         await self._threads.call(directory, discard, directory, self._mounter)
 
     async def usage(self, request: Request, path: Path) -> VolumeUsage | None:  # noqa: ARG002
-        """Return no figures."""
+        """Return None: by default a built-in volume reports no usage."""
         return None
 
     async def _mount(self, request: Request, source: str, fs_type: str, *options: str) -> Path:
-        """Mount on the volume's directory, once, with the options of the PersistentVolume."""
+        """Mount `source` on the volume's directory unless already mounted; return the directory.
+
+        The PersistentVolume's `mountOptions` are added to `options`.
+        """
         path = request.directory
         if not await self._threads.call(path, is_mount, path):
             await self._threads.call(path, path.mkdir, parents=True, exist_ok=True)

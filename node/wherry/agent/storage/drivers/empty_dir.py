@@ -27,7 +27,7 @@ class EmptyDirDriver(BuiltInDriver):
         self._memory_bytes = memory_bytes
 
     async def set_up(self, request: Request) -> Mounted:
-        """Make the directory."""
+        """Create the emptyDir: a directory on disk, a tmpfs or a hugetlbfs, by its `medium`."""
         await self._threads.call(request.directory, self._make, request)
         return Mounted(request.directory, relabel=True)
 
@@ -47,7 +47,7 @@ class EmptyDirDriver(BuiltInDriver):
             raise MountError(f'unknown storage medium "{source.medium}"')
 
     async def usage(self, request: Request, path: Path) -> VolumeUsage:
-        """Measure the files."""
+        """Return the bytes and inodes that the emptyDir uses."""
         if _source(request).medium:
             return file_system_usage(path)
         return await self._threads.call(path, directory_usage, path)
@@ -58,7 +58,10 @@ def _source(request: Request) -> EmptyDirSource:
 
 
 def _page_bytes(pod: Pod, medium: str) -> int:
-    """Return the page size of `HugePages` or `HugePages-2Mi`, which the pod must have asked for."""
+    """Return the page size in bytes for an emptyDir `medium` such as `HugePages-2Mi`.
+
+    Raise `MountError` unless exactly one size in the pod's huge page limits fits.
+    """
     containers = (*pod.spec.init_containers, *pod.spec.containers)
     sizes = {
         whole(name.removeprefix("hugepages-"))

@@ -9,10 +9,10 @@ from wherry.api.objects.storage import HostPathSource
 
 
 class HostPathDriver(BuiltInDriver):
-    """Hands a path of the node to the runtime, and changes neither owner nor label."""
+    """Sets up hostPath volumes, without changing their owner or SELinux label."""
 
     async def set_up(self, request: Request) -> Mounted:
-        """Check the path against its `type`."""
+        """Return the hostPath, after checking or creating it as its `type` demands."""
         source = request.source.host_path or HostPathSource()
         path = Path(source.path)
         if source.type:

@@ -37,7 +37,7 @@ class LocalDriver(BuiltInDriver):
         self._locks = Locks()
 
     async def set_up(self, request: Request) -> Mounted:
-        """Mount the volume if it needs that, and apply the pod's fsGroup."""
+        """Set up a local PersistentVolume: format and mount it if needed, and apply `fsGroup`."""
         volume = request.persistent
         if volume is None or volume.spec.local is None:
             raise ValueError("only a PersistentVolume can be local")
@@ -75,12 +75,15 @@ class LocalDriver(BuiltInDriver):
         return True
 
     async def tear_down(self, directory: Path) -> None:
-        """Unmount and remove the directory."""
+        """Stop expanding the volume, then unmount and remove the pod's `directory` for it."""
         self._expansion.forget(directory)
         await super().tear_down(directory)
 
     async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
-        """Return the figures of the file system, which is all that bounds the volume."""
+        """Return the usage of the file system that holds the volume; None for a raw device.
+
+        The file system's size is the volume's only limit.
+        """
         return None if request.block else await self._threads.call(path, file_system_usage, path)
 
 

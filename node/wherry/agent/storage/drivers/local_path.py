@@ -26,7 +26,10 @@ MAX_RETRY_S: Final = 30.0
 
 
 class LocalPathDirectories:
-    """The volumes of one node: `<root>/<volume>[.<suffix>]`, and no other path that an object names."""
+    """Creates and removes the directories of one node's local-path volumes.
+
+    It touches only `<root>/<volume>[.<suffix>]`, whatever path a PersistentVolume names.
+    """
 
     def __init__(self, node: str, root: Path) -> None:
         self._node = node
@@ -46,7 +49,10 @@ class LocalPathDirectories:
             make_open_directory(path, durable=True)
 
     def remove(self, volume: PersistentVolume) -> str:
-        """Remove the directory if the volume is reclaimable; return the answer to the provisioner."""
+        """Delete a released local-path volume's directory; return `DONE`, or why it was not.
+
+        The text is the node's answer to the provisioner.
+        """
         path = self._path(volume)
         if path is None:
             return f"the volume is not one of those in {self.root}"
@@ -60,7 +66,7 @@ class LocalPathDirectories:
 
 
 class Reclaimer:
-    """Answers the provisioner's requests to the nodes of this process.
+    """Deletes local-path volumes when the provisioner asks for that by a Node annotation.
 
     Args:
         api: The API server.
@@ -94,7 +100,7 @@ class Reclaimer:
                 self._queue.add(f"{new.metadata.name}/{volume}")
 
     async def run(self) -> None:
-        """Answer until cancelled."""
+        """Delete the volumes that the provisioner asks for and report back, until cancelled."""
         while True:
             key = await self._queue.get()
             try:

@@ -6,10 +6,13 @@ from wherry.api.objects.storage import NFSSource
 
 
 class NFSDriver(BuiltInDriver):
-    """Mounts an export for each pod. It reports no usage: statfs hangs while the server is down."""
+    """Mounts an NFS export for each pod.
+
+    It reports no usage, because statfs hangs while the server is down.
+    """
 
     async def set_up(self, request: Request) -> Mounted:
-        """Mount the export."""
+        """Mount the NFS export on the pod's volume directory, unless it is mounted."""
         source = request.source.nfs or NFSSource()
         server = f"[{source.server.strip('[]')}]" if ":" in source.server else source.server
         read_only = source.read_only or request.read_only

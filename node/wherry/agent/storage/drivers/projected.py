@@ -27,14 +27,17 @@ _DATA: Final = "..data"
 
 
 class ProjectedDriver(BuiltInDriver):
-    """Writes a volume's files; `in_memory` keeps secrets off the disk."""
+    """Writes configMap, secret, downwardAPI and projected volumes.
+
+    With `in_memory` the volume is a tmpfs, which keeps secrets off the disk.
+    """
 
     def __init__(self, mounter: Mounter, threads: VolumeThreads, *, in_memory: bool) -> None:
         super().__init__(mounter, threads)
         self._in_memory = in_memory
 
     async def set_up(self, request: Request) -> Mounted:
-        """Write the files, if the request has any; containers cannot change them."""
+        """Write `request.files` into the volume, unless None; containers mount it read-only."""
         if request.files is not None:
             await self._threads.call(request.directory, self._write, request, request.files)
         return Mounted(request.directory, read_only=True, relabel=True)
@@ -46,7 +49,7 @@ class ProjectedDriver(BuiltInDriver):
         _write_version(request.directory, files, request.pod.spec.security_context.fs_group)
 
     async def usage(self, request: Request, path: Path) -> VolumeUsage:  # noqa: ARG002
-        """Measure the files."""
+        """Return the bytes and inodes that the volume's files use."""
         return (
             file_system_usage(path)
             if self._in_memory
@@ -55,12 +58,15 @@ class ProjectedDriver(BuiltInDriver):
 
 
 def written(directory: Path) -> bool:
-    """Tell whether a directory holds a version of a volume's files."""
+    """Tell whether a projected volume's files were written: `directory` has `..data`."""
     return (directory / _DATA).exists()
 
 
 def make_mount_point(volume: Path, relative: PurePosixPath, *, file: bool) -> None:
-    """Make an empty directory or file in a volume, unless the volume has something of that name."""
+    """Create an empty directory or `file` at `relative` in a volume, for a nested mount.
+
+    Nothing is done if that path exists.
+    """
     point = volume / relative
     if point.exists():
         return
@@ -72,7 +78,7 @@ def make_mount_point(volume: Path, relative: PurePosixPath, *, file: bool) -> No
 
 
 def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -> None:
-    """Make the directory show exactly `files`, by the swap of one symbolic link."""
+    """Atomically replace a projected volume's content by `files`, by swapping `..data`."""
     wanted = {f.path: f for f in files}
     current = base / _DATA
     if current.is_symlink() and _same(current, wanted, group):
@@ -119,7 +125,7 @@ def _same(current: Path, wanted: dict[str, VolumeFile], group: int | None) -> bo
 
 
 def _link(base: Path, wanted: dict[str, VolumeFile]) -> None:
-    """Keep one link per top-level name, pointing through ..data."""
+    """Give each top-level name in `wanted` a symlink through `..data`; remove stale links."""
     tops = {Path(path).parts[0] for path in wanted}
     for top in tops:
         link = base / top
