@@ -1,4 +1,4 @@
-"""Cleans up after a process that died while it held a claim to keep pods off it. Pure.
+"""Cleans up after a command that died while its annotation kept pods off a claim. Pure.
 
 `wherry.api.volumes.claim_hold` has the protocol.
 """

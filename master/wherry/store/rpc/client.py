@@ -299,18 +299,18 @@ class StoreClient:
         raise _error(answer)
 
     async def alarm(self, member: int, kind: int, *, active: bool) -> None:
-        """Raise an alarm of a member, or end it; see `entry.NOSPACE`."""
+        """Raise (`active`) or clear the alarm `kind`, such as NOSPACE, for a member id."""
         await self._command(lambda origin: Alarm(origin, member, kind, active))
 
     async def status(self) -> messages.Member:
-        """Describe the store that answers."""
+        """Return the Raft status and revisions of the member that answers."""
         answer, _ = await self._ask(messages.Status)
         if isinstance(answer, messages.Member):
             return answer
         raise _error(answer)
 
     async def purge(self) -> None:
-        """Have the preferred store remove compacted values from its disk (`purge.py`); tried once."""
+        """Ask the preferred member, once, to remove compacted values from its disk."""
         now = asyncio.get_running_loop().time()
         endpoint = self._endpoints.pick(now)
         answer, why = await self._attempt(
@@ -320,10 +320,10 @@ class StoreClient:
             raise UnavailableError(f"the store has not replaced its files: {why}")
 
     async def members(self, *, serializable: bool = False) -> tuple[MemberInfo, ...]:
-        """Return the members as they are now; if `serializable`, as one store knows them.
+        """Return the cluster's members: linearizably, or as one member knows them.
 
-        A store whose disk is new knows those that its flags name, and nothing of what was
-        changed since.
+        With `serializable`, a member whose disk is new knows only the members in its flags, and
+        none of the later changes.
         """
         answer, _ = await self._ask(lambda number: messages.ListMembers(number, serializable))
         if isinstance(answer, messages.Members):

@@ -51,13 +51,13 @@ class Forwarder:
         self._pending[number] = _Pending(leader, self._clock.monotonic() + _ANSWER_S, answered)
 
     def take(self, answer: messages.Between) -> None:
-        """Pass an answer to the callback of its request, if that request still waits."""
+        """Pass the leader's `answer` to the callback of its request, if that still waits."""
         pending = self._pending.pop(answer.id, None)
         if pending is not None:
             pending.answered(answer)
 
     def give_up(self) -> None:
-        """End requests that are overdue, or whose leader has changed."""
+        """Fail forwarded requests with UNKNOWN if they are overdue or the leader has changed."""
         if not self._pending:
             return
         now, leader = self._clock.monotonic(), self._node.leader
@@ -68,7 +68,7 @@ class Forwarder:
 
 
 def lost(answer: messages.Between | Lost) -> Lost:
-    """Return the reason for a missing or unexpected answer."""
+    """Return `answer` if it is a `Lost`; any unexpected message becomes `Lost.UNKNOWN`."""
     return answer if isinstance(answer, Lost) else Lost.UNKNOWN
 
 

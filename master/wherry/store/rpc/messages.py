@@ -13,14 +13,14 @@ from wherry.store.mvcc.operation import RangeOp
 
 
 class Propose(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Replicate a command (`entry.encode_command`). Answer: `Result`."""
+    """A request to replicate an encoded log command; answered by `Result`."""
 
     id: int
     command: bytes
 
 
 class Read(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Answer: `Found`, which may end before the limit (`paging.py`)."""
+    """A request to read a key range; the answer `Found` may be only a first page."""
 
     id: int
     range: RangeOp
@@ -28,7 +28,7 @@ class Read(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Watch(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Answers: `Batch`, again and again, until `Failed`."""
+    """A request to watch [key, end) after `revision`; answered by `Batch`es until `Failed`."""
 
     id: int
     key: bytes
@@ -38,21 +38,21 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Renew a lease. Answer: `LeaseState`."""
+    """A request to renew a lease; answered by `LeaseState`."""
 
     id: int
     lease: int
 
 
 class LeaseGet(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Look at a lease. Answer: `LeaseState`."""
+    """A request for a lease's TTL and remaining time; answered by `LeaseState`."""
 
     id: int
     lease: int
 
 
 class Status(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Answer: `Member`, of the store that is asked."""
+    """A request for the receiving member's own status; answered by `Member`."""
 
     id: int
 
@@ -60,7 +60,7 @@ class Status(msgspec.Struct, frozen=True, array_like=True, tag=7):
 class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """A follower asks the leader for a read index; answered by `Index`.
 
-    For `term` see `core.FollowerTerm`.
+    `term` is the follower's Raft term, which may save the leader a heartbeat round; 0: unknown.
     """
 
     id: int
@@ -68,47 +68,50 @@ class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class SnapshotGet(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """Answers: `Piece`, again and again, an empty one at the end; or `Failed`."""
+    """A request for a snapshot; answered by `Piece`s ending in an empty one, or by `Failed`."""
 
     id: int
 
 
 class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag=16):
-    """Answer: the new `Members`, or `MembersRefused`. The client does not retry this request."""
+    """A request for a membership change; answered by `Members` or `MembersRefused`.
+
+    The client does not retry this request.
+    """
 
     id: int
     change: Change
 
 
 class ListMembers(msgspec.Struct, frozen=True, array_like=True, tag=17):
-    """Answer: `Members`; if `serializable`, as the store that is asked happens to know them."""
+    """A request for the member list, linearizable unless `serializable`; answered by `Members`."""
 
     id: int
     serializable: bool = False
 
 
 class Purge(msgspec.Struct, frozen=True, array_like=True, tag=18):
-    """Remove compacted values from the disk of the store that is asked. Answer: `Member`."""
+    """A request that a member remove compacted values from its disk; answered by `Member`."""
 
     id: int
 
 
 class Result(msgspec.Struct, frozen=True, array_like=True, tag=21):
-    """The outcome of a command."""
+    """The answer to `Propose`: the outcome of the applied command."""
 
     id: int
     outcome: Outcome
 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, tag=22):
-    """The result of a read."""
+    """The answer to `Read`: the keys that were found."""
 
     id: int
     result: RangeResult
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True, tag=23):
-    """Changes up to `revision`; none: progress."""
+    """An answer to `Watch`: the events up to `revision`, or none as a progress notification."""
 
     id: int
     revision: int
@@ -116,7 +119,7 @@ class Batch(msgspec.Struct, frozen=True, array_like=True, tag=23):
 
 
 class LeaseState(msgspec.Struct, frozen=True, array_like=True, tag=24):
-    """TTL as granted, and seconds left."""
+    """The answer about a lease: its granted TTL and the seconds that it has left."""
 
     id: int
     ttl_s: int
@@ -141,14 +144,14 @@ class Member(msgspec.Struct, frozen=True, array_like=True, tag=25):
 
 
 class Index(msgspec.Struct, frozen=True, array_like=True, tag=26):
-    """A log index; a replica that has applied it can answer a linearizable read."""
+    """The leader's answer to `ReadIndex`: the log index to apply before a linearizable read."""
 
     id: int
     index: int
 
 
 class Failed(msgspec.Struct, frozen=True, array_like=True, tag=27):
-    """A request has failed; `code` is one of the constants below."""
+    """The answer to a failed request; `code` is `RETRY`, `INVALID`, `COMPACTED` or the like."""
 
     id: int
     code: str
@@ -164,14 +167,14 @@ class Piece(msgspec.Struct, frozen=True, array_like=True, tag=35):
 
 
 class Members(msgspec.Struct, frozen=True, array_like=True, tag=36):
-    """All members, in the order of their ids."""
+    """The answer to a membership request: all members, ordered by id."""
 
     id: int
     members: tuple[MemberInfo, ...]
 
 
 class MembersRefused(msgspec.Struct, frozen=True, array_like=True, tag=37):
-    """Why members were not changed (`membership.MemberError`)."""
+    """The answer to a refused membership change: a gRPC code's name, and etcd's message."""
 
     id: int
     code: str

@@ -34,7 +34,7 @@ _USER_TIMEOUT_MS: Final = 5000  # unacknowledged for so long: the other machine 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The subject of a peer's certificate."""
+    """A TLS peer's identity: its certificate's common name, organizations and SANs."""
 
     user: str
     groups: tuple[str, ...] = ()
@@ -45,16 +45,16 @@ class Handler(Protocol):
     """The callbacks of a connection. A handler that raises `ValueError` ends the connection."""
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        """Frames arrived."""
+        """Handle the complete frames that have just arrived on the connection."""
         ...
 
     def closed(self) -> None:
-        """The connection ended, for whatever reason; called once."""
+        """Called once when the connection has ended, for whatever reason."""
         ...
 
 
 class Connection(Protocol):
-    """One connection, in both directions."""
+    """A bidirectional connection that carries length-prefixed frames."""
 
     @property
     def identity(self) -> Identity | None:
@@ -63,7 +63,7 @@ class Connection(Protocol):
 
     @property
     def buffered_bytes(self) -> int:
-        """Return how much waits to be sent."""
+        """Return the number of bytes that are queued but not yet sent."""
         ...
 
     def send(self, frame: bytes) -> None:
@@ -71,7 +71,7 @@ class Connection(Protocol):
         ...
 
     def published(self) -> int:
-        """Return the revision that the store at the other end shows (`shared_revision.py`); 0: ask it."""
+        """Return the revision that the peer store publishes in shared memory; 0 if unknown."""
         ...
 
     async def drained(self) -> None:
@@ -92,10 +92,10 @@ class Connection(Protocol):
 
 
 class Listener(Protocol):
-    """A listening endpoint."""
+    """A listening socket of the store, which can only be closed."""
 
     def close(self) -> None:
-        """Stop listening; connections stay."""
+        """Stop accepting connections; established connections stay open."""
         ...
 
 
@@ -103,7 +103,7 @@ Accept = Callable[[Connection], Handler]
 
 
 class Network(Protocol):
-    """How endpoints are reached."""
+    """Dials and listens on store endpoints, over real sockets or in a simulation."""
 
     async def dial(self, endpoint: str, handler: Handler) -> Connection:
         """Connect to `endpoint`; `handler` gets the frames that arrive.
@@ -233,7 +233,7 @@ class _Stream(asyncio.Protocol):
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        """Everything sent in one turn of the loop leaves in one write."""
+        """Write all frames queued in this turn of the event loop with a single call."""
         self._flushing = False
         output, self._output, self._output_bytes = self._output, [], 0
         if self._transport is not None and output:
@@ -274,9 +274,9 @@ def _identity(certificate: dict[str, Any] | None) -> Identity | None:
 
 @dataclass(frozen=True, slots=True)
 class Sockets:
-    """The real network. Without TLS contexts only Unix sockets can be used.
+    """The real `Network`: Unix sockets, and TCP with mutual TLS if contexts are given.
 
-    With `trust`, an authority that is taken out of the file is not trusted any more.
+    With `trust`, peers are refused once their CA has been removed from the CA file.
     """
 
     server_tls: ssl.SSLContext | None = None

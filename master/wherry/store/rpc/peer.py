@@ -43,7 +43,7 @@ _LISTEN_AGAIN_S: Final = 1.0
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """First frame of either side; `address` is where the sender listens."""
+    """The handshake frame that each of two members sends first; `address` is the sender's own."""
 
     protocol: int
     cluster: str
@@ -63,7 +63,7 @@ class Join(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The answer to `Join`: the fields of `raft.machine.Joined`, and the cluster's id."""
+    """The answer to `Join`: the cluster's id, the new member's id, and the encoded membership."""
 
     cluster: str
     id: int
@@ -71,7 +71,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Why a connection is refused; `removed`: this member was removed for good."""
+    """A member's refusal of a peer connection; `removed`: the dialling member was removed."""
 
     why: str
     removed: bool = False
@@ -84,14 +84,14 @@ _encode = msgspec.msgpack.encode
 
 
 class NetworkLink:
-    """`PeerLink` for member `name`.
+    """Carries the Raft messages of member `name` over connections to the other members.
 
     Args:
         name: This member.
         cluster: The cluster's identity.
         peers: Endpoint of each *other* member, where the configuration names none.
         network: How to reach them.
-        listen: Endpoint of this one.
+        listen: The endpoint on which this member listens.
         rng: Jitter of reconnects.
         advertise: Where the others reach this one; default: `listen`.
     """
@@ -176,7 +176,7 @@ class NetworkLink:
             self._incoming.clear()
 
     async def _open(self, *, first: bool) -> Listener:
-        """Listen; only the first start may fail if the port is taken, later ones try again."""
+        """Listen for members; if that fails, raise on the `first` attempt, else keep retrying."""
         while True:
             try:
                 return await self._network.listen(self._listen, self._accept)
@@ -187,7 +187,7 @@ class NetworkLink:
                 await asyncio.sleep(_LISTEN_AGAIN_S)
 
     async def _open_alone(self) -> Listener | None:
-        """Listen if possible: a lone member serves also without a certificate or a free port."""
+        """Try to listen for members; return None on failure, as a lone member can do without."""
         try:
             return await self._network.listen(self._listen, self._accept)
         except ConfigError as error:
@@ -237,7 +237,7 @@ class NetworkLink:
         return Hello(PROTOCOL, self._cluster, self._name, to, number, self._address, members)
 
     def _check(self, hello: Hello, identity: Identity | None, member: str) -> None:
-        """Raise `ValueError` unless this is `member` of this cluster, talking to this member."""
+        """Raise `ValueError` unless `hello` is from `member` of this cluster, addressed to us."""
         if (hello.protocol, hello.cluster) != (PROTOCOL, self._cluster):
             raise ValueError(f"{hello.member!r} is of cluster {hello.cluster!r}")
         if hello.member != member or hello.to != self._name:
@@ -306,7 +306,7 @@ class NetworkLink:
             self.receiver.join(request.member, request.address, answer)
 
     def ended(self, member: str, incoming: "Incoming") -> None:
-        """An incoming connection ended."""
+        """Forget the ended incoming connection from `member`, and notify the Raft node."""
         if self._incoming.get(member) is incoming:
             del self._incoming[member]
             self._guests.pop(member, None)
@@ -335,7 +335,7 @@ class _Outgoing:
 
 
 class Incoming:
-    """Handler of an accepted connection: a hello, then messages."""
+    """Handles a connection that another member dialled: its `Hello`, then Raft messages."""
 
     def __init__(self, link: NetworkLink, connection: Connection) -> None:
         self._link = link
@@ -356,7 +356,7 @@ class Incoming:
 
 
 async def ask_to_join(network: Network, endpoint: str, name: str, address: str) -> Welcome | str:
-    """Ask one member to admit this process; a string is the reason for a refusal.
+    """Ask the member at `endpoint` to admit this process; return `Welcome` or the refusal.
 
     Raises:
         OSError: it does not answer (`TimeoutError` is one).
@@ -375,5 +375,5 @@ async def ask_to_join(network: Network, endpoint: str, name: str, address: str) 
 
 
 def names_member(identity: Identity, member: str) -> bool:
-    """Whether a certificate is that of store `member`."""
+    """Whether a certificate has the user `system:store` and `member` among its SANs."""
     return identity.user == "system:store" and member in identity.hosts

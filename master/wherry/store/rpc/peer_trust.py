@@ -1,7 +1,7 @@
-"""Refuses peers whose authority was taken out of the file, without a restart.
+"""Refuses TLS peers whose CA was removed from the CA file, without a restart.
 
-OpenSSL cannot forget an authority that it was given. So each connection is checked once more after
-the handshake, against what the file holds now, and those that stand are when it was written.
+OpenSSL cannot forget a CA that it was given. So each new connection is checked again after the
+handshake against the file's current content, and open ones whenever the file changes.
 """
 
 import logging
@@ -29,7 +29,7 @@ class PeerTrust:
 
     Args:
         ca: The authorities' file.
-        clock: Certificates end.
+        clock: The time against which certificate expiry is checked.
 
     Raises:
         OSError: the file cannot be read.
@@ -43,7 +43,7 @@ class PeerTrust:
         self._standing: dict[Closing, list[Certificate]] = {}
 
     def admit(self, connection: Closing, tls: ssl.SSLObject) -> bool:
-        """Tell whether a trusted authority issued the peer's certificate, and track the connection."""
+        """Tell whether a trusted CA issued the peer's certificate; if so, track `connection`."""
         shown = presented(tls)
         chain = read(shown) if shown else []
         if not self._trusts(chain):

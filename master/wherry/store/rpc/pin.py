@@ -1,4 +1,4 @@
-"""The id of the cluster that a client belongs to. The client uses no store with another id.
+"""Pins a store client to one cluster id, so that it uses no store with another id.
 
 A restore or a recovery makes a new cluster with the old one's certificates and addresses, so TLS
 does not tell the two apart. A client that failed over from one to the other would serve objects
@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 
 
 def pin_file(socket: str | Path) -> Path:
-    """Return the file with the cluster id of the store that listens at `socket`."""
+    """Return the path `SOCKET.cluster`, which holds the cluster id of the store at `socket`."""
     return Path(f"{socket}.cluster")
 
 
@@ -37,7 +37,7 @@ def read_pin(file: Path) -> str:
 
 
 def write_pin(file: Path, cluster: str) -> None:
-    """Record a cluster id. A full disk does not stop the caller, and leaves no outdated id."""
+    """Write the cluster id to `file`; if that fails, log it and remove the outdated file."""
     if read_pin(file) == cluster:
         return
     try:
@@ -49,7 +49,7 @@ def write_pin(file: Path, cluster: str) -> None:
 
 
 class ClusterPin:
-    """Decides which stores a client may use; several clients of a process may share it.
+    """The cluster id that a store must have to be used; clients of a process may share it.
 
     Args:
         cluster: The id; "" if it is not known yet.

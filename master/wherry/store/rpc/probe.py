@@ -1,4 +1,4 @@
-"""Asks one store, of whatever cluster, who it is. The answer needs no leader and no majority."""
+"""Asks one store of any cluster for its status and members; needs no leader or quorum."""
 
 import asyncio
 import contextlib
@@ -30,7 +30,7 @@ class Found:
 
 
 class NotFound(Enum):
-    """Why a store did not say who it is."""
+    """Why probing a store returned no status."""
 
     SILENT = "nothing answers"
     OTHER_AUTHORITY = "its certificate is of another authority"
@@ -55,7 +55,7 @@ class _Once(Channel):
 
 
 async def probe(endpoint: str, network: Network) -> Found | NotFound:
-    """Ask the store at `endpoint` once, on a connection of its own."""
+    """Ask the store at `endpoint` for its status and members, or return why that failed."""
     channel, deadline = _Once(), asyncio.get_running_loop().time() + ANSWER_S
     try:
         async with asyncio.timeout_at(deadline):

@@ -1,9 +1,9 @@
 """Reloads a renewed certificate at every listener of a member, without a restart.
 
-Connections that stand keep the old certificate; every new one, in either direction, has the
-new. So it is with the authority: to change it, put both into its file, then renew the
-certificates, then take the old one out. That ends the connections of who still shows one of its
-certificates (`peer_trust.py`).
+Open connections keep the old certificate; every new one, in either direction, has the new. So it is
+with the authority: to change it, put both into its file, then renew the certificates, then take the
+old one out. That ends the connections of peers that still present one of its certificates
+(`peer_trust.py`).
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from wherry.store.rpc.net import Sockets
 
 
 async def keep_renewed(files: TlsFiles, *networks: Sockets) -> None:
-    """Look for new files from time to time, for clients and members; until cancelled."""
+    """Reload the certificate, key and CA into `networks` when they change, until cancelled."""
     every = [context for one in networks for context in (one.server_tls, one.client_tls)]
     contexts = dict.fromkeys(context for context in every if context is not None)
     trusts = dict.fromkeys(one.trust for one in networks if one.trust is not None)
@@ -31,7 +31,7 @@ async def keep_renewed(files: TlsFiles, *networks: Sockets) -> None:
 
 
 def server_credentials(files: TlsFiles) -> grpc.ServerCredentials:
-    """Return credentials for a gRPC server that asks for a certificate and renews its own.
+    """Return gRPC server credentials that require a client certificate, and reload on renewal.
 
     Raises:
         OSError: a file cannot be read.
@@ -45,7 +45,7 @@ def server_credentials(files: TlsFiles) -> grpc.ServerCredentials:
 
 
 class RenewedPair:
-    """The certificate of a gRPC server, which fetches it before each handshake, in its own threads."""
+    """Reloads a gRPC server's certificate; gRPC's threads ask for it before each handshake."""
 
     def __init__(self, files: TlsFiles) -> None:
         self._files: Final = files
@@ -54,13 +54,13 @@ class RenewedPair:
         self._reload: Final = Reload((files.cert, files.key, files.ca), self._load_new)
 
     def load(self) -> grpc.ServerCertificateConfiguration:
-        """Read all files."""
+        """Read key, certificate and CA files into a gRPC certificate configuration."""
         files = self._files
         pair = (files.key.read_bytes(), files.cert.read_bytes())
         return grpc.ssl_server_certificate_configuration([pair], files.ca.read_bytes())
 
     def renewed(self) -> grpc.ServerCertificateConfiguration | None:
-        """Return the files' content if they were written since the last call, else None."""
+        """Return a new certificate configuration if the files have changed, otherwise None."""
         with self._lock:
             self._new = None
             self._reload.check()

@@ -54,7 +54,7 @@ class StoreServer:
         self._encoded_at = 0  # the revision at which this was done
 
     async def run(self) -> None:
-        """Serve until cancelled; a leader then first hands over to another member."""
+        """Run the replica and serve clients until cancelled; a leader hands over before exit."""
         listeners: list[Listener] = []
         async with asyncio.TaskGroup() as tasks:
             self.tasks = tasks
@@ -291,7 +291,7 @@ class Client:
 
 
 class Push:
-    """Sends the batches of one watcher, in the turn of the event loop in which they were applied.
+    """Streams one watcher's batches to its client, in the loop turn that applied the change.
 
     An event needs no task and no timer: with 200 watchers and 500 writes a second these would cost
     more than the sending. A client that does not keep up is waited for by a task, and then reads on
@@ -299,11 +299,11 @@ class Push:
 
     Args:
         request: What is watched; its id is in every answer.
-        watcher: Closed with this.
-        connection: Where to.
+        watcher: The source of the batches; `close` closes it too.
+        connection: The client's connection.
         encoded: Makes the frame of a batch.
         ended: Called when it is over, with the answer that says why.
-        tasks: Wait for a peer that is slow.
+        tasks: The task group in which a slow client is waited for.
     """
 
     def __init__(
@@ -328,12 +328,12 @@ class Push:
         self._waiting: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """Send the existing batches, and then each new batch."""
+        """Start the watch: send the batches that are due, and then each new one."""
         self._timer = self._loop.call_later(self._progress_s, self._progress)
         self._send_on()
 
     def close(self) -> None:
-        """Send nothing more."""
+        """Stop the watch: close the watcher, and cancel its timer and waiting task."""
         self._watcher.close()
         if self._timer is not None:
             self._timer.cancel()

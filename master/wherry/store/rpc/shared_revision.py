@@ -31,7 +31,7 @@ _PEER: Final = struct.Struct("3i")  # ucred of socket(7): pid, uid, gid
 
 
 def revision_file(path: str | Path) -> Path:
-    """Return the path of the shared revision file of the store with this socket."""
+    """Return the path `SOCKET.revision` of the store's shared revision file."""
     return Path(f"{path}.revision")
 
 
@@ -85,13 +85,16 @@ class RevisionView:
         self._poll.register(fd, select.POLLIN | select.POLLRDHUP)
 
     def revision(self) -> int:
-        """Return the revision; 0 if the store must be asked."""
+        """Return the published revision; 0 if the store has to be asked instead.
+
+        That is also the case while the connection has unread data, or has been closed.
+        """
         if self._poll.poll(0):
             return 0
         return self._words[_REVISION]
 
     def close(self) -> None:
-        """Unmap the page."""
+        """Unmap the shared revision file, and close our copy of the socket's descriptor."""
         self._words.release()
         self._map.close()
         os.close(self._fd)

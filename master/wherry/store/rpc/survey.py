@@ -1,4 +1,4 @@
-"""Asks every member of the store for its place in Raft, once and all at the same time.
+"""Asks all members of the store for their Raft status, concurrently.
 
 No answer needs a quorum or a leader, and a member that is dead or frozen costs `_ANSWER_S` at most.
 """
@@ -31,14 +31,14 @@ class Survey:
         self._endpoints = Endpoints(endpoints, network, pin)
 
     async def ask(self) -> Raft:
-        """Return all members; raises `UnavailableError` if none answers."""
+        """Return the leader and each member's status; `UnavailableError` if none answers."""
         answers = await asyncio.gather(*map(self._ask, expand(self._given)))
         if not any(answers):
             raise UnavailableError("no member of the store answers")
         return summary([each for each in answers if each])
 
     def close(self) -> None:
-        """End the connections."""
+        """Close the connections to all members."""
         self._endpoints.close()
 
     async def _ask(self, endpoint: str) -> _Answer | None:

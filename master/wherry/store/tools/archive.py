@@ -42,10 +42,10 @@ class Status(msgspec.Struct, frozen=True, rename="camel"):
 
 
 def status(path: Path) -> Status:
-    """Describe a snapshot file.
+    """Return a snapshot file's hash, revision, key count, size and Raft position.
 
     Raises:
-        ConfigError: there is none; `CorruptError`, it is damaged.
+        ConfigError: the file does not exist; `CorruptError` if it is damaged.
     """
     disk, name = locate(path)
     header, state = load(disk, name)
@@ -62,7 +62,7 @@ def status(path: Path) -> Status:
 
 
 def locate(path: Path) -> tuple[ReadOnly, str]:
-    """Return the directory that a file is in, and its name.
+    """Return a read-only view of the directory that contains `path`, and the file's name.
 
     Raises:
         ConfigError: there is no such file.
@@ -73,7 +73,7 @@ def locate(path: Path) -> tuple[ReadOnly, str]:
 
 
 async def is_current(endpoint: str, network: Network, rng: Random) -> bool:
-    """Whether the member has every write acknowledged before this call, confirmed by a quorum."""
+    """Tell whether the member at `endpoint` can serve a linearizable read, so is up to date."""
     client = StoreClient([endpoint], network, rng, timeout_s=_QUORUM_S)
     try:
         await client.range(Range(b"\0", count_only=True))
@@ -123,14 +123,11 @@ def _write(file: IO[bytes], piece: bytes) -> None:
 
 
 async def save(path: Path, pieces: AsyncIterator[bytes]) -> None:
-    """Write a snapshot file: whole and good, or not at all.
+    """Write `pieces` to the snapshot file `path` atomically, after verifying the checksum.
 
-    A disk may take seconds, and a store that saves one has to go on: threads wait for it. What is
-    written goes to the disk piece by piece, so that a log on the same disk need not wait for all of it.
-
-    Raises:
-        ConfigError: it cannot be written.
-        CorruptError: what arrived is damaged.
+    Writes run in threads, because a disk may take seconds and the store must go on. The data is
+    synced in parts, so that a log on the same disk need not wait for all of it. Raises
+    `ConfigError` if the file cannot be written, and `CorruptError` if the data is damaged.
     """
     temporary = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:

@@ -33,7 +33,7 @@ def set_aside(path: Path, name: str, why: DivergedError) -> ConfigError:
 
 
 def kept_problem(path: Path) -> str | None:
-    """Name the oldest directory that was set aside beside `path`, with the remedy."""
+    """Return a message about the oldest diverged directory kept beside `path`; None if none."""
     path = path.absolute()
     prefix = f"{path.name}.{ASIDE}-"
     try:

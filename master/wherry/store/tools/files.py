@@ -10,7 +10,7 @@ from wherry.api.errors import ConfigError
 
 
 class ReadOnly:
-    """`Reader` on a directory."""
+    """Read-only access to the files of a member's data directory, without taking its lock."""
 
     def __init__(self, path: Path) -> None:
         if not path.is_dir():
@@ -34,7 +34,7 @@ class ReadOnly:
 
 
 def in_use(path: Path) -> bool:
-    """Whether a store process has this directory now."""
+    """Tell whether a running store process holds the lock of the data directory `path`."""
     try:
         fd = os.open(path / "LOCK", os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -53,7 +53,7 @@ def held(path: Path) -> Iterator[None]:
     """Lock an existing directory against store processes for the duration of the block.
 
     Raises:
-        ConfigError: one uses it.
+        ConfigError: a store process is using the directory.
     """
     fd = os.open(path / "LOCK", os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
     try:

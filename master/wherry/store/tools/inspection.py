@@ -82,7 +82,7 @@ class Inspection:
 
     @property
     def damage(self) -> list[str]:
-        """All damage that was found."""
+        """Return the messages about all damage that was found, without duplicates."""
         found = [each.damage for each in self.files if each.damage]
         return list(dict.fromkeys(found + self.problems))
 
@@ -101,7 +101,7 @@ class _Nowhere:
 
 
 class _Untouched(ReadOnly):
-    """`Disk` for opening a log that shall not be written."""
+    """A `Disk` that reads real files but discards writes, so a log opens without changes."""
 
     def create(self, name: str, reserve_bytes: int = 0) -> DiskFile:
         del name, reserve_bytes
@@ -113,7 +113,7 @@ class _Untouched(ReadOnly):
 
 
 def inspect(path: Path) -> Inspection:
-    """Look at a member's directory.
+    """Check the log segments and snapshots in a member's data directory, changing nothing.
 
     Raises:
         ConfigError: there is no store in it.
@@ -164,7 +164,7 @@ def _segment(disk: ReadOnly, name: str, found: Inspection, *, last: bool) -> Fil
 
 
 def snapshot_file(disk: ReadOnly, name: str) -> File:
-    """Verify a snapshot file, down to its keys."""
+    """Verify a snapshot file's checksum and load its keys; return the findings."""
     file = File(name)
     try:
         header, state = load(disk, name)

@@ -1,4 +1,4 @@
-"""Looks whether the cluster that a restore or a recovery is to replace still has a majority.
+"""Checks whether the cluster that a restore or recovery would replace still has a majority.
 
 If it has, the command would make a second cluster with the same certificates and addresses, and
 without the newest writes.
@@ -26,10 +26,10 @@ Answers = Mapping[str, Found | NotFound]
 
 
 def majority_in(answers: Answers, size: int, new: str = "") -> str:
-    """Say which stores are a running majority; "" if there is none.
+    """Return a message naming the stores that still form a majority; "" if there is none.
 
     Args:
-        answers: Of the old cluster's stores.
+        answers: The results of probing the old cluster's stores.
         size: How many members it has, for stores that do not say it.
         new: The id of the cluster to be made. Its members may run and wait for this one.
     """
@@ -53,7 +53,7 @@ def majority_in(answers: Answers, size: int, new: str = "") -> str:
 
 
 def refusal(majority: str) -> ConfigError:
-    """Return the error of a command that has found this majority."""
+    """Return the error that refuses a restore or recovery because of the running `majority`."""
     return ConfigError(
         f"{majority}: this would make a second cluster without the newest writes; nothing was "
         "changed. A member that is damaged needs no restore or recovery: move its store directory "
@@ -95,7 +95,7 @@ async def _listens(endpoint: str) -> NotFound:
 
 
 def master_certificate(directory: Path) -> TlsFiles:
-    """Return the certificate in a master's data directory that opens the stores."""
+    """Return the API server's certificate files in a master's directory, which stores accept."""
     pki = directory / "pki"
     return TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
 
@@ -106,12 +106,12 @@ def is_masters(store: Path) -> bool:
 
 
 def majority_beside(store: Path, peers: Collection[str], new: str = "") -> str:
-    """Return `majority_in` for the cluster of a store's directory.
+    """Probe the old cluster; return a message if a majority of it still runs, otherwise "".
 
     Args:
         store: The directory; it need not exist.
         peers: The peer addresses of the old cluster's voters, this member's included.
-        new: See `majority_in`.
+        new: The id of the cluster to be made, whose members may be running already.
     """
     endpoints, certificates = set(filter(None, peers)), []
     if is_masters(store):

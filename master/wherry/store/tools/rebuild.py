@@ -40,7 +40,7 @@ _SEGMENT_BYTES: Final = 1 << 16  # for a handful of records; a member that start
 
 @dataclass(frozen=True, slots=True)
 class Founding:
-    """The new cluster, as it stands in the log of each of its members."""
+    """The id and initial membership of a cluster that a restore or recovery creates."""
 
     cluster: str
     configuration: Configuration
@@ -66,7 +66,7 @@ def build(
     """Make a member's directory at `path`, durably; leftovers of a killed attempt are replaced.
 
     Args:
-        path: Where; its parent exists.
+        path: The directory to create; its parent exists.
         origin: The state to begin with.
         member: Whose directory it is.
         founded: The new cluster.
@@ -103,7 +103,7 @@ def build(
 
 
 def clear(path: Path) -> None:
-    """Remove the directory that a killed attempt has left.
+    """Remove the half-built directory `path` that a killed attempt has left, if any.
 
     Raises:
         ConfigError: the attempt is still running, or a store was started on it.
@@ -120,13 +120,13 @@ def _chunks(state: MvccState, cluster: str, bump: int) -> Iterator[bytes]:
 
 
 def put_in_place(built: Path, path: Path) -> None:
-    """Give a built directory its name; `path` is absent or empty."""
+    """Rename the finished directory `built` to `path`, which is absent or empty, durably."""
     built.rename(path)
     sync_directory(path.parent)
 
 
 def exchange(building: Path, path: Path, aside: Path) -> None:
-    """Put a complete directory in the place of another, which is kept.
+    """Rename the directory `path` to `aside`, and the finished `building` to `path`.
 
     Raises:
         ConfigError: that cannot be done; the old one is where it was.
@@ -185,7 +185,7 @@ def restore(
 
 
 def origin_of(file: Path) -> Origin:
-    """Return the state in a snapshot file."""
+    """Load a snapshot file: return its state, with the index and term of its last entry."""
     disk, name = locate(file)
     header, state = load(disk, name)
     return Origin(state, header.index, header.term)

@@ -1,4 +1,4 @@
-"""`wherry store snapshot restore` and `wherry store recover`."""
+"""The commands `wherry store snapshot restore` and `wherry store recover`."""
 
 import contextlib
 import sys
@@ -93,7 +93,11 @@ def _random_id() -> str:
 
 
 def _restored_id(peers: Mapping[str, str], token: str, old: str) -> str:
-    """Return an id that is not the snapshot's, and that all members of the new cluster compute."""
+    """Return the restored cluster's id, which differs from `old`, the snapshot's.
+
+    It is random for a single member; otherwise all members derive the same id from names and
+    `token`.
+    """
     if len(peers) == 1:
         return _random_id()
     cluster = cluster_id(tuple(peers), token)
@@ -103,7 +107,7 @@ def _restored_id(peers: Mapping[str, str], token: str, old: str) -> str:
 def _check_stopped(
     path: Path, saved: snapshot.Header, peers: Mapping[str, str], cluster: str
 ) -> None:
-    """Refuse to restore beside a running majority; a copy at other addresses only gets a warning."""
+    """Refuse a restore while the old cluster has a majority; only warn at other addresses."""
     old = {one.peer for one in decode(saved.members).voters} if saved.members else set()
     if majority := old_cluster.majority_beside(path, old, cluster):
         if old_cluster.is_masters(path) or not old.isdisjoint(peers.values()):

@@ -82,7 +82,7 @@ class Choice:
 
 
 def survey(path: Path) -> Survivor:
-    """Look at a stopped member's directory; damage is part of the answer."""
+    """Summarize a stopped member's directory; damage is reported in the result, not raised."""
     found = inspect(path)
     disk = ReadOnly(path)
     changed_at = max(disk.changed_at(file.name) for file in found.files)
@@ -185,7 +185,9 @@ def _warnings(best: Survivor, usable: Sequence[Survivor]) -> list[str]:
 
 
 def founding_of(cluster: str, member: str, peers: Mapping[str, str]) -> Founding:
-    """Return a cluster of one, with places for the others: learners, promoted when they are back.
+    """Return a recovered cluster's membership: `member` votes, the other peers are learners.
+
+    The learners are promoted automatically when they are back and have caught up.
 
     Args:
         cluster: The new cluster's identity.
@@ -219,7 +221,7 @@ def recover(path: Path, founded: Founding, *, bump: int) -> Path:
 
 
 def finish_killed(path: Path) -> bool:
-    """Finish a recovery that was killed between its last two steps; return whether there was one."""
+    """Finish a recovery that was killed between its two renames; return whether there was one."""
     building = path.with_name(f"{path.name}.{BUILDING}")
     if path.exists() or not building.is_dir():
         return False

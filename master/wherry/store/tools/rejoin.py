@@ -22,7 +22,7 @@ _SEGMENT_BYTES: Final = 1 << 16
 
 
 async def ask(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
-    """Ask each other member for the place of `name`, until one has it.
+    """Ask the other members in turn to admit the member `name`; return the `Welcome`.
 
     A recovered cluster keeps a learner's place for `name`, and tells its id. That is preferred to
     a voter's place, which a member of the old cluster offers if it still runs.
@@ -49,7 +49,10 @@ async def ask(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
 
 
 def begin_anew(path: Path, name: str, welcome: Welcome, *, aside_as: str = ASIDE) -> Path | None:
-    """Write a new directory for a member that was admitted; return the old directory's path."""
+    """Replace the directory `path` by an empty log for the admitted member `name`.
+
+    Return where the old directory is kept, or None if there was none.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     building = path.with_name(f"{path.name}.{BUILDING}")
     clear(building)
@@ -74,7 +77,7 @@ def begin_anew(path: Path, name: str, welcome: Welcome, *, aside_as: str = ASIDE
 
 
 def _free(path: Path, aside_as: str) -> Path:
-    """Return an unused name under which a directory can be kept."""
+    """Return an unused path `PATH.aside_as-N`, to which the directory can be moved."""
     number = 1
     while (aside := path.with_name(f"{path.name}.{aside_as}-{number}")).exists():
         number += 1

@@ -1,4 +1,4 @@
-"""`wherry store rejoin`."""
+"""The command `wherry store rejoin`, which returns a member to a recovered cluster."""
 
 import asyncio
 import contextlib

@@ -90,7 +90,7 @@ def _encoded(header: Header, chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def replay(state: MvccState, cluster: str, disk: Reader, name: str) -> Header:
-    """Apply the commands of a copy's log file to its snapshot's state; return the last entry.
+    """Apply the commands in a backup's log file `name` to `state`; return the file's header.
 
     Raises:
         CorruptError: it is damaged, or another cluster's.

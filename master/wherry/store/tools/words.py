@@ -56,7 +56,7 @@ _MAX_OPS: Final = 4  # of a transaction, that are named one by one
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One record. `index` is that of an ENTRY, else 0."""
+    """One log record as `wherry store dump` prints it; `index` is 0 except for an ENTRY."""
 
     file: str
     offset: int
@@ -75,7 +75,7 @@ class Line:
 
 
 def describe_segment(name: str, data: bytes) -> Iterator[Line]:
-    """Explain a segment's records up to the first bad one."""
+    """Yield a description of each record of a log segment, up to the first bad one."""
     for offset, kind, a, b, payload in records(data):
         term = {HARD: a, ENTRY: b, RESET: b}.get(kind, 0)
         index = a if kind == ENTRY else 0
@@ -114,7 +114,7 @@ def _record(kind: int, a: int, b: int, payload: bytes) -> str:
 
 
 def describe_command(payload: bytes) -> str:
-    """Explain an entry: the type byte that it begins with, and its command."""
+    """Describe a log entry's payload in words: a no-op, a membership change or a command."""
     if payload[:1] == NOOP:
         return "no-op, of a leader when it begins"
     if payload[:1] == CONFIGURATION:
@@ -128,7 +128,7 @@ def describe_command(payload: bytes) -> str:
 
 
 def describe_members(data: bytes) -> str:
-    """Explain a configuration."""
+    """Describe an encoded membership as a list of names, ids and learner marks."""
     try:
         members = membership.decode(data).members
     except msgspec.MsgspecError as error:
@@ -229,7 +229,7 @@ def _origin(origin: Origin) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Prefix:
-    """Keys of one kind, as `/registry/pods`."""
+    """The number and total size of the live keys under a prefix such as `/registry/pods`."""
 
     prefix: str
     keys: int
@@ -237,7 +237,7 @@ class Prefix:
 
 
 def prefixes(state: MvccState, depth: int = 2) -> list[Prefix]:
-    """Count the live keys by the first parts of their path, the largest first."""
+    """Count the live keys and their bytes by the first `depth` path parts, largest first."""
     keys: Counter[str] = Counter()
     sizes: Counter[str] = Counter()
     for key in state.all_keys():
