@@ -37,7 +37,7 @@ class Block(NamedTuple):
 
 
 def pack(encryption: Encryption, number: int, resource: str, versions: Sequence[Version]) -> Block:
-    """Return a block, encrypted as the store's values of this resource are."""
+    """Compress object versions into a history block, encrypted as `resource` is in the store."""
     return _sealed(encryption, number, resource, zlib.compress(msgspec.msgpack.encode(versions), 1))
 
 

@@ -64,7 +64,7 @@ _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """The changes that a request asks for, in microseconds; 0 is no bound."""
+    """The time span and paging of a history request; times in microseconds, 0 is no bound."""
 
     since: int = 0
     until: int = 0

@@ -25,7 +25,7 @@ from wherry.kinds.resource import Resource
 
 
 class LocalApi:
-    """Implements `wherry.client.api.Api`; every call is made as `user`, who may do anything."""
+    """An in-process `wherry.client.api.Api` that calls as `user`, without authorization."""
 
     def __init__(self, verbs: Registry, user: User) -> None:
         self._verbs: Verbs = verbs

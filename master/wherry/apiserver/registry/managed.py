@@ -189,7 +189,7 @@ def configuration(request: ApiRequest, patch: Any) -> Object:
 
 
 def only_times_differ(new: Object, old: Object) -> bool:
-    """Tell whether an apply has changed nothing but the times of managers.
+    """Tell whether a server-side apply has changed only the timestamps in `managedFields`.
 
     `hostNetwork: false` is never stored, so each apply of it looks like a change to the tracker.
     """
@@ -216,7 +216,7 @@ def _go_address(api_version: str, kind: str) -> str:
 
 
 def _member(patch: Object, name: str) -> Object:
-    """Return a member of an unchecked configuration if it is an object, else {}."""
+    """Return the field `name` of an unvalidated apply configuration if it is a map, else {}."""
     value = patch.get(name) or {}
     return value if isinstance(value, dict) else {}
 
@@ -234,7 +234,7 @@ def _no_manager() -> InvalidError:
 
 
 def _of_parent(request: ApiRequest, patch: Object) -> Object:
-    """Convert the configuration of a Scale to one of the scaled object."""
+    """Convert a Scale's apply configuration into a configuration of the scaled object."""
     kind = request.resource.kind
     replicas = _member(patch, "spec").get("replicas")
     metadata = {k: v for k, v in _member(patch, "metadata").items() if k in _IDENTITY}
@@ -243,7 +243,10 @@ def _of_parent(request: ApiRequest, patch: Object) -> Object:
 
 
 def _check_types(row: Resource, patch: Object) -> None:
-    """Refuse a patch that does not fit the schema, with any field validation (upstream: a 500)."""
+    """Refuse an apply configuration that does not fit the schema, with a 500 as upstream.
+
+    The check does not depend on `fieldValidation`.
+    """
     kind = row.kind
     found = problems(patch, (kind.group, kind.version, kind.kind), row.custom)
     if not found:
@@ -257,7 +260,11 @@ def _check_types(row: Resource, patch: Object) -> None:
 
 
 def _part(request: ApiRequest, config: Object) -> Object:
-    """Return the part of a configuration that can be set here (upstream's reset fields)."""
+    """Return an apply configuration without the fields that its subresource may not set.
+
+    A request for `status` keeps only the status; one for the main resource loses the status.
+    Upstream calls these reset fields.
+    """
     if request.subresource == "status":
         allowed = _IDENTITY + request.resource.strategy.status_metadata
         metadata = {k: v for k, v in config["metadata"].items() if k in allowed}

@@ -1,8 +1,8 @@
 """Creates a namespace with its ServiceAccount `default` and ConfigMap `kube-root-ca.crt`.
 
 All three are written in one transaction, so a pod can follow its namespace at once. Upstream's
-controllers create the two a moment later, and until then pods are refused or wait for a volume.
-Wherry's controller only restores them when they were deleted.
+controllers create the ServiceAccount and the ConfigMap a moment later, and until then pods are
+refused or wait for a volume. Wherry's controller only restores them when they were deleted.
 """
 
 from collections.abc import Sequence
@@ -22,11 +22,14 @@ from wherry.system.name import new_uid
 async def content_of(
     parts: Parts, namespace: str, *, again: bool
 ) -> tuple[Sequence[Guard], Sequence[Op]]:
-    """Return the guards that the two objects are absent, and the writes that create them.
+    """Return the guards and writes that create a new namespace's default objects.
+
+    These are the ServiceAccount `default` and the ConfigMap `kube-root-ca.crt`. The guards require
+    that neither exists.
 
     Args:
-        parts: The registry's.
-        namespace: Its name.
+        parts: The registry's shared dependencies.
+        namespace: The name of the new namespace.
         again: The first attempt failed: skip objects that an earlier namespace left behind.
     """
     objects = [(kinds.SERVICE_ACCOUNT, default_account(namespace))]

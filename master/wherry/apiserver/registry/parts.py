@@ -42,7 +42,7 @@ class EventLease:
         self._until = -math.inf
 
     async def current(self) -> int:
-        """Return a lease that lives at least the TTL."""
+        """Return the id of a store lease for a new Event, which lasts at least the Event TTL."""
         if not self._lease or self._clock.monotonic() >= self._until:
             lease = await self._store.lease_grant(self._ttl_s + self._reuse_s)
             self._lease, self._until = lease, self._clock.monotonic() + self._reuse_s
@@ -55,7 +55,10 @@ class EventLease:
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """Shared by all verbs; also how admission sees other objects (`admission.view.View`)."""
+    """The dependencies that the registry's verbs share, such as caches, reader and writer.
+
+    `Parts` also implements `admission.view.View`, by which admission plugins read other objects.
+    """
 
     clock: Clock
     rng: random.Random
@@ -77,7 +80,10 @@ class Parts:
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
     ) -> Entry | None:
-        """Return an object from the cache, or with `fresh` (or when it is not there) from the store."""
+        """Return an object from the watch cache, or None if the object does not exist.
+
+        With `fresh`, or on a cache miss, the object is read from the store.
+        """
         key = resource.key(namespace, name)
         cache = self.caches[resource]
         if not fresh and (entry := cache.get(key)) is not None:
@@ -90,7 +96,10 @@ class Parts:
         return self.caches[resource].entries.all()
 
     def parsed(self, resource: Resource, parse: Callable[[Object], T]) -> Sequence[T]:
-        """Return `parse` of each known object; computed once for each change of the kind."""
+        """Return `parse(obj)` for each cached object of a resource.
+
+        The result is computed again only after an object of the resource has changed.
+        """
         changed = self.caches[resource].changed
         found = self._parsed.get((resource, parse))
         if found is None or found[0] != changed:
@@ -99,7 +108,7 @@ class Parts:
         return found[1]
 
     def cached(self, resource: Resource, namespace: str, name: str) -> Entry | None:
-        """Return an object if the cache has it."""
+        """Return an object from the watch cache, None if the cache does not have it."""
         return self.caches[resource].get(resource.key(namespace, name))
 
     def within(self, resource: Resource, namespace: str) -> Sequence[Entry]:
@@ -128,7 +137,7 @@ class Parts:
         return [orjson.loads(raw) for raw in raws]
 
     async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
-        """Return an object in another of these versions."""
+        """Convert an object from the API version of `source` to that of `target`."""
         if target.custom is not None:
             checked = [conformed(source, obj)]
             [obj] = await self.converter.convert(target.custom, checked, target.kind.api_version)
@@ -138,11 +147,11 @@ class Parts:
 
 
 def conformed(resource: Resource, obj: Object) -> Object:
-    """Check a mutated object against its schema. Fields that a plugin added cause no warnings."""
+    """Return an object that admission has mutated, normalised by its schema, without warnings."""
     return check_types(ApiRequest("update", resource, field_validation="Ignore"), obj)
 
 
 def written(outcome: Outcome, *, created: bool = False) -> Written:
-    """Return the outcome of a write for the listeners: the object with its resourceVersion."""
+    """Convert a write's `Outcome` to the response value: the object with its resourceVersion."""
     raw = with_revision(outcome.value, outcome.revision) if outcome.revision else outcome.value
     return Written(raw, created=created, deleted=outcome.deleted)

@@ -131,10 +131,10 @@ def begin_create(request: ApiRequest, obj: Object, *, now: float, uid: str) -> O
 
 
 def check_address(request: ApiRequest, obj: Object) -> None:
-    """Refuse an object whose namespace or name is not the URL's; fill in the namespace if left out.
+    """Refuse an object whose namespace or name differs from the URL's; fill in its namespace.
 
     Raises:
-        BadRequestError: they differ, or there is no name.
+        BadRequestError: the namespace or the name differs, or the name is missing.
     """
     meta = obj["metadata"]
     if request.resource.kind.namespaced:
@@ -160,7 +160,7 @@ def finish_create(request: ApiRequest, obj: Object) -> None:
     """Validate a new object.
 
     Raises:
-        InvalidError: with every cause there is.
+        InvalidError: the object is invalid; the error lists all causes.
     """
     causes = fields.collect(
         lambda: _metadata_causes(request, obj),
@@ -178,7 +178,7 @@ def _generation_causes(generation: int) -> list[Cause]:
 
 
 def begin_update(request: ApiRequest, new: Object, old: Object) -> Object:
-    """Copy the fields that a client may not change, and apply defaults.
+    """Prepare an update: copy server-owned fields from `old` to `new`, and apply defaults.
 
     Raises:
         BadRequestError: the object contradicts the URL.
@@ -216,12 +216,10 @@ def check_preconditions(request: ApiRequest, new: Object, old: Object) -> None:
 
 
 def check_uid(request: ApiRequest, sent: Object, actual: str) -> None:
-    """Refuse an object whose uid is not the stored one; a deleted object's uid is "".
+    """Raise `ConflictError` if the object `sent` has a uid other than the stored one, `actual`.
 
-    A patch that changes the uid is refused for that: it is immutable (`validate_metadata_update`).
-
-    Raises:
-        ConflictError: the uid is not the stored one's.
+    `actual` is "" for an object that was deleted. A patch that changes the uid is refused
+    elsewhere, as a change of an immutable field (`validate_metadata_update`).
     """
     meta = sent.get("metadata")
     uid = meta.get("uid") if isinstance(meta, dict) else None
@@ -235,7 +233,8 @@ def check_part(request: ApiRequest, sent: Object, old: Object) -> None:
     Raises:
         BadRequestError: the object contradicts the URL.
         ConflictError: its resourceVersion is not the stored one's.
-        InvalidError: its uid is not, or it has no resourceVersion and its kind needs one.
+        InvalidError: its uid is not the stored one's, or it has no resourceVersion and its kind
+        needs one.
     """
     check_address(request, sent)
     check_preconditions(request, sent, old)
@@ -246,7 +245,10 @@ def check_part(request: ApiRequest, sent: Object, old: Object) -> None:
 
 
 def failed_precondition(request: ApiRequest, what: str, asked: str, actual: str) -> ConflictError:
-    """Return a refusal in the words of upstream's storage, which come through to the client."""
+    """Return the 409 for a failed UID or ResourceVersion precondition, in upstream's wording.
+
+    `what` names the precondition; `asked` is the client's value, and `actual` the stored one.
+    """
     key = request.resource.key(request.namespace, request.name).decode()
     why = (
         f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
@@ -256,7 +258,7 @@ def failed_precondition(request: ApiRequest, what: str, asked: str, actual: str)
 
 
 def carry_metadata(meta: Object, was: Object) -> None:
-    """Copy the fields that only the server sets into new metadata."""
+    """Copy the server-owned fields of the stored metadata `was` into the new metadata `meta`."""
     for field in _CARRIED:
         keep(meta, was, field)
     for field in _CARRIED_IF_THERE:  # who marks an object by an update is told that he may not
@@ -272,17 +274,17 @@ def carry_metadata(meta: Object, was: Object) -> None:
 
 
 def _drop_empty(meta: Object) -> None:
-    """Leave out empty maps and lists, as Go's `omitempty` does."""
+    """Remove empty `labels`, `annotations`, `finalizers` and `ownerReferences` from `meta`."""
     for field in _NEVER_EMPTY:
         if not meta.get(field):
             meta.pop(field, None)
 
 
 def finish_update(request: ApiRequest, new: Object, old: Object) -> None:
-    """Validate an update and count the generation.
+    """Validate an update, and increment `metadata.generation` if the kind's spec changed.
 
     Raises:
-        InvalidError: with every cause there is.
+        InvalidError: the update is invalid; the error lists all causes.
     """
     strategy = request.resource.strategy
     checks = [lambda: strategy.validate_update(new, old), lambda: strategy.validate(new)]
@@ -299,16 +301,17 @@ def finish_update(request: ApiRequest, new: Object, old: Object) -> None:
 def update_containers(
     request: ApiRequest, old: Object, spec: Object, causes: Callable[[Object], list[Cause]]
 ) -> Object:
-    """Return the pod with the spec that `resize` or `ephemeralcontainers` made, validated.
+    """Return the pod `old` with the new `spec` of a `resize` or `ephemeralcontainers` update.
 
     Args:
         request: Names the pod.
-        old: The pod as it is.
-        spec: The new spec; nothing of it may be shared with `old` and still lack defaults.
-        causes: Returns the errors in the change to the new pod.
+        old: The stored pod.
+        spec: The new spec. It is defaulted in place, so parts shared with `old` must already have
+            their defaults.
+        causes: Returns the subresource's own validation errors for the new pod.
 
     Raises:
-        InvalidError: with every cause there is.
+        InvalidError: the new pod is invalid; the error lists all causes.
     """
     new = {**old, "metadata": dict(old["metadata"]), "spec": spec}
     request.resource.strategy.default(new)
@@ -325,10 +328,10 @@ def _count_generation(request: ApiRequest, new: Object, old: Object) -> None:
 
 
 def update_status(request: ApiRequest, new: Object, old: Object) -> Object:
-    """Return `old` with the status of `new`, and the metadata that a status update may set.
+    """Return `old` with the status of `new` and the metadata that may go with it, validated.
 
     Raises:
-        InvalidError: with every cause there is.
+        InvalidError: the status is invalid; the error lists all causes.
     """
     out = with_status(request, new, old)
     request.resource.strategy.prepare_status(out, old)
@@ -353,7 +356,7 @@ def check_status(
     """Validate a status update, and the metadata that changes with it.
 
     Raises:
-        InvalidError: with every cause there is.
+        InvalidError: the status or the metadata is invalid; the error lists all causes.
     """
     checks = [lambda: validate(out, old)]
     if out["metadata"] != old["metadata"]:

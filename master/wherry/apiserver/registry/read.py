@@ -1,6 +1,6 @@
-"""Reading: lists, watches and nearly every get from the cache, once it is as new as the store.
+"""Serves lists, watches and most gets from the watch cache, once it is as new as the store.
 
-Which revision a list is of, after Kubernetes' table for `resourceVersion`:
+The revision that a list is served at follows Kubernetes' rules for `resourceVersion`:
 
     resourceVersion  match            served
     ""               -                the cache, once it has reached the store's revision
@@ -80,16 +80,16 @@ class _Token(msgspec.Struct):
 
 
 def encode_token(revision: int, start: bytes) -> str:
-    """Return an opaque continue token."""
+    """Return the continue token for a list's next page, from key `start` at `revision`."""
     raw = msgspec.json.encode(_Token(revision, start.decode()))
     return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
 def decode_token(text: str) -> tuple[int, bytes]:
-    """Read a continue token.
+    """Decode a list's continue token into (revision, first key of the next page).
 
     Raises:
-        BadRequestError: it is none of ours.
+        BadRequestError: the token is malformed.
     """
     end = _BASE64.match(text).end()  # type: ignore[union-attr]  # it matches ""
     if end < len(text) or end % 4 == 1:
@@ -138,15 +138,16 @@ class Reader:
             raise _away(error) from error
 
     async def find(self, key: bytes) -> KeyValue | None:
-        """Return what the store has at `key` now."""
+        """Read `key` linearizably from the store; return None if the key does not exist."""
         answer = await self.range(Range(key))
         return answer.kvs[0] if answer.kvs else None
 
     async def get(self, resource: Resource, namespace: str, name: str, revision: str = "") -> bytes:
-        """Return an object's current bytes, from the cache if it is known to be up to date.
+        """Return an object's current JSON, from the watch cache if that is known to be current.
 
-        The feed is not waited for, which may be behind or broken off; the store is asked then.
-        With a `revision` the cache answers, once it has reached that.
+        If the cache is behind, or its watch is broken, the store is read and the cache is not
+        waited for. With a resourceVersion in `revision`, the cache answers once it has reached
+        that.
         """
         key = resource.key(namespace, name)
         if revision:
@@ -168,7 +169,7 @@ class Reader:
     # -- lists ------------------------------------------------------------------------------
 
     async def list(self, resource: Resource, namespace: str, options: ListOptions) -> Page:
-        """Return a page."""
+        """Return one page of a list, at the revision that `options` asks for."""
         cache = self._cache(resource)
         selection = Selection(cache.codec, namespace, options.labels, options.fields)
         if options.continue_token:
@@ -215,7 +216,8 @@ class Reader:
         """Wait for the caches to reach `revision`.
 
         Raises:
-            TimeoutStatusError: they did not; the revision may be from the future.
+            TimeoutStatusError: the caches did not reach it in time; the revision may be from the
+            future.
         """
         if await self._feed.wait_for(revision, self._fresh_timeout_s):
             return
@@ -277,7 +279,10 @@ class Reader:
     async def watch(
         self, resource: Resource, namespace: str, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """Yield batches, or push them, until the client goes, the time is up or the cache is rebuilt."""
+        """Yield batches of watch events, or hand them to `push` while the consumer keeps up.
+
+        The watch ends when the client leaves, at its timeout, or when the cache is rebuilt.
+        """
         cache = self._cache(resource)
         selection = Selection(cache.codec, namespace, options.labels, options.fields)
         since = parse_revision(options.revision)
@@ -319,7 +324,7 @@ def _open(cache: WatchCache, selection: Selection, since: int, options: WatchOpt
 
 
 def _time_is_up(cache: WatchCache, watcher: Watcher) -> None:
-    """End a watch, after telling its client how far it has come."""
+    """End a watch at its timeout, with a last BOOKMARK event if the client allows bookmarks."""
     if watcher.bookmarks and not watcher.ended:
         watcher.push([cache.bookmark()])
     watcher.end()
@@ -328,7 +333,7 @@ def _time_is_up(cache: WatchCache, watcher: Watcher) -> None:
 def _cached(
     cache: WatchCache, selection: Selection, revision: int, options: ListOptions, start: bytes = b""
 ) -> Page:
-    """Cut a page out of the cache's state at `revision`, from `start` on."""
+    """Return a list page from the watch cache as of `revision`, beginning at the key `start`."""
     namespace = selection.namespace
     if revision < cache.changed:
         past, count = cache.scan_at(revision, namespace, start)
@@ -341,13 +346,13 @@ def _cached(
 def _page(
     entries: Iterable[Entry], selection: Selection, revision: int, options: ListOptions, count: int
 ) -> Page:
-    """Cut a page out of entries in key order; one more than fits tells that there is more.
+    """Return the selected entries that fit a list page, with a continue token if more follow.
 
     Args:
-        entries: Of the selection's namespace, from the beginning of the page on.
-        selection: Of the list.
-        revision: The state that this is of.
-        options: How many objects and bytes at most; 0 for all.
+        entries: The namespace's entries in key order, from the beginning of the page on.
+        selection: The list's selectors.
+        revision: The revision of the listed state.
+        options: The most objects and bytes of a page; 0 is no limit.
         count: How many objects the namespace has from the beginning of the page on.
     """
     selected: Iterable[Entry] = entries
@@ -366,10 +371,10 @@ def _page(
 
 
 def parse_revision(text: str, said: str = "") -> int:
-    """Read a resourceVersion as a client sends it, "" as 0; `said` begins the refusal.
+    """Parse a client's resourceVersion, "" as 0; `said` is a prefix for the error message.
 
     Raises:
-        BadRequestError: it is not a number, or more than a store counts to.
+        BadRequestError: the text is not a number, or does not fit into an int64.
     """
     if not text:
         return 0

@@ -1,6 +1,6 @@
 """`Registry`: the verbs (`wherry.apiserver.verbs`) over a store, and the caches behind them.
 
-Each verb is performed by one of the classes beside this file; here they are put together.
+Each verb is implemented in another module of this package; `Registry` wires them together.
 """
 
 import asyncio
@@ -52,10 +52,12 @@ Object = dict[str, Any]
 
 
 class Registry:
-    """Implements `Verbs`. `run()` keeps the caches; until it has synced, reads wait.
+    """Implements the API's `Verbs` on a store.
 
-    `outbound` makes the client of webhooks. `token_clock` dates ServiceAccount tokens where `clock`
-    is not the clients' time.
+    `run()` fills the caches, and reads wait for that.
+
+    `outbound` builds the HTTP client for webhooks. `token_clock` gives the time for ServiceAccount
+    tokens, where `clock` is not the clients' real time.
     """
 
     def __init__(
@@ -178,19 +180,26 @@ class Registry:
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
     ) -> Entry | None:
-        """Return an object for authentication; see `authenticator.Lookup`."""
+        """Return an object from the watch cache, or None if the object does not exist.
+
+        With `fresh`, or on a cache miss, the object is read from the store. Authentication uses
+        this.
+        """
         return await self._parts.find(resource, namespace, name, fresh=fresh)
 
     # -- writing ----------------------------------------------------------------------------
 
     async def _filled(self) -> Parts:
-        """Wait for the caches after a start: empty ones would hide every webhook and policy."""
+        """Return the shared `Parts` once the watch caches are filled after a start.
+
+        Empty caches would hide every admission webhook and policy.
+        """
         if not self.synced.is_set():
             await self._reader.catch_up_to_now()
         return self._parts
 
     async def admit_connect(self, request: ApiRequest, target: str) -> None:
-        """Ask admission about an exec, attach, port-forward or proxy; `target` is path and query."""
+        """Run admission for an exec, attach, port-forward or proxy to the URL `target`."""
         attempt = Attempt(Operation.CONNECT, request, connect_options(request, target))
         await self._parts.admission.admit(attempt, await self._filled())
 

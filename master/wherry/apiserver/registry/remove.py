@@ -1,4 +1,4 @@
-"""Deleting objects, one or many."""
+"""Implements the verbs delete and deletecollection."""
 
 import asyncio
 from typing import Any
@@ -27,7 +27,10 @@ all. Each deletion has its own revision: a resuming watcher would miss the rest 
 async def delete(
     parts: Parts, request: ApiRequest, options: DeleteOptions, *, listed: str = ""
 ) -> Written:
-    """Delete an object; with the uid `listed`, another object of that name counts as not found."""
+    """Delete an object, or mark it for deletion if finalizers or a grace period hold it.
+
+    If `listed` is a uid, an object of that name with another uid counts as not found.
+    """
     told = deletion.warnings(request.resource.kind, options)
     request.warnings += [warning for warning in told if warning not in request.warnings]
 
@@ -82,7 +85,10 @@ def plan_deletion(
     current: Current,
     options: DeleteOptions,
 ) -> Plan:
-    """Plan the deletion of `old`; if it only gets marked, `last` is what is stored."""
+    """Return the `Plan` that removes the object `old`, or marks it for deletion.
+
+    If the object is only marked, the mark is set on `last`: `old` with any last changes.
+    """
     check_delete_preconditions(request, old, options)
     resource = request.resource
     decision = deletion.decide(resource.kind, last, options, now=parts.clock.now())

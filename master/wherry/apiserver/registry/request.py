@@ -44,7 +44,7 @@ def eviction_options(request: ApiRequest, body: Object) -> tuple[DeleteOptions, 
 
 
 def check_delete_preconditions(request: ApiRequest, old: Object, options: DeleteOptions) -> None:
-    """Refuse a delete that was meant for another version or incarnation.
+    """Refuse a delete whose `preconditions` (uid, resourceVersion) do not match the object.
 
     Raises:
         ConflictError: uid or resourceVersion is not the stored one's.
@@ -85,14 +85,14 @@ def check_subresource(request: ApiRequest) -> None:
     """Refuse to change a subresource that the kind does not have.
 
     Raises:
-        NotFoundError, MethodNotAllowedError: there is none, or it cannot be changed.
+        NotFoundError, MethodNotAllowedError: the subresource is unknown, or cannot be changed.
     """
     if request.subresource and (request.served is None or request.subresource not in _CHANGEABLE):
         raise not_served(request, "update")
 
 
 def not_served(request: ApiRequest, verb: str) -> StatusError:
-    """Return the refusal of a verb that a subresource does not have."""
+    """Return the 404 for an unknown subresource, or the 405 for a `verb` that it lacks."""
     if request.served is None:
         return NotFoundError("the server could not find the requested resource")
     return MethodNotAllowedError(
@@ -110,7 +110,7 @@ def _patch_object(patch: Any, said: str = "") -> Object:
 
 
 def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchType) -> Object:
-    """Return `old` as the patch makes it.
+    """Return the object `old` with a JSON, merge or strategic merge patch applied.
 
     Raises:
         BadRequestError, InvalidError: the patch is malformed or does not apply.
@@ -141,7 +141,10 @@ def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchT
 
 
 def refusal_of(made: Object, patch: Any, patch_type: PatchType) -> Refuse:
-    """Return the maker of the error for a patch's result; it quotes the patch or the result."""
+    """Return the function that builds the 422 if the patched object `made` breaks the schema.
+
+    The error quotes a strategic merge patch itself, and for other patches the result.
+    """
 
     def refuse(kind: Kind | GVK, problem: Problem) -> InvalidError:  # noqa: ARG001  (a Refuse)
         why, value = problem.message, ""

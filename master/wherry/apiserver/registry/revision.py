@@ -4,9 +4,10 @@
     a read arrives during a request            it waits for the next one, as this may be too old
     a request ends                             the first waiting read asks for all of them
 
-An answer is new enough for every read that arrived before its request *began*. So the store is
-asked twice, however many reads arrive at once. If the read that asks is cancelled, the next one
-asks. A store that is the only voter shows its revision in shared memory and need not be asked.
+An answer is new enough for every read that arrived before its request *began*. So a burst of any
+number of reads costs two requests. If the read that sends the request is cancelled, the next
+waiting read sends it. A store that is the only voter shows its revision in shared memory and need
+not be asked.
 """
 
 import asyncio

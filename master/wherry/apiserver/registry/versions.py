@@ -48,7 +48,7 @@ and write."""
 
 
 class Versions:
-    """Implements `Verbs` over the registry's."""
+    """Wraps the registry's `Verbs`, converting built-in kinds to and from their stored version."""
 
     def __init__(self, verbs: Verbs, *, clock: Clock) -> None:
         self._verbs = verbs
@@ -144,7 +144,10 @@ class Versions:
     async def _checked_update(
         self, request: ApiRequest, conversion: Conversion, stored: Object
     ) -> Written:
-        """Validate the change by the requested version's rules, and write it at the revision read."""
+        """Validate an update by the requested API version's rules, then write it.
+
+        The write is conditional on the resourceVersion that the validation read.
+        """
         request = msgspec.structs.replace(request, subresource="")
         for attempt in range(_ATTEMPTS):
             meta, old = dict(stored["metadata"]), None
@@ -194,10 +197,12 @@ def _stored(request: ApiRequest) -> tuple[ApiRequest, Conversion | None]:
 
 
 def _refuse(request: ApiRequest, conversion: Conversion, new: Object, old: Object | None) -> None:
-    """Apply the requested version's own rules; the registry applies those of the stored version.
+    """Validate an object by the rules that only the requested API version has.
+
+    The registry applies the rules of the stored version.
 
     Raises:
-        InvalidError: with every cause there is.
+        InvalidError: the object is invalid; the error lists all causes.
     """
     if conversion.refused is None:
         return

@@ -3,7 +3,7 @@
 Every write is one transaction that compares the object's mod_revision, so two writers can never
 overwrite each other unseen. The first attempt builds on the cache, so a write without conflict
 needs no read. If that attempt would refuse the request, the decision is repeated on a fresh read,
-because the cached object may have been too old to refuse anything by it.
+because the cached object may have been stale.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -76,10 +76,10 @@ class Writer:
         self._caches = caches
 
     async def create(self, request: ApiRequest, make: Callable[[int], Awaitable[Plan]]) -> Outcome:
-        """Write a new object; `make(attempt)` plans it.
+        """Store a new object by the `Plan` that `make(attempt)` returns, retrying lost races.
 
         Raises:
-            AlreadyExistsError: there is one of this name.
+            AlreadyExistsError: an object of this name exists.
         """
         resource, name, key = request.resource, request.name, request.key
         taken = partial(refusal.already_exists, resource, name)
@@ -101,7 +101,7 @@ class Writer:
         raise InternalError(f"{_ATTEMPTS} attempts to write {name!r} met another writer")
 
     async def change(self, request: ApiRequest, transform: Transform) -> Outcome:
-        """Read, transform and write until no other writer comes between.
+        """Update or delete an object by the `Plan` from `transform`, retrying on conflicts.
 
         Raises:
             NotFoundError: there is no such object.
@@ -145,7 +145,10 @@ class Writer:
     async def _perform(
         self, request: ApiRequest, plan: Plan, guards: Sequence[Guard], last: bytes = b""
     ) -> Outcome | KeyValue | None:
-        """Run the transaction; on a lost race return the key as it is now.
+        """Run a plan's transaction, and return its `Outcome` if all guards held.
+
+        Otherwise return the object's current value for a retry, or None if the object does not
+        exist.
 
         Raises:
             StatusError: the `lost` of the first guard that does not hold and has one.
@@ -195,7 +198,7 @@ class Writer:
         return await self._store.txn(compares, success, failure)
 
     async def _settle(self, key: bytes, plan: Plan) -> Outcome | None:
-        """Find out whether a write succeeded after the store's response was lost.
+        """Return a write's `Outcome` if it succeeded though the response was lost, else None.
 
         A stored object is recognised by its bytes, which contain the uid. A deletion is not
         recognised: another client's would look the same, and the caller reads again anyway.
@@ -220,7 +223,7 @@ def _first(result: object) -> KeyValue | None:
 
 
 def _holds(compare: Compare, kv: KeyValue | None) -> bool:
-    """Tell whether a comparison of revisions for equality holds."""
+    """Tell whether a guard's create_revision or mod_revision equals that of `kv` (None: 0)."""
     if compare.target is Target.CREATE:
         return (kv.create_revision if kv else 0) == compare.operand
     return (kv.mod_revision if kv else 0) == compare.operand

@@ -19,7 +19,10 @@ PROTOBUF = "application/vnd.kubernetes.protobuf"
 
 
 class Form(NamedTuple):
-    """How objects are shown: as what they are, or as a kind of `meta.k8s.io`."""
+    """The response format that an Accept header asks for: JSON, YAML or protobuf, and the kind.
+
+    `kind` is "" for the objects themselves, else a kind of meta.k8s.io such as Table.
+    """
 
     kind: str = ""
     api_version: str = META
@@ -40,10 +43,10 @@ _VERSIONS = {"v1": META, "v1beta1": "meta.k8s.io/v1beta1"}
 
 @lru_cache(maxsize=256)
 def negotiate(accept: str) -> Form:
-    """Choose by an Accept header; the client's order and q values count.
+    """Return the response format for an Accept header, by its order and its q values.
 
     Raises:
-        NotAcceptableError: nothing that we serve is in it.
+        NotAcceptableError: the header lists no format that is served.
     """
     protobuf = None
     for media, parameters in _clauses(accept or "*/*"):
@@ -71,7 +74,7 @@ def _shown_as(parameters: dict[str, str]) -> Form | None:
 
 @lru_cache(maxsize=256)
 def only_protobuf(accept: str) -> bool:
-    """Tell whether protobuf is the only thing that a client accepts and we serve."""
+    """Tell whether protobuf is the only served format that an Accept header allows."""
     try:
         return negotiate(accept).protobuf
     except NotAcceptableError:
@@ -79,7 +82,7 @@ def only_protobuf(accept: str) -> bool:
 
 
 def not_acceptable() -> NotAcceptableError:
-    """Return the 406 that names what every kind is served as."""
+    """Return the 406 error that lists JSON and YAML as the accepted media types."""
     return NotAcceptableError(
         "only the following media types are accepted: application/json, application/yaml"
     )
@@ -100,10 +103,9 @@ def accepts(accept: str, parameter: str, value: str) -> str | None:
 
 
 def check_plain(accept: str, resource: str) -> None:
-    """Refuse a client that takes only a Table, of a resource that has no columns.
+    """Raise `NotAcceptableError` if the Accept header allows only a Table.
 
-    Raises:
-        NotAcceptableError: it does.
+    `resource` is the name, for the message, of a resource that has no Table form.
     """
     if {parameters.get("as") for _, parameters in _clauses(accept)} == {TABLE}:
         raise NotAcceptableError(
@@ -132,10 +134,10 @@ def media_type(content_type: str) -> str:
 
 
 def patch_type(content_type: str) -> PatchType:
-    """Return which patch a Content-Type announces.
+    """Return the `PatchType` that a Content-Type header names.
 
     Raises:
-        UnsupportedMediaError: none that we know.
+        UnsupportedMediaError: the media type is not that of a patch.
     """
     try:
         return PatchType(media_type(content_type))

@@ -12,7 +12,10 @@ _MAX_PROXIES = 10
 
 
 def describe(record: Record, request: Request) -> None:
-    """Record the HTTP request. Only the last address is certain: clients write the others."""
+    """Copy an HTTP request's audit ID, URI, user agent, source IPs and body to its audit record.
+
+    Only the last source IP is certain: the others come from the client's X-Forwarded-For.
+    """
     headers = request.headers
     record.audit_id, record.uri = request.audit_id, request.target
     record.user_agent = headers.get("user-agent", "")
@@ -24,7 +27,7 @@ def describe(record: Record, request: Request) -> None:
 
 
 def log_reply(filters: Filters, record: Record, reply: Reply | None) -> None:
-    """Log the end of a request; of a stream, its start now and its end later."""
+    """Write the audit event ResponseComplete; for a stream, ResponseStarted now and that later."""
     if record.asked.subresource == PROXY:
         record.body = b""  # what is proxied is no object of the API
     elif isinstance(reply, Response) and reply.content_type == JSON:

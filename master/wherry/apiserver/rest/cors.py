@@ -26,10 +26,10 @@ _ANCHORED: Final = re.compile(r"(?:\^|.*//).*[$:].*")
 
 
 def parse_origins(text: str) -> list[re.Pattern[str]]:
-    """Read regular expressions, parted by commas.
+    """Parse the comma-separated regular expressions of `--cors-allowed-origins`.
 
     Raises:
-        ConfigError: one is none, or would match more hosts than it shows.
+        ConfigError: an expression is invalid, or is not anchored at both ends of the host name.
     """
     patterns = []
     for each in filter(None, text.split(",")):
@@ -46,7 +46,7 @@ def parse_origins(text: str) -> list[re.Pattern[str]]:
 
 
 class Cors:
-    """A handler before another: tells browsers that pages of the allowed origins may go on."""
+    """Wraps an HTTP handler, adding CORS headers to the responses for allowed origins."""
 
     def __init__(self, handler: Handler, origins: Sequence[re.Pattern[str]]) -> None:
         self._handler = handler

@@ -54,16 +54,16 @@ Checks = Callable[[], dict[str, str]]
 
 
 class Documents:
-    """Answers GET of everything that is not a resource.
+    """Answers GETs of non-resource paths: discovery, OpenAPI, version, health, metrics, keys.
 
     Args:
-        discovery: Discovery documents.
-        openapi: OpenAPI documents; they are computed at first use, beside the event loop.
-        clock: For `Expires`.
+        discovery: The discovery documents.
+        openapi: The OpenAPI documents; they are computed at first use, in a thread.
+        clock: Gives the time for the `Expires` header.
         checks: Returns the failure of each readiness check by name, "" if the check passes.
-        warning: Why writes fail, for `/readyz`; None if they do not.
-        issuer: The issuer whose public keys are published, if any.
-        address: `host:port` under which strangers reach us.
+        warning: Returns why writes fail, for `/readyz`; None if they do not.
+        issuer: The ServiceAccount token issuer whose public keys are published, if any.
+        address: The `host:port` at which clients reach this API server.
     """
 
     def __init__(
@@ -88,10 +88,10 @@ class Documents:
         self._computing = asyncio.Lock()
 
     async def answer(self, parts: Sequence[str], request: Request, query: Query) -> Response:
-        """Answer by path segments.
+        """Return the response for the non-resource path with the segments `parts`.
 
         Raises:
-            NotFoundError: nothing is there.
+            NotFoundError: no document has that path.
         """
         match list(parts):
             case ["" | "index.html" | "version" as name]:
@@ -184,7 +184,7 @@ class Documents:
         return await self._large(document, request, immutable=immutable)
 
     async def _large(self, document: Document, request: Request, *, immutable: bool) -> Response:
-        """Answer with a document whose compression may take long."""
+        """Build the response for a large document in a thread, since gzip may take long."""
         return await self._compute(lambda: self._document(document, request, immutable=immutable))
 
     async def forget_deleted(self) -> None:
@@ -193,7 +193,7 @@ class Documents:
         await self._compute(self._openapi.forget_deleted)
 
     async def _compute(self, make: Callable[[], D]) -> D:
-        """Compute a document in a thread: it takes long the first time, and others must not wait."""
+        """Return `make()`, run in a thread, so that a slow document stalls no other request."""
         async with self._computing:
             return await asyncio.to_thread(make)
 
@@ -213,10 +213,10 @@ class Documents:
 
 
 def _prefers_protobuf(accept: str) -> bool:
-    """Choose the form of an OpenAPI v3 document: the first that the client names.
+    """Tell whether an Accept header lists protobuf before JSON for an OpenAPI v3 document.
 
     Raises:
-        NotAcceptableError: it names neither.
+        NotAcceptableError: the header lists neither.
     """
     for part in (accept or "*/*").split(","):
         media = part.partition(";")[0].strip()

@@ -67,7 +67,7 @@ _NOTHING = Attributes("")
 
 
 class RestHandler:
-    """The `Handler` of the HTTP server."""
+    """The HTTP handler of the REST API: authenticates, authorizes and dispatches each request."""
 
     def __init__(
         self,
@@ -122,7 +122,7 @@ class RestHandler:
         self._paths = Paths(catalogue)
 
     async def __call__(self, http: Request) -> Reply:
-        """Answer one request; a refusal is an answer too."""
+        """Answer and audit one HTTP request; an API error becomes a Status response."""
         record = Record(_NOTHING)
         if not self._filters.audited:
             return await self._answer(http, record)
@@ -192,7 +192,7 @@ class RestHandler:
         return reply
 
     def _count(self, http: Request, record: Record, seconds: float, *, served: bool) -> None:
-        """Count a request; only a resource that is `served` becomes a label."""
+        """Count a request in the metrics; its resource is a label only if it is `served`."""
         asked = record.asked if served else _NOTHING
         verb = asked.verb if served else http.method.lower()
         if served and verb == "patch" and _APPLY in http.headers.get("content-type", ""):
@@ -204,7 +204,10 @@ class RestHandler:
             log.debug("%s %s %d", http.method, path, record.code, extra=extra)
 
     async def _user(self, http: Request) -> User | None:
-        """Return the user, None without credentials; a certificate's user is kept while it is valid."""
+        """Authenticate a request and return its user; None if it has no credentials.
+
+        A client certificate's user is cached on the connection while the certificate is valid.
+        """
         peer = http.peer
         known: Certified | None = peer.cache.get(_CERTIFIED)
         if known is not None and (left_s := known.until_s - self._clock.now()) >= 0:
@@ -222,7 +225,7 @@ class RestHandler:
         return user
 
     def _anonymous(self, parts: tuple[str, ...], asked: Attributes) -> User:
-        """Accept a request without credentials only if its path is public or a role allows it."""
+        """Return the anonymous user if the path is public or a role allows it; else raise 401."""
         if parts not in PUBLIC:
             try:
                 authorize(self._gate, ANONYMOUS, asked)
@@ -233,7 +236,10 @@ class RestHandler:
     def _parse(
         self, http: Request, path: str, parts: tuple[str, ...], query: Query
     ) -> ApiRequest | None:
-        """Return the request, or None if it is not served: 404 and 405 come after authorization."""
+        """Return the `ApiRequest` for a path, or None if the resource or verb is not served.
+
+        No error is raised here, because 404 and 405 must come after authorization.
+        """
         try:
             route = self._paths.route(path, parts)
             return None if route is None else request_of(http.method, route, query)
@@ -319,10 +325,10 @@ class RestHandler:
 
 
 def _is_binary(request: ApiRequest, http: Request) -> bool:
-    """Tell whether the answer has to be protobuf.
+    """Tell whether the response must be protobuf, since the client accepts nothing else.
 
     Raises:
-        NotAcceptableError: it has to, and cannot.
+        NotAcceptableError: protobuf is required, but this response cannot be encoded in it.
     """
     accept = http.headers.get("accept", "")
     if not only_protobuf(accept) or request.subresource in (PROXY, "log", *STREAMS):
@@ -335,10 +341,10 @@ def _is_binary(request: ApiRequest, http: Request) -> bool:
 
 @asynccontextmanager
 async def _allotted(query: Query) -> AsyncIterator[None]:
-    """Give up when the client no longer waits; the server's own timeout is the HTTP server's.
+    """Limit the enclosed work to the request's `?timeout=`; the HTTP server has its own limit.
 
     Raises:
-        BadRequestError: the parameter `timeout` is no duration.
+        BadRequestError: the parameter `timeout` is not a duration.
         TimeoutStatusError: the time is over.
     """
     try:

@@ -1,4 +1,4 @@
-"""`/healthz /livez /readyz` in kube-apiserver's words.
+"""The endpoints `/healthz`, `/livez` and `/readyz`, in kube-apiserver's format.
 
     /readyz                     ok, or 500 and a line for each check
     /readyz?verbose             a line for each check, whatever they say
@@ -26,12 +26,12 @@ _HEADERS: Final = [("X-Content-Type-Options", "nosniff"), NO_CACHE]
 
 
 def health(name: str, checks: Mapping[str, str], query: Query, warning: str = "") -> Response:
-    """Answer for all checks.
+    """Return the response of `/healthz`, `/livez` or `/readyz` over all its checks.
 
     Args:
-        name: `healthz`, `livez` or `readyz`; only the last asks for more than `PING`.
-        checks: By name what is wrong, "" if nothing is.
-        query: `verbose` and `exclude`.
+        name: `healthz`, `livez` or `readyz`; only `readyz` has more checks than `PING`.
+        checks: The failure of each check by name, "" if the check passes.
+        query: Has the parameters `verbose` and `exclude`.
         warning: Why writes fail; it names no paths or sizes.
     """
     excluded = set(query.texts("exclude"))
@@ -70,10 +70,10 @@ def indicators(checks: Mapping[str, str]) -> bytes:
 
 
 def single(check: str, checks: Mapping[str, str]) -> Response:
-    """Answer for one check.
+    """Return the response for a single health check, as at `/readyz/etcd`.
 
     Raises:
-        NotFoundError: there is none of that name.
+        NotFoundError: no check has that name.
     """
     if check not in checks:
         raise NotFoundError("the server could not find the requested resource")

@@ -1,4 +1,4 @@
-"""The routes that only Wherry has; `wherry.client.history` is their client.
+"""Wherry's own REST routes `/history` and `/raft`; `wherry.client.history` is their client.
 
     GET                                  answer                  needs
     /history                             the recorded span       any authenticated user
@@ -84,7 +84,10 @@ def target_of(method: str, parts: Sequence[str], query: Query) -> Target | None:
 
 
 class OwnRoutes:
-    """Answers authorized requests; `past` and `raft` are None where the server has none."""
+    """Serves `/history` and `/raft` for requests that are already authorized.
+
+    `past` is None if the server keeps no history, and `raft` if the store is not Wherry's own.
+    """
 
     def __init__(
         self,
@@ -101,7 +104,7 @@ class OwnRoutes:
     async def answer(
         self, parts: Sequence[str], target: Target, http: Request, query: Query, user: User
     ) -> Reply:
-        """Return the answer; raises `StatusError`."""
+        """Return the response for a `/history` or `/raft` request, or raise `StatusError`."""
         if http.method not in READS or query.flag("watch"):
             raise MethodNotAllowedError("the history and the store's state can only be read")
         if parts[0] == _ROOTS[1]:
@@ -159,7 +162,7 @@ def _window(query: Query) -> Window:
 
 
 def _microseconds(text: str) -> int:
-    """Parse epoch seconds or an RFC 3339 time."""
+    """Parse epoch seconds or an RFC 3339 time into epoch microseconds."""
     try:
         seconds = parse_time(text) if ":" in text else float(text)
     except (ValueError, OverflowError):

@@ -42,7 +42,10 @@ _STREAMED: Final = re.compile(rf"{_ONE}/(?:(?:attach|exec|log|portforward)/*$|pr
 
 
 class Route(msgspec.Struct, frozen=True):
-    """A parsed path, which `Paths` shares among requests; `name` "" is the collection."""
+    """The resource, namespace, name and subresource in a URL path; name "" is the collection.
+
+    `Paths` shares one instance among requests.
+    """
 
     resource: Resource
     namespace: str = ""
@@ -81,7 +84,7 @@ class Paths:
 
 
 def parse(parts: Sequence[str], catalogue: Catalogue) -> Route | None:
-    """Return the route of `split` path segments, None where no resource is.
+    """Return the `Route` for a URL path's segments; None if they name no served resource.
 
     Raises:
         BadRequestError: a name cannot be one segment of a path.
@@ -113,7 +116,7 @@ def parse(parts: Sequence[str], catalogue: Catalogue) -> Route | None:
 
 
 def _exists(route: Route) -> bool:
-    """Tell whether scope and subresource fit the resource."""
+    """Tell whether a route's namespace and subresource are valid for its resource."""
     namespaced = route.resource.kind.namespaced
     if namespaced != bool(route.namespace) and (route.name or route.namespace):
         return False
@@ -123,7 +126,7 @@ def _exists(route: Route) -> bool:
 
 
 def request_of(method: str, route: Route, query: Query) -> ApiRequest:
-    """Return the request on a route, with kube-apiserver's name for its verb.
+    """Return the `ApiRequest` for an HTTP method on a route, with its Kubernetes verb.
 
     Raises:
         MethodNotAllowedError: the resource does not serve the verb.
@@ -160,8 +163,9 @@ def request_info(method: str, parts: Sequence[str], query: Query) -> Attributes:
     that may not do something gets 403 before any 404 or 405.
     Source: apiserver `request.RequestInfoFactory`.
 
-    A path of at least `/api/V/RESOURCE` or `/apis/G/V/RESOURCE` is about a resource, any other
-    about itself, with its method for a verb. A method without a verb has none.
+    A path of at least `/api/V/RESOURCE` or `/apis/G/V/RESOURCE` is a resource request; there, a
+    method such as OPTIONS gives the verb "". Any other path is a non-resource URL, whose verb is
+    the HTTP method in lower case.
     """
     prefix, *rest = parts
     if len(rest) < {"api": 2, "apis": 3}.get(prefix, len(parts)):

@@ -1,4 +1,4 @@
-"""The verbs over REST: options and bodies in, objects and streams out."""
+"""Performs the verbs on resources over REST: decodes options and bodies, encodes responses."""
 
 import asyncio
 import re
@@ -48,7 +48,7 @@ _decode_meta = Decoder(Meta)
 
 
 class Objects:
-    """Performs one authorized request; every method raises `StatusError`."""
+    """Performs authorized REST requests on resources; every method may raise `StatusError`."""
 
     def __init__(
         self, verbs: Verbs, clock: Clock, metrics: Metrics, watch_s: Callable[[], float | None]
@@ -60,7 +60,7 @@ class Objects:
         self._live = LiveLines()
 
     async def perform(self, request: ApiRequest, http: Request, query: Query) -> Reply:
-        """Dispatch by verb; `request` gets the warnings, also those of a refusal."""
+        """Perform a request by its verb; warnings are added to `request`, also on an error."""
         match request.verb:
             case "get":
                 return await self._get(request, http, query)

@@ -1,4 +1,4 @@
-"""Turns answers into protobuf, for clients that accept nothing else."""
+"""Converts JSON responses to protobuf, for clients that accept nothing else."""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -17,17 +17,16 @@ _WATCH: Final = f"{PROTOBUF};stream=watch"
 
 
 def check(kind: Kind, form: Form) -> None:
-    """Refuse before anything is written, if the answer would be a custom object.
+    """Raise `NotAcceptableError` if a protobuf response would have to hold a custom resource.
 
-    Raises:
-        NotAcceptableError: it would.
+    The check runs before the request changes anything.
     """
     if not form.kind and not can_encode(kind.api_version, kind.kind):
         raise not_acceptable()
 
 
 async def converted(reply: Reply) -> Reply:
-    """Return an object, a list, a Status or a watch in protobuf."""
+    """Convert a JSON response (object, list or Status) or a watch stream to protobuf."""
     if isinstance(reply, Stream):
         reply.chunks, reply.content_type = _frames(reply.chunks), _WATCH
     elif isinstance(reply, Response) and reply.content_type == JSON:

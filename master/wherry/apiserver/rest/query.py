@@ -29,13 +29,14 @@ _UNKNOWN = "unknown"
 def add_write_options(
     request: ApiRequest, query: Query, user_agent: str, *, patch: PatchType | None = None
 ) -> None:
-    """Set the options that all writes have; `patch` is the type of a patch.
+    """Set `dryRun`, `fieldManager`, `fieldValidation` and `force` on `request` from its query.
 
-    A server-side apply must name its field manager, and no other patch may be forced.
+    `patch` is the patch type, None for other writes. A server-side apply must name its field
+    manager, and no other patch may be forced.
 
     Raises:
-        InvalidError: dryRun or fieldValidation have unknown values, the field manager's name is too long,
-            cannot be printed or is missing, or something else than an apply is forced.
+        InvalidError: `dryRun` or `fieldValidation` has an unknown value; `fieldManager` is too
+            long, unprintable or missing; or a patch other than an apply is forced.
     """
     manager = query.text("fieldManager")
     validation = query.text("fieldValidation")
@@ -55,7 +56,7 @@ def add_write_options(
 
 
 def manager_of(user_agent: str) -> str:
-    """Return the manager's name where the client gave none: the first part of its User-Agent."""
+    """Return the default field manager's name: the User-Agent up to its first "/"."""
     name = user_agent.partition("/")[0]
     if not name.isprintable():
         name = "".join(c for c in name if c.isprintable())
@@ -66,7 +67,7 @@ def include_object(query: Query, form: Form) -> str:
     """Return the parameter `includeObject` of a table, "" for the default.
 
     Raises:
-        BadRequestError: a table is asked for, with something that rows cannot carry.
+        BadRequestError: a Table is requested, and the value is not None, Metadata or Object.
     """
     include = query.text("includeObject")
     if form.kind == TABLE and include not in ("", "None", "Metadata", "Object"):
@@ -83,7 +84,7 @@ def list_options(query: Query) -> ListOptions:
     """Return the options of a list.
 
     Raises:
-        InvalidError: resourceVersionMatch is unknown, or there is nothing to match
+        InvalidError: resourceVersionMatch is unknown, or does not fit the other options
             (apimachinery `ValidateListOptions`).
     """
     limit = query.number("limit") or 0
@@ -107,7 +108,7 @@ def check_selectors(resource: Resource, labels: str, fields: str) -> None:
     """Refuse selectors that cannot work, before a watch has answered 200.
 
     Raises:
-        BadRequestError: unreadable, or a field that is not served.
+        BadRequestError: a selector cannot be parsed, or names an unsupported field.
     """
     try:
         parse_labels(labels)
@@ -145,7 +146,7 @@ def watch_options(query: Query) -> WatchOptions:
     """Return the options of a watch.
 
     Raises:
-        BadRequestError: resourceVersion is no number; an error while nothing is streamed yet.
+        BadRequestError: resourceVersion is not a number; this is checked before streaming.
         InvalidError: sendInitialEvents without resourceVersionMatch=NotOlderThan, or the
             other way round (apimachinery `ValidateListOptions`).
     """
@@ -197,7 +198,8 @@ _CONDITION_FIELDS = {"uid": ("string", "types.UID"), "resourceVersion": ("string
 def delete_options(query: Query, body: dict[str, Any]) -> tuple[DeleteOptions, bool]:
     """Merge DeleteOptions from the body with those of the query; the body wins.
 
-    Beside a body, `?resourceVersion=` is no precondition: client-go selects a collection by it.
+    If there is a body, `?resourceVersion=` is not a precondition: client-go selects a collection by
+    it.
 
     Returns:
         The options, and whether it is a dry run.

@@ -74,10 +74,12 @@ def list_metadata(page: Page) -> dict[str, Any]:
 async def collection(
     resource: Resource, page: Page, form: Form, *, include: str, now: float
 ) -> bytes | Pieces:
-    """Render a page as JSON or YAML, in steps; `include` is a table's includeObject.
+    """Render a list page as JSON or YAML in `form`, yielding to the event loop in between.
+
+    `include` is the parameter `includeObject` of a Table.
 
     Raises:
-        NotAcceptableError: the metadata of one object is asked for.
+        NotAcceptableError: the client asks for PartialObjectMetadata, which is not a list.
     """
     metadata, kind, items = list_metadata(page), resource.kind, page.items
     if form.kind == METADATA:
@@ -127,12 +129,12 @@ async def _each(
 
 
 async def as_yaml(raw: bytes) -> bytes:
-    """Return what `to_yaml` does, without stalling other requests."""
+    """Convert JSON to YAML; a large document is converted in a thread."""
     return await computed(lambda: to_yaml(raw), long=is_large(raw))
 
 
 async def _yaml_list(empty: bytes, items: Sequence[bytes]) -> bytes | Pieces:
-    """Append items to an envelope whose last field is an empty list."""
+    """Render a list as YAML from JSON: `empty` is the list without items, `items` the items."""
     head = to_yaml(empty)
     if not items:
         return head
@@ -153,7 +155,7 @@ def _go_type(kind: Kind) -> str:
 
 
 def _json_list(empty: bytes, items: Sequence[bytes]) -> bytes | Pieces:
-    """Put items into an envelope whose last field is an empty list; their bytes are not copied."""
+    """Render a JSON list from `empty`, the list without items, and `items`, without copying."""
     if not items:
         return empty
     parts = [b","] * (2 * len(items) + 1)
@@ -163,10 +165,10 @@ def _json_list(empty: bytes, items: Sequence[bytes]) -> bytes | Pieces:
 
 
 def single(resource: Resource, raw: bytes, form: Form, *, include: str, now: float) -> bytes:
-    """Render one object.
+    """Render one object as JSON in `form`: itself, its PartialObjectMetadata, or a Table.
 
     Raises:
-        NotAcceptableError: a list is asked for.
+        NotAcceptableError: the client asks for a PartialObjectMetadataList.
     """
     if form.kind == METADATA:
         return partial(raw, form.api_version)
@@ -185,7 +187,10 @@ def single(resource: Resource, raw: bytes, form: Form, *, include: str, now: flo
 
 
 def pieces(batch: Sequence[WatchEvent]) -> Iterator[Sequence[WatchEvent]]:
-    """Cut a batch where it gets large: a client that stalls costs one rendered piece, not all."""
+    """Split a batch of watch events into pieces of about `PIECE_BYTES`.
+
+    A client that stalls then holds one rendered piece in memory, and not the whole batch.
+    """
     start = size = 0
     for index, event in enumerate(batch):
         size += len(event.object)
@@ -197,7 +202,7 @@ def pieces(batch: Sequence[WatchEvent]) -> Iterator[Sequence[WatchEvent]]:
 
 
 class WatchRenderer:
-    """Renders one watch's events as lines; only a table's first event has the columns."""
+    """Renders one watch's events as JSON lines; of Tables, only the first has the columns."""
 
     def __init__(self, resource: Resource, form: Form, *, include: str) -> None:
         self._resource = resource
@@ -269,10 +274,11 @@ def error_line(status: dict[str, Any]) -> bytes:
 
 
 def warning_headers(texts: Sequence[str]) -> list[tuple[str, str]]:
-    """Return Warning headers, each text once, and no more than clients take.
+    """Return the Warning headers for `texts`, without duplicates and within clients' limits.
 
-    Source: apiserver `filters.WithWarningRecorder`: of more than 4,096 characters each warning
-    is cut to 256, and those beyond are dropped. Python's http.client breaks at 100 headers.
+    Source: apiserver `filters.WithWarningRecorder`: if the warnings exceed 4,096 characters in all,
+    each is cut to 256, and those beyond the limit are dropped. Python's http.client breaks at 100
+    headers.
     """
     kept = list(dict.fromkeys(texts))
     if sum(map(len, kept)) > _WARNINGS_CHARACTERS:
@@ -304,7 +310,7 @@ _TRUE = ("1", "t", "T", "TRUE", "true", "True")
 
 
 def is_for_people(query: str, user_agent: str) -> bool:
-    """Tell whether JSON is indented: `?pretty=true` asks for it; curl, wget and browsers get it anyway.
+    """Tell whether to indent the JSON response: by `?pretty=`, else for curl, wget and browsers.
 
     Source: apiserver `negotiation.isPrettyPrint`.
     """
@@ -324,7 +330,7 @@ def with_newline(reply: Reply) -> Reply:
 
 
 def indented(reply: Reply) -> Reply:
-    """Return an answer of ours with line breaks; what is no JSON document, or large, stays as it is."""
+    """Return a JSON response indented; other replies, and those over 1 MiB, stay as they are."""
     if not isinstance(reply, Response) or len(reply.body) > _MAX_BYTES:
         return reply
     if reply.content_type == JSON:

@@ -21,18 +21,18 @@ def table(
     with_columns: bool = True,
     api_version: str = META,
 ) -> dict[str, Any]:
-    """Return the Table document.
+    """Return the meta.k8s.io Table of `objects`, which `kubectl get` prints.
 
     Args:
-        resource: The kind of the objects.
-        objects: Decoded objects.
+        resource: The resource of the objects, which defines the columns.
+        objects: The decoded objects.
         now: Epoch seconds, for ages.
         include: What each row carries of its object: None, Metadata or Object.
-        revision: Of the list; a single object's own resourceVersion.
-        continue_token: Of a chunked list.
-        remaining: How many objects come after this chunk, if known.
-        with_columns: False for watch events after the first.
-        api_version: Of the Table and of what its rows carry.
+        revision: The resourceVersion of the list, or of a single object.
+        continue_token: The continue token of a paginated list.
+        remaining: How many objects come after this page, if known.
+        with_columns: False omits `columnDefinitions`, for watch events after the first.
+        api_version: The apiVersion of the Table and of its rows' PartialObjectMetadata.
     """
     metadata: dict[str, Any] = {"resourceVersion": str(revision)} if revision else {}
     if continue_token:
@@ -52,7 +52,7 @@ def table(
 def row(
     resource: Resource, obj: dict[str, Any], now: float, include: str, api_version: str
 ) -> dict[str, Any]:
-    """Return the row of one object; arguments as for `table`."""
+    """Return one object's Table row; `include` is None, Metadata or Object (`includeObject`)."""
     out: dict[str, Any] = {"cells": resource.columns.cells(obj, now)}
     if include == "Object":
         out["object"] = obj

@@ -27,10 +27,10 @@ _GOODBYE_S: Final = 1.0
 
 
 class WebSocket:
-    """One client's request for a WebSocket.
+    """Serves one watch or log stream over a WebSocket.
 
     Raises:
-        BadRequestError: the handshake cannot succeed.
+        BadRequestError: the request's WebSocket handshake is invalid.
     """
 
     def __init__(self, request: Request, *, watch: bool) -> None:
@@ -54,7 +54,7 @@ class WebSocket:
         ]
 
     def carry(self, reply: Reply) -> Reply:
-        """Return a stream as an upgrade; a refusal stays an HTTP answer."""
+        """Turn a streaming reply into a WebSocket upgrade; any other reply stays plain HTTP."""
         if not isinstance(reply, Stream):
             return reply
         return Upgrade(partial(self._run, reply), streams=True)
@@ -83,7 +83,7 @@ class WebSocket:
             await asyncio.sleep(_GOODBYE_S)  # the client's answer ends `_listen` sooner
 
     async def _listen(self, tunnel: Tunnel) -> None:
-        """Answer pings until the client closes; its messages mean nothing."""
+        """Answer WebSocket pings until the client closes; its data messages are ignored."""
         with suppress(ConnectionError):
             while data := await tunnel.read():
                 self._frames.receive_data(data)

@@ -59,7 +59,9 @@ def set_up(
     clock: Clock,
     rng: Random,
 ) -> Access:
-    """Return the gate of an API server; its `run()` must run beside the registry.
+    """Build the API server's authentication and authorization (`Access`) from its flags.
+
+    The caller must run its `run()` concurrently with the registry.
 
     Raises:
         ConfigError: a flag or a file cannot work.
@@ -99,7 +101,7 @@ def oidc_config(flags: AccessFlags) -> OidcConfig | None:
     """Return the configuration in the flags `--oidc-*`, None if there are none.
 
     Raises:
-        ConfigError: they are incomplete or wrong.
+        ConfigError: the flags are incomplete or wrong.
     """
     if flags == AccessFlags(token_auth_file=flags.token_auth_file):
         return None

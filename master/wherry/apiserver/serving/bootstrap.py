@@ -1,16 +1,16 @@
 """Creates the objects of a new cluster, and keeps the masters' addresses up to date.
 
 Everything is created where it is missing and otherwise left alone: what an administrator changed
-stays changed, what was deleted by `kubectl delete svc --all` comes back. Any number of API
-servers may do it at the same time. The exception is the authority in `cluster-info`, which each API
+stays changed, what was deleted by `kubectl delete svc --all` comes back. Any number of API servers
+may do it at the same time. The exception is the CA certificate in `cluster-info`, which each API
 server writes at its start and when its file changes. It does not write it at each pass, because
 masters whose files differ, as during a rotation, would overwrite each other without end.
 
-The masters' addresses are kept as upstream's lease endpoint reconciler does: each API server
-holds a key `/registry/masterleases/ADDRESS:PORT` on a store lease of 15 s, and each writes the
-set of keys that there are into the Endpoints and EndpointSlice of Service default/kubernetes.
-An API server writes its key only once it is ready, because clients connect to every address in the
-set. A master that dies vanishes with its lease, and the others take it out.
+The masters' addresses are kept as upstream's lease endpoint reconciler does: each API server holds
+a key `/registry/masterleases/ADDRESS:PORT` on a store lease of 15 s, and each writes the addresses
+of all such keys into the Endpoints and EndpointSlice of Service default/kubernetes. An API server
+writes its key only once it is ready, because clients connect to every address in the set. A master
+that dies vanishes with its lease, and the others take it out.
 """
 
 import asyncio
@@ -75,8 +75,8 @@ class BootstrapConfig:
         service_cidr: Where Services get their addresses from.
         dns_ip: The address of the cluster's DNS; "": its Service is left to another DNS server.
         network: flannel's configuration.
-        ca: The cluster's authority, PEM, told to everybody (`cluster-info`); "" tells nobody.
-        certificate: Its serving certificate, whose hosts are reserved: see `names.py`.
+        ca: The cluster's CA certificate in PEM, published in `cluster-info`; "" for none.
+        certificate: The serving certificate, whose hosts are reserved: see `names.py`.
         ca_file: Where `ca` was read; `cluster-info` follows this file.
     """
 
@@ -174,7 +174,7 @@ def cluster_info(config: BootstrapConfig) -> Object:
 
 
 def with_authority(kubeconfig: str, config: BootstrapConfig) -> str:
-    """Return the text of `cluster-info` with the present authority; its `server` stays."""
+    """Return the kubeconfig text of `cluster-info` with the current CA; its `server` is kept."""
     encoded = base64.b64encode(config.ca.encode()).decode()
     text, count = re.subn(r"(certificate-authority-data:) .*", rf"\1 {encoded}", kubeconfig)
     return text if count == 1 else str(cluster_info(config)["data"]["kubeconfig"])
@@ -182,7 +182,7 @@ def with_authority(kubeconfig: str, config: BootstrapConfig) -> str:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Master:
-    """Where one API server is reached."""
+    """The advertised IP address and REST port of one API server."""
 
     address: str
     port: int
@@ -234,7 +234,7 @@ def _by_port(masters: Sequence[Master]) -> list[tuple[int, list[str]]]:
 
 
 class Bootstrap:
-    """`run()` creates what is missing and keeps this master's address published."""
+    """Creates a cluster's default objects, and publishes this master as a `kubernetes` endpoint."""
 
     def __init__(
         self, verbs: Verbs, store: Store, config: BootstrapConfig, *, rng: random.Random
@@ -249,7 +249,10 @@ class Bootstrap:
         self._published_ca = ""
 
     async def run(self, ready: asyncio.Event | None = None) -> None:
-        """Run until cancelled; this master's address is published from `ready` until then."""
+        """Keep the default objects and the `kubernetes` endpoints up to date, until cancelled.
+
+        This master's own address is published only once `ready` is set.
+        """
         me = self._me
         try:
             await self._until_done(self._create_missing)
@@ -269,7 +272,7 @@ class Bootstrap:
             await self._leave()
 
     async def _until_done(self, step: Callable[[], Awaitable[None]]) -> None:
-        """Repeat a step while the store is away or another master interferes."""
+        """Retry `step` with backoff while the store is unavailable or another master conflicts."""
         while True:
             try:
                 await step()
@@ -303,7 +306,7 @@ class Bootstrap:
             await asyncio.sleep(RENEW_S)
 
     async def publish_authority(self) -> None:
-        """Write the authority into `cluster-info`, unless this process has written this one."""
+        """Write the current CA into `cluster-info`, unless this process has already written it."""
         if (file := self._config.ca_file) is not None:
             text = decode(file.read_bytes())
             Authorities(text.encode())  # raises ValueError while the file is half written
@@ -331,7 +334,7 @@ class Bootstrap:
     # -- the masters ------------------------------------------------------------------------
 
     async def reconcile(self) -> None:
-        """Renew this master's key, and publish all masters as endpoints of the `kubernetes` Service."""
+        """Renew this master's lease, and write all masters as the `kubernetes` endpoints."""
         if self._published:
             await self._renew()
         await self._write(await self._masters())
@@ -376,7 +379,7 @@ class Bootstrap:
             return
 
     async def _put(self, kind: Kind, obj: Object) -> None:
-        """Create or replace; an object that is right already is not written."""
+        """Create or replace an object in the namespace `default`; an equal one is not rewritten."""
         row, name = BUILT_IN[kind], obj["metadata"]["name"]
         try:
             await self._verbs.update(ApiRequest("update", row, "default", name, user=_SELF), obj)
@@ -384,7 +387,10 @@ class Bootstrap:
             await self._create(kind, "default", obj)
 
     async def _leave(self) -> None:
-        """Revoke this master's lease so that clients stop coming; without a store it just expires."""
+        """Revoke this master's lease, so that it leaves the `kubernetes` endpoints.
+
+        If the store does not answer, the lease expires by itself.
+        """
         if not self._lease:
             return
         try:

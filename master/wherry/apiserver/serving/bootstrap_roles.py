@@ -38,7 +38,7 @@ _KINDS: Final = {kind.kind: kind for kind in RBAC_KINDS}
 
 
 def reconcile(desired: Object, actual: Object) -> Object:
-    """Return a stored role or binding with all that the default one has."""
+    """Return the stored role or binding `actual`, extended by what the default `desired` has."""
     meta = dict(actual["metadata"])
     if meta.get("annotations", {}).get(AUTOUPDATE) == "false":
         return actual
@@ -75,7 +75,7 @@ class BootstrapRoles:
         self.done = asyncio.Event()
 
     async def run(self) -> None:
-        """Reconcile and return; retries while the store is away."""
+        """Write the default roles and bindings once; retry while the store is unavailable."""
         await self._registry.synced.wait()
         if self._predates_rbac():  # first, because the other writes make this false for good
             accounts = self._registry.caches[BUILT_IN[kinds.SERVICE_ACCOUNT]].scan("kube-system")
@@ -88,7 +88,10 @@ class BootstrapRoles:
             log.info("%s still grants cluster-admin: see 'wherry docs upgrades'", UPGRADE_BINDING)
 
     def _predates_rbac(self) -> bool:
-        """Tell whether a controller manager has run in a cluster without default roles."""
+        """Tell whether the cluster is from a release without RBAC.
+
+        Such a cluster has a controller manager's Lease, but no default roles.
+        """
         lease = self._cached(kinds.LEASE, "kube-system", "kube-controller-manager")
         return lease is not None and self._cached(kinds.CLUSTER_ROLE, "", OVERLAY_ROLE) is None
 
@@ -110,7 +113,7 @@ class BootstrapRoles:
             await asyncio.sleep(backoff.next_s())
 
     def _plan(self, desired: Object) -> tuple[Compare, Put] | None:
-        """Return the write that the object needs, None if it needs none."""
+        """Return the compare and put that reconcile a default role or binding; None if current."""
         kind, meta = _KINDS[desired["kind"]], desired["metadata"]
         where = meta.get("namespace", ""), meta["name"]
         entry = self._cached(kind, *where)

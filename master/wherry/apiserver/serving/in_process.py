@@ -1,4 +1,4 @@
-"""`InProcessApi`: what the gRPC listener gives a component, for one in the API server's process.
+"""`InProcessApi`: the features of the gRPC API, for a component in the API server's process.
 
 Beyond `LocalApi` it has field managers, metrics, aggregated APIs and reviews. It does not authorize.
 """
@@ -19,7 +19,10 @@ from wherry.kinds.resource import Resource
 
 
 class InProcessApi(LocalApi):
-    """Implements `wherry.client.api.Api`; `ApiServer.in_process` makes one."""
+    """An in-process `wherry.client.api.Api` that also serves metrics, aggregated APIs and reviews.
+
+    `ApiServer.in_process` creates the instances.
+    """
 
     def __init__(
         self,

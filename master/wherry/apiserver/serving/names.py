@@ -1,4 +1,4 @@
-"""Publishes the hosts of this API server's certificate, so that no node gets one for them.
+"""Publishes the names in this API server's certificate, so no node gets a certificate for them.
 
 Each master has a certificate of its own, and the controller manager that signs may run on any of
 them. So each API server keeps its own key in one ConfigMap, which `controllers/certificates/approving.py`
@@ -28,7 +28,10 @@ _RETRY_S: Final = 1.0
 
 
 async def keep_names(verbs: Verbs, address: str, port: int, certificate: Path | None) -> None:
-    """Keep the key of the API server at this address current, until cancelled."""
+    """Keep this API server's certificate names in the shared ConfigMap, until cancelled.
+
+    The ConfigMap's key is made of `address` and `port`.
+    """
     key, failure = f"{address.replace(':', '-')}_{port}", ""
     while True:
         try:
@@ -42,7 +45,10 @@ async def keep_names(verbs: Verbs, address: str, port: int, certificate: Path | 
 
 
 def _lines(address: str, certificate: Path | None) -> str:
-    """Read the file each time: the API server reloads a renewed certificate while it runs."""
+    """Return `address` and the host names in the serving certificate, one per line, sorted.
+
+    The file is read each time, because the API server reloads a renewed certificate while it runs.
+    """
     served = hosts(certificate.read_bytes()) if certificate else ()
     return "".join(f"{host}\n" for host in sorted({address, *served}))
 

@@ -64,22 +64,22 @@ _PROBED = Range(b"/registry/health", count_only=True)
 
 @dataclass(frozen=True, slots=True)
 class ServerConfig:
-    """The listeners' addresses and certificates.
+    """The addresses, certificates and limits of the API server's REST and gRPC listeners.
 
     Attributes:
-        tls: Our serving certificate, and the authority of clients.
-        agent_tls: Our client certificate towards agents, and their authority.
-        bind_address: Address that both listeners bind.
-        secure_port: REST; 0 lets the system choose.
-        grpc_port: gRPC; 0 lets the system choose.
-        limits: Bounds of the REST listener.
-        advertise_address: Address under which others reach us; "" is `bind_address`.
+        tls: The serving certificate, and the CA of clients.
+        agent_tls: The client certificate towards agents, and the agents' CA.
+        bind_address: The address that both listeners bind.
+        secure_port: The REST port; 0 lets the system choose.
+        grpc_port: The gRPC port; 0 lets the system choose.
+        limits: The limits of the REST listener.
+        advertise_address: The address at which clients reach the server; "" is `bind_address`.
         reuse_port: Share both ports with other processes: see `--workers`.
-        min_request_timeout_s: How long a watch lasts at least whose client does not say, and up
-            to twice as long: so their ends are spread out. 0 is no bound.
-        tls_min_version: Of TLS, at the REST listener.
-        origins: Of pages that may read our answers; see `cors`.
-        front_proxy: Our certificate towards aggregated API servers.
+        min_request_timeout_s: A watch without `timeoutSeconds` lasts between this and twice as
+            long, so that watches do not end together. 0 is no limit.
+        tls_min_version: The lowest TLS version that the REST listener accepts.
+        origins: The origins that CORS allows; see `cors`.
+        front_proxy: The client certificate towards aggregated API servers.
         fairness: Share the sum of the limits for requests in flight among priority levels.
         floating_address: A further address of the REST listener; "" for none.
     """
@@ -109,7 +109,7 @@ class AgentTls:
         self._reload = Reload((files.cert, files.key, files.ca), self._load)
 
     def __call__(self) -> SSLContext:
-        """Return the context; the previous one while the new files cannot be used."""
+        """Return the current TLS context; the previous one while changed files are unusable."""
         self._reload.check()
         if self._context is None:
             self._context = client_context(self._files, check_hostname=False)
@@ -129,10 +129,11 @@ class ApiServer:
         gate: Authentication and authorization.
         clock: The time.
         bootstrap: Creates the first objects (namespaces, the kubernetes Service); it is
-            run beside the listeners and retries by itself. Its event is set once the server is ready.
+            run beside the listeners and retries by itself. Its event is set once the server is
+            ready.
         dialer: Connects to agents; by TLS unless a test or a simulated world brings its own.
         metrics: Counters.
-        rng: Spreads the ends of watches out, chooses among endpoints of a proxied Service, and
+        rng: Randomizes watch timeouts, chooses among endpoints of a proxied Service, and
             names requests (`Audit-Id`); without one, watches last as long as their clients.
         audit: Gets every request of both listeners.
         warning: Why writes fail, for `/readyz`; None if they do not.
@@ -247,7 +248,10 @@ class ApiServer:
         )
 
     def in_process(self, user: User, manager: str = "") -> InProcessApi:
-        """Return the client of a component in this process; `manager` defaults to its name."""
+        """Return an API client for a component that runs in this process as `user`.
+
+        The field manager `manager` defaults to the component's name.
+        """
         reviews = Reviews(self._gate, self._clock)
         return InProcessApi(
             self._registry, user, manager or user.component, self._usage, self._aggregator, reviews
@@ -267,7 +271,10 @@ class ApiServer:
         return not any(self.checks().values())
 
     async def run(self, *, listen: bool = True) -> None:
-        """Serve until cancelled, then drain. Without `listen` the caller runs `http` when it likes."""
+        """Serve until cancelled, then drain. With `listen` false, no listener is started.
+
+        The caller can then run `http` itself.
+        """
         rpc = self.grpc if listen else None
         async with asyncio.TaskGroup() as background:
             tasks = [
@@ -299,7 +306,10 @@ class ApiServer:
         await recorder.run()
 
     async def _forget_deleted(self) -> None:
-        """Free the memory held for deleted kinds; at intervals, because requests may outlast a kind."""
+        """Every two seconds, free the cached documents and metrics of deleted custom kinds.
+
+        This is repeated because a request may finish after its kind was deleted.
+        """
         catalogue, version = self._registry.catalogue, None
         while True:
             await asyncio.sleep(_FORGET_S)
@@ -335,7 +345,10 @@ class ApiServer:
 def _flow_control(
     config: ServerConfig, registry: Registry, clock: Clock
 ) -> tuple[FlowControl | None, Limits]:
-    """Return flow control and the HTTP server's limits; no flow control if a limit is off."""
+    """Return API Priority and Fairness, and the in-flight limits left to the HTTP server.
+
+    The first value is None if fairness is disabled or one of the two in-flight limits is 0.
+    """
     limits = config.limits
     if not (config.fairness and limits.in_flight and limits.mutating_in_flight):
         return None, limits
@@ -349,7 +362,7 @@ def _watch_s(least_s: float, rng: Random | None) -> float | None:
 
 
 def _optional_client(files: TlsFiles, least: TLSVersion) -> SSLContext:
-    """Return the REST listener's context: a client certificate or a token, and never HTTP/2."""
+    """Return the REST listener's TLS context: client certificates optional, HTTP/1.1 only."""
     context = server_context(files, require_client=False)
     context.minimum_version = least
     context.set_alpn_protocols(["http/1.1"])

@@ -1,6 +1,6 @@
 """Tells clients and administrators when the store takes no writes for lack of space.
 
-The API server stays ready meanwhile: reads and deletions work, and the way out leads through them.
+The API server stays ready meanwhile: reads and deletions work, and are needed to free space.
 """
 
 import asyncio
@@ -47,11 +47,11 @@ _DISK_FAILURES: Final[Mapping[int | None, str]] = {
 
 
 class SpaceMonitor:
-    """Knows whether, and why, a store refuses writes.
+    """Tracks whether, and why, the store refuses writes for lack of space or a disk failure.
 
     Args:
-        store: Is probed.
-        directory: Of the socket of this machine's store, if there is one.
+        store: The store to probe.
+        directory: The data directory of this machine's store, if there is one.
     """
 
     def __init__(self, store: Store, directory: Path | None = None) -> None:
@@ -61,15 +61,21 @@ class SpaceMonitor:
         self._disk_failure: str | None = None
 
     def problem(self) -> str | None:
-        """Return cause and remedy while writes fail."""
+        """Return the cause and remedy if the store refuses writes, else None."""
         return self._refusal or self._disk_failure
 
     def own_problem(self) -> str | None:
-        """Return why the store refuses writes, unless this machine already reports that otherwise."""
+        """Return why the store refuses writes; None if it does not, or if it is the sole local one.
+
+        A store that shares its revision through memory on this machine reports the problem itself.
+        """
         return None if self._store.known_revision() else self._refusal
 
     async def run(self) -> None:
-        """Probe until cancelled, by a transaction whose put is never performed."""
+        """Probe whether the store takes writes, until cancelled.
+
+        The probe is a transaction whose put is never performed.
+        """
         while True:
             with contextlib.suppress(InsufficientStorageError, UnavailableError):
                 await self.explained(self._store.txn([_NEVER], [Put(_NEVER.key, b"")]))
@@ -79,11 +85,11 @@ class SpaceMonitor:
             await asyncio.sleep(_PROBE_REFUSED_S if self.problem() else _PROBE_S)
 
     async def explained(self, call: Awaitable[T]) -> T:
-        """Wait for a call of the store, and give cause and remedy to its failure.
+        """Await a store call; turn a space or disk failure into an error with cause and remedy.
 
         Raises:
             InsufficientStorageError: the store is out of space; nothing was written.
-            StoreDiskError: it does not answer, and its disk cannot be written.
+            StoreDiskError: the store does not answer, and its disk cannot be written.
         """
         try:
             return await call
@@ -101,7 +107,10 @@ class SpaceMonitor:
 
 
 def _disk_failure(directory: Path) -> str | None:
-    """Try to write: ext4 that turned read-only after an error does not say so in `statvfs`."""
+    """Write a test file in `directory`; return a message if its disk is full or read-only.
+
+    A real write is needed: ext4 that turned read-only after an error does not say so in `statvfs`.
+    """
     try:
         with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
             file.write(b"\0")
@@ -111,9 +120,9 @@ def _disk_failure(directory: Path) -> str | None:
 
 
 class MonitoredStore:
-    """A `Store` that raises the errors of `SpaceMonitor.explained`.
+    """A `Store` wrapper whose errors explain a full store or a failed disk, with the remedy.
 
-    With `essential` all its transactions go on while the store is out of space.
+    With `essential`, its transactions are allowed even while the store is out of space.
     """
 
     def __init__(self, store: Store, monitor: SpaceMonitor, *, essential: bool = False) -> None:
@@ -136,7 +145,10 @@ class MonitoredStore:
         return await self._explained(self._store.txn([*compares, *self._marks], success, failure))
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
-        """Grant a lease; an unavailable store becomes a 503, since a request for an Event waits."""
+        """Grant a store lease; raise a 503 if the store is unavailable.
+
+        Leases are granted during API requests that create Events.
+        """
         try:
             return await self._explained(self._store.lease_grant(ttl_s, lease))
         except UnavailableError as error:

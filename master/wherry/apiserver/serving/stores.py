@@ -33,7 +33,7 @@ class Opened:
     """Asks the store's members for their state; None unless the store is Wherry's own."""
 
     async def prepare(self) -> None:
-        """Move a store in memory past revision 1, before the caches are filled.
+        """Write a key to an in-memory store, to move it past revision 1 before the caches fill.
 
         Tests of operators watch from resourceVersion 1 to get 410 Gone.
         """
@@ -52,13 +52,13 @@ def open_store(
             again when a store fails; or `etcd://HOST:PORT` of a real etcd's members, where
             `etcd://` may stand before the first one only. On loopback an etcd may be without TLS
             (`etcd://127.0.0.1:2379`), elsewhere it is not.
-        tls: Who we are to stores on other hosts.
-        clock: Of a store in memory.
+        tls: The client certificate and CA for stores on other hosts.
+        clock: The clock of an in-memory store.
         rng: Jitter of retries.
         cluster: `--store-cluster-id`.
 
     Raises:
-        ConfigError: the list makes no sense.
+        ConfigError: an endpoint is malformed, or kinds of endpoints are mixed.
     """
     if not endpoints:
         raise ConfigError("--store is empty: give unix:///PATH, HOST:PORT or memory://")
@@ -94,7 +94,7 @@ def _pin(first: str, cluster: str) -> ClusterPin:
     """Return how the store's cluster id is pinned: by `--store-cluster-id`, or by a local store.
 
     Raises:
-        ConfigError: `cluster` is no id, or this machine's own store defines the id.
+        ConfigError: `cluster` is not a hexadecimal id, or this machine's own store defines the id.
     """
     socket = unix_path(first)
     if not cluster:
@@ -107,7 +107,7 @@ def _pin(first: str, cluster: str) -> ClusterPin:
 
 
 def socket_directory(endpoints: Sequence[str]) -> Path | None:
-    """Return the directory of the socket of this machine's store: the data directory."""
+    """Return the directory of the first `unix://` store socket (the data directory), or None."""
     local = (Path(each.removeprefix("unix://")) for each in endpoints if each.startswith("unix://"))
     return next((socket.parent for socket in local), None)
 
@@ -116,7 +116,7 @@ def _host(endpoint: str) -> str:
     """Return the host of `HOST:PORT`.
 
     Raises:
-        ConfigError: it is not of that form.
+        ConfigError: `endpoint` is not of that form.
     """
     host, colon, port = endpoint.rpartition(":")
     if not (host and colon and port.isdigit()):

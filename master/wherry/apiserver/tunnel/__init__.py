@@ -1,4 +1,4 @@
-"""From a client to the agent of the node where its pod runs: logs, exec, attach, port-forward.
+"""Forwards logs, exec, attach and port-forward from a client to the agent of the pod's node.
 
 `pod` decides (which container, which path on the agent, which options are allowed), `agent`
 speaks HTTP/1.1 to an agent, `streams` joins the two. The bytes of an upgraded connection,

@@ -47,24 +47,25 @@ class Dialer(Protocol):
 
 
 class TcpDialer:
-    """Connects by TCP without TLS, for targets that are no agents."""
+    """Connects by TCP without TLS, to targets other than node agents."""
 
     async def dial(self, address: AgentAddress) -> Connection:
         return await _connect(address, None)
 
 
 class TlsDialer:
-    """Connects by TCP and checks that the certificate names the node, or hollow ones.
+    """Connects to an agent by TLS, and checks that its certificate is that of the node.
 
-    `context` gives the client context (no host name check: a node is known by its name,
-    its address may change), and is asked at every connection, as certificates rotate.
+    The certificate of hollow (simulated) nodes is accepted for any node. `context` returns the
+    client's TLS context, and is called for every connection because certificates rotate. The
+    context checks no host name: a node is identified by its name, and its address may change.
     """
 
     def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
         self._context = context
 
     async def dial(self, address: AgentAddress) -> Connection:
-        """Connect and verify."""
+        """Connect to an agent; raise `BadGatewayError` if its certificate is another node's."""
         connection = await _connect(address, self._context())
         tls = connection.writer.get_extra_info("ssl_object")
         user, _ = identity(tls.getpeercert(binary_form=True))
@@ -97,10 +98,10 @@ async def request(
     target: str,
     headers: Sequence[tuple[str, str]],
 ) -> Answer:
-    """Send a request without body and return the head of the answer.
+    """Send an HTTP request without a body to a node's agent; return once its headers arrive.
 
     Raises:
-        BadGatewayError: no connection, or no sensible answer.
+        BadGatewayError: the connection fails, or the agent gives no valid response in time.
     """
     connection = await dialer.dial(address)
     host = f"{address.host}:{address.port}"
@@ -113,7 +114,7 @@ async def request(
 
 
 async def refusal(answer: Answer) -> dict[str, Any]:
-    """Return the Status of an answer that is a refusal; kubelets answer in plain text."""
+    """Return an agent's error response as a Status; plain text, as from a kubelet, is wrapped."""
     body = bytearray()
     async with aclosing(answer.body()) as pieces:
         async for piece in pieces:

@@ -1,1 +1,1 @@
-"""The subresources of objects, a module for each; `actions` performs those that are created."""
+"""The subresources, one module each; `actions` dispatches binding, eviction and token."""

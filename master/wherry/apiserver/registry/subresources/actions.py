@@ -92,7 +92,7 @@ async def _evict(parts: Parts, request: ApiRequest, body: Object) -> Written:
 async def _spend(
     parts: Parts, request: ApiRequest, pod: Object, *, fresh: bool, now: float
 ) -> tuple[Sequence[Guard], Sequence[Op]]:
-    """Return the write that charges the pod's budget, and a guard on the budget's revision."""
+    """Return the guards and writes that charge a pod's eviction to its PodDisruptionBudget."""
     if fresh:
         await parts.reader.catch_up_to_now()
     entry = eviction.covering(parts.caches[eviction.BUDGETS].scan(request.namespace), pod)

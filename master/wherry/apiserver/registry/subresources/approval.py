@@ -12,7 +12,9 @@ Object = dict[str, Any]
 
 
 def decided(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
-    """Return `old` with the conditions that were sent, dated where the client did not.
+    """Return the CertificateSigningRequest `old` with the conditions of an `approval` update.
+
+    Timestamps that the client left out are filled in.
 
     Raises:
         InvalidError: the conditions contradict each other or take an earlier decision back.

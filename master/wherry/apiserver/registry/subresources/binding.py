@@ -13,10 +13,10 @@ Object = dict[str, Any]
 
 
 def bound(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> Object:
-    """Return the pod on the node that the binding (which has passed the schema) names.
+    """Return the pod with `spec.nodeName` set to the Binding's target, and PodScheduled true.
 
     Raises:
-        ConflictError: the pod has a node, waits for a gate, is being deleted, or is another incarnation.
+        ConflictError: the pod has a node or scheduling gates, is being deleted, or has another uid.
         InvalidError: the binding names no node.
         BadRequestError: the binding is for another pod.
     """

@@ -1,4 +1,6 @@
-"""The ephemeralcontainers subresource of pods: `kubectl debug` adds containers, which cannot be removed. Pure.
+"""The pod subresource `ephemeralcontainers`, to which containers can only be added. Pure.
+
+`kubectl debug` uses this subresource.
 
 Source: core `ValidatePodEphemeralContainersUpdate`.
 """
@@ -18,10 +20,10 @@ _PATH = "spec.ephemeralContainers"
 
 
 def added(request: ApiRequest, sent: Object, old: Object) -> Object:
-    """Return the stored pod with the ephemeral containers of `sent`, whose rest is ignored.
+    """Return the stored pod with the `ephemeralContainers` of `sent`; other fields are ignored.
 
     Raises:
-        InvalidError: one of them is wrong, or one that there was is missing or differs.
+        InvalidError: an ephemeral container is invalid, or an existing one is removed or changed.
     """
     spec: Object = copy_json(old["spec"])
     spec["ephemeralContainers"] = sent.get("spec", {}).get("ephemeralContainers", [])

@@ -54,7 +54,7 @@ _decode_budget = msgspec.json.Decoder(_Budget).decode
 
 
 def free_of_budgets(pod: Object) -> bool:
-    """Tell whether no budget covers the pod: it has ended, is pending, or is being deleted."""
+    """Tell whether a pod's eviction ignores PodDisruptionBudgets: ended, Pending or terminating."""
     phase = pod.get("status", {}).get("phase", "")
     return bool(pod["metadata"].get("deletionTimestamp")) or phase in (
         "Succeeded",
@@ -64,7 +64,7 @@ def free_of_budgets(pod: Object) -> bool:
 
 
 def covering(budgets: Iterable[Entry], pod: Object) -> Entry | None:
-    """Return the budget that covers the pod, None where there is none.
+    """Return the PodDisruptionBudget whose selector matches the pod, None if none does.
 
     Raises:
         UnclassifiedError: there are several.
@@ -77,17 +77,22 @@ def covering(budgets: Iterable[Entry], pod: Object) -> Entry | None:
 
 
 def _covers(entry: Entry, labels: dict[str, str]) -> bool:
-    """Match the selector; an empty one covers every pod, an absent one none (policy/v1)."""
+    """Tell whether a PodDisruptionBudget's selector matches `labels`.
+
+    As policy/v1 has it, an empty selector matches every pod, and an absent one none.
+    """
     selector = _decode_budget(entry.object).spec.selector
     return selector is not None and selector.compiled().matches(labels)
 
 
 def spent(budget: Object, pod: Object, *, now: float) -> Object:
-    """Return the budget after the pod's eviction; the same one where that costs nothing.
+    """Return the PodDisruptionBudget with the pod's eviction charged to its status.
+
+    Return `budget` itself if the pod is not ready and may be evicted without a charge.
 
     Raises:
-        TooManyRequestsError: the budget does not allow it now.
-        ForbiddenError: its status makes no sense.
+        TooManyRequestsError: the budget does not allow the eviction now.
+        ForbiddenError: `disruptionsAllowed` is negative, or `disruptedPods` is too large.
     """
     if not _ready(pod) and _lets_unhealthy_go(budget):
         return budget
@@ -115,7 +120,7 @@ def spent(budget: Object, pod: Object, *, now: float) -> Object:
 
 
 def _exhausted(name: str, status: Object) -> str:
-    """Say why the budget allows nothing."""
+    """Return the message that explains why a PodDisruptionBudget allows no eviction."""
     told = _disruption_allowed(status)
     if (told.get("status"), told.get("reason")) == ("False", "SyncFailed"):
         return (
@@ -129,7 +134,7 @@ def _exhausted(name: str, status: Object) -> str:
 
 
 def _disruption_allowed(status: Object) -> Object:
-    """Return the condition of that name; {} where there is none."""
+    """Return a PodDisruptionBudget's condition DisruptionAllowed, {} if it has none."""
     conditions: list[Object] = status.get("conditions", [])
     return next((c for c in conditions if c.get("type") == "DisruptionAllowed"), {})
 

@@ -22,10 +22,10 @@ _MUTABLE = ("cpu", "memory")
 
 
 def resized(request: ApiRequest, sent: Object, old: Object) -> Object:
-    """Return the stored pod with the resources of `sent`, whose rest is ignored.
+    """Return the stored pod with the `resources` and `resizePolicy` of `sent`, and no other change.
 
     Raises:
-        InvalidError: this cannot be changed while the pod runs.
+        InvalidError: the change is not allowed in a resize.
     """
     spec: Object = copy_json(old["spec"])
     asked = copy_json(sent.get("spec", {}))

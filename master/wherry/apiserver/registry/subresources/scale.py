@@ -22,7 +22,7 @@ def _paths(resource: Resource) -> dict[str, str]:
 
 
 def with_replicas(resource: Resource, obj: Object, replicas: int) -> Object:
-    """Return `obj` with a number of desired replicas."""
+    """Return `obj` with `spec.replicas`, or a CRD's `specReplicasPath`, set to `replicas`."""
     return with_value(obj, _paths(resource)["specReplicasPath"], replicas)
 
 
@@ -47,12 +47,12 @@ def scale_of(resource: Resource, obj: Object) -> Object:
 
 
 def scaled(request: ApiRequest, old: Object, scale: Object) -> Object:
-    """Return `old` with the replicas that `scale` (which has passed the schema) asks for.
+    """Return the workload `old` with the replicas that the schema-checked Scale `scale` asks for.
 
     Raises:
-        BadRequestError: it contradicts the URL.
-        ConflictError: it was made for another version.
-        InvalidError: the number is negative.
+        BadRequestError: the Scale's name or namespace contradicts the URL.
+        ConflictError: the Scale has another resourceVersion than `old`.
+        InvalidError: `spec.replicas` is negative.
     """
     check_address(request, scale)
     meta, spec = scale["metadata"], scale.get("spec", {})
@@ -69,11 +69,7 @@ def scaled(request: ApiRequest, old: Object, scale: Object) -> Object:
 
 
 def check_uid(request: ApiRequest, scale: Object, old: Object) -> None:
-    """Refuse a patch of a Scale whose uid is not the scaled object's.
-
-    Raises:
-        ConflictError: the uid is not that of what is scaled.
-    """
+    """Raise `ConflictError` if a Scale has another uid than `old`, the scaled object."""
     uid, actual = (scale.get("metadata") or {}).get("uid"), old["metadata"]["uid"]
     if uid and uid != actual:
         why = f"Precondition failed: UID in precondition: {uid}, UID in object meta: {actual}"

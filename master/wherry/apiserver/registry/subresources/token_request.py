@@ -54,7 +54,7 @@ class _Bound:
 
 
 class TokenRequests:
-    """Answers token requests."""
+    """Issues ServiceAccount tokens for TokenRequests."""
 
     def __init__(self, config: TokenConfig, *, clock: Clock, rng: random.Random) -> None:
         self._clock = clock
@@ -63,14 +63,14 @@ class TokenRequests:
         self._issuer = TokenIssuer(config) if config.signing_key is not None else None
 
     async def answer(self, account: Object, request: Object, user: User, lookup: Lookup) -> Object:
-        """Return the TokenRequest (which has passed the schema) with its status filled in.
+        """Issue a token for the ServiceAccount `account`; return the TokenRequest with its status.
 
         Raises:
-            InvalidError: it is of another account, or the time asked for is out of range.
-            BadRequestError: a token cannot be bound to that.
-            NotFoundError, ConflictError: the object to bind to is not there.
-            ForbiddenError: an agent asks for a token that is not of a pod of its own.
-            ServiceUnavailableError: this server has no key to sign with.
+            InvalidError: the request names another account, or `expirationSeconds` is out of range.
+            BadRequestError: a token cannot be bound to the object in `boundObjectRef`.
+            NotFoundError, ConflictError: that object does not exist, or has another uid.
+            ForbiddenError: a node asks for a token that is not for one of its own pods.
+            ServiceUnavailableError: this server has no signing key.
         """
         if self._issuer is None:
             raise ServiceUnavailableError("this server has no key to sign tokens with")
@@ -153,7 +153,10 @@ async def _bound(ref: Object | None, meta: Object, lookup: Lookup) -> _Bound:
 
 
 async def _node_of(spec: Object, lookup: Lookup) -> BoundObject | None:
-    """Return where a pod runs; without a uid where there is no such Node."""
+    """Return the node of a pod's `spec` for the token's claims; None if the pod has no node.
+
+    The uid is "" if the Node object does not exist.
+    """
     name = spec.get("nodeName")
     if not name:
         return None
@@ -165,7 +168,7 @@ async def _check_node(user: User, meta: Object, spec: Object, lookup: Lookup) ->
     """Let an agent have only the tokens that the pods on its node mount.
 
     Raises:
-        ForbiddenError: it asks for another.
+        ForbiddenError: the node asks for any other token.
         NotFoundError: there is no such pod.
     """
     if not node_of(user):
