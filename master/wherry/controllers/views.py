@@ -91,7 +91,7 @@ class RollingUpdate(View, frozen=True):
 
 
 class DeploymentStrategy(View, frozen=True):
-    """`.spec.strategy`: RollingUpdate or Recreate."""
+    """A Deployment's `.spec.strategy`: RollingUpdate or Recreate."""
 
     type: str = "RollingUpdate"
     rolling_update: RollingUpdate | None = None
@@ -154,7 +154,7 @@ class SetRollingUpdate(View, frozen=True):
 
 
 class SetUpdateStrategy(View, frozen=True):
-    """`.spec.updateStrategy`: RollingUpdate or OnDelete."""
+    """`.spec.updateStrategy` of a DaemonSet or StatefulSet: RollingUpdate or OnDelete."""
 
     type: str = "RollingUpdate"
     rolling_update: SetRollingUpdate | None = None

@@ -38,7 +38,7 @@ class LeaseNotFoundError(WherryError):
 
 
 class KeyNotFoundError(WherryError):
-    """A put that keeps a key's value or lease found no such key."""
+    """A put with `ignore_value` or `ignore_lease` named a key that does not exist."""
 
 
 class NoSpaceError(WherryError):
@@ -248,7 +248,7 @@ class Store(Protocol):
         ...
 
     async def close(self) -> None:
-        """Release connections."""
+        """Close the connections to the store."""
         ...
 
 

@@ -471,10 +471,9 @@ class Replica:
     def _may_snapshot(self) -> bool:
         """Tell whether a due snapshot may be taken now.
 
-        It is put off if the disk lacks room and the quorum needs this member.
-
-        Compacted revisions are freed first, because none can be while a snapshot is read. Under
-        many writes one snapshot would follow another, and the memory would grow without bound.
+        It is put off if the disk lacks room for it and the quorum needs this member. It also waits
+        until compacted revisions are freed, which cannot happen while a snapshot is read: under
+        many writes one snapshot would follow another, and memory would grow without bound.
         """
         if not (self.state.swept or self.state.pins):
             return False

@@ -62,7 +62,7 @@ class Asked:
 
     @property
     def summary(self) -> str:
-        """Return the message about the metrics that failed."""
+        """Return a message with the number of failed metrics and the first one's error."""
         count = f"{len(self.failures)} invalid out of {len(self.statuses)}"
         return f"invalid metrics ({count}), first error is: {self.failures[0].summary}"
 

@@ -97,7 +97,7 @@ def samples(metric: ResourceMetric, metrics: Iterable[PodMetrics]) -> dict[str, 
 
 
 def thousandths(quantity: str | float) -> int:
-    """Return a quantity in thousandths, rounded up."""
+    """Convert a Kubernetes quantity to milli-units, rounded up: "0.5" gives 500."""
     return math.ceil(parse_quantity(str(quantity)) * 1000)
 
 
@@ -264,7 +264,10 @@ def _target_of(metric: ResourceMetric, pods: Sequence[Pod]) -> _Target | str:
 
 
 def _request(pod: Pod, metric: ResourceMetric) -> int | str:
-    """Return the request of a pod, or of the metric's container; or a message if it has none."""
+    """Return the pod's or container's request for the metric's resource, in milli-units.
+
+    Return an error message if the request is missing.
+    """
     resource, name = metric.name, pod.metadata.name
     of_pod = pod.spec.resources.requests if pod.spec.resources is not None else {}
     if of_pod and not metric.container:

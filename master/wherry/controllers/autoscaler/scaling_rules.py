@@ -32,7 +32,7 @@ class Recommendation(NamedTuple):
 
 
 class Change(NamedTuple):
-    """Replicas added (or removed, below 0) at a time; None where the number is not known."""
+    """A past scaling: `by` replicas added (negative: removed; None: unknown) at time `at`."""
 
     by: int | None
     at: float

@@ -75,7 +75,7 @@ class ScalingPolicy(View, frozen=True):
 
 
 class ScalingRules(View, frozen=True):
-    """`.spec.behavior.scaleUp` or `.scaleDown`."""
+    """An autoscaler's `.spec.behavior.scaleUp` or `.spec.behavior.scaleDown`."""
 
     stabilization_window_seconds: int | None = None
     select_policy: str = "Max"
@@ -143,7 +143,7 @@ class ContainerUsage(View, frozen=True):
 
 
 class PodMetrics(View, frozen=True):
-    """Usage of a pod, of metrics.k8s.io; `window` is a Go duration that ends at `timestamp`."""
+    """A pod's usage from metrics.k8s.io, measured over the `window` that ends at `timestamp`."""
 
     metadata: ObjectMeta = ObjectMeta()
     timestamp: str = ""

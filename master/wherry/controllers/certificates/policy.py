@@ -76,7 +76,7 @@ class Order:
 
 
 def has(csr: SigningRequest, *types: str) -> bool:
-    """Tell whether the request has a condition of one of the types."""
+    """Tell whether the CertificateSigningRequest has a condition of one of `types`."""
     return any(c.type in types for c in csr.status.conditions)
 
 

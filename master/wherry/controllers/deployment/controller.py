@@ -114,7 +114,10 @@ def _with(rs: ReplicaSet, size: int, annotations: dict[str, str]) -> ReplicaSet:
 
 
 def _patch(d: Deployment, old: ReplicaSet, new: ReplicaSet) -> Patch:
-    """Patch a ReplicaSet at the revision that was read, with an Event if its size changes."""
+    """Return the patch from ReplicaSet `old` to `new`, with an Event if the size changes.
+
+    The patch is guarded by the resourceVersion of `old`.
+    """
     meta = old.metadata
     body = {
         "metadata": {"annotations": new.metadata.annotations},

@@ -39,7 +39,10 @@ _HISTORY_LIMIT: Final = 2000
 
 
 def find_new(d: Deployment, sets: Iterable[ReplicaSet]) -> ReplicaSet | None:
-    """Return the ReplicaSet of the current template, the oldest where there are several."""
+    """Return the ReplicaSet with the Deployment's current pod template, or None.
+
+    Among several exact matches the oldest wins; among inexact ones, the highest revision.
+    """
     same, exactly = of_template(d.spec.template, sets, lambda rs: rs.spec.template)
     return min(same, key=by_age) if exactly else max(same, key=revision_of, default=None)
 
@@ -56,7 +59,7 @@ def revision_of(rs: ReplicaSet) -> int:
 
 
 def next_revision(old: Sequence[ReplicaSet]) -> int:
-    """Return the revision that the new ReplicaSet must at least have."""
+    """Return the highest revision among the `old` ReplicaSets, plus one."""
     return max(map(revision_of, old), default=0) + 1
 
 
@@ -81,7 +84,10 @@ def annotations_for(d: Deployment, rs: ReplicaSet | None, revision: int) -> dict
 
 
 def replica_annotations(d: Deployment, max_surge: int) -> dict[str, str]:
-    """Return the annotations that record the desired size, for later proportional scaling."""
+    """Return a ReplicaSet's `desired-replicas` and `max-replicas` annotations.
+
+    They record the Deployment's size, for later proportional scaling.
+    """
     return {DESIRED_REPLICAS: str(d.replicas), MAX_REPLICAS: str(d.replicas + max_surge)}
 
 

@@ -187,7 +187,7 @@ class EndpointSliceMirroringController:
     indices = (Index(ENDPOINT_SLICE, _MIRRORED, _index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Mirror the Endpoints `key` into slices, or delete its slices if it is no longer mirrored."""
+        """Mirror the Endpoints `key` into EndpointSlices, or delete slices no longer wanted."""
         if not env.current:
             return Result()
         slices: Sequence[EndpointSlice] = env.caches[ENDPOINT_SLICE].by_index(_MIRRORED, key)

@@ -329,7 +329,10 @@ class GarbageCollector:
         return kind, owner.metadata if owner is not None and owner.metadata.uid == ref.uid else None
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Delete or update one object by its owners' states; a key looks like `pods:namespace/name`."""
+        """Delete the object `key`, or update its owners or finalizers, as its owners require.
+
+        A key looks like `pods:namespace/name`.
+        """
         found = self._graph.get(env.caches, key)
         if found is None or not env.current:
             return Result()

@@ -16,7 +16,7 @@ from wherry.kinds.catalogue import BUILT_IN, KINDS
 
 
 def _served_kinds() -> dict[tuple[str, str], Kind]:
-    """Return the stored kind of each apiVersion and kind; one may be served in several versions."""
+    """Map each built-in (apiVersion, kind) to the `Kind` under which it is stored."""
     stored = {kind: kind for kind in KINDS}
     stored |= {r.kind: r.conversion.stored for r in BUILT_IN.values() if r.conversion is not None}
     return {(shown.api_version, shown.kind): kind for shown, kind in stored.items()}

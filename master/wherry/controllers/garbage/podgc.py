@@ -107,7 +107,7 @@ class PodGC:
         self.indices = (Index(POD, NODE_INDEX, node_name_index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Delete orphaned and surplus finished pods; one key stands for all pods."""
+        """Delete orphaned and surplus finished pods; the only queue key covers all pods."""
         if key != _KEY or not env.current:
             return Result()
         pods: Sequence[Pod] = env.caches[POD].values()

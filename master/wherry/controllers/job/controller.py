@@ -365,7 +365,7 @@ def _delete(job: Job, pod: Pod) -> Delete:
 
 
 def _remove(job: Job, pods: Iterable[Pod]) -> list[Action]:
-    """Delete pods without counting them, by removing their tracking finalizer."""
+    """Delete a Job's `pods` without counting them, by first removing their tracking finalizer."""
     pods = list(pods)
     released = [release(pod) for pod in pods if is_tracked(pod)]
     return [*released, *(_delete(job, pod) for pod in pods)]

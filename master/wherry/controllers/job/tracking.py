@@ -80,7 +80,11 @@ def replaces_only_failed(job: Job) -> bool:
 
 
 def has_failed(job: Job, pod: Pod) -> bool:
-    """Tell whether a pod has failed; a terminating pod has, unless the Job waits for its end."""
+    """Tell whether a Job counts the pod as failed.
+
+    A terminating pod counts too, unless it has succeeded or the Job replaces only pods that have
+    fully ended.
+    """
     if pod.status.phase == "Failed":
         return True
     going = pod.metadata.deleting and pod.status.phase != "Succeeded"
@@ -143,7 +147,10 @@ def tally(job: Job, pods: Sequence[Pod]) -> Tally:
 
 
 def _moved(job: Job, tracked: Sequence[Pod]) -> JobStatus:
-    """Move the uids of pods that are gone or have lost their finalizer into the counters."""
+    """Move uids from `uncountedTerminatedPods` into the Job's `succeeded` and `failed`.
+
+    Only pods that are gone or have lost their tracking finalizer are moved.
+    """
     held = {pod.metadata.uid for pod in tracked}
     old = job.status.uncounted_terminated_pods
     succeeded = [uid for uid in old.succeeded if uid in held]

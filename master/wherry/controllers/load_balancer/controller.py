@@ -103,7 +103,11 @@ def _slice_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class LoadBalancerController:
-    """Assigns addresses to LoadBalancer Services; `reserved_ports` adds to the ConfigMap's."""
+    """Assigns addresses to Services of type LoadBalancer, from a pool or from the nodes.
+
+    `reserved_ports` and `reserved_addresses` are never given out; the ports add to those that the
+    ConfigMap reserves.
+    """
 
     name = "service-lb-controller"
     sources = (

@@ -51,7 +51,7 @@ def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Setti
 
 
 def _addresses(text: str) -> Iterator[str]:
-    """Yield the addresses of `A`, `A-B`, or a CIDR without its network and broadcast address."""
+    """Yield each IPv4 address of a pool entry: one address, `FIRST-LAST`, or a CIDR's hosts."""
     try:
         if "-" in text:
             first, last = (int(IPv4Address(end)) for end in text.split("-"))

@@ -337,7 +337,7 @@ class Manifests:
         return failures
 
     async def _prune(self) -> None:
-        """Delete the objects that a file no longer names, unless another file names them."""
+        """Delete the objects that a manifest file has dropped, unless another file has them."""
         unknown = [*self._listing.unreadable]
         unknown += (name for name, file in self._files.items() if file.named is None)
         for name, file in self._files.items():
@@ -434,7 +434,7 @@ def record_name(name: str) -> str:
 
 
 def _source(raw: bytes) -> str:
-    """Return the name of the file that a ConfigMap records; "" if the ConfigMap is no record."""
+    """Return the manifest file that the ConfigMap `raw` is the record of; "" if it is none."""
     data = orjson.loads(raw).get("data") or {}
     name: str = data.get("source", "")
     is_record = data.keys() == {"source", "objects"}

@@ -91,7 +91,7 @@ class NodeIpamController:
         self._ranges = ranges
 
     async def reconcile(self, key: str, env: Environment) -> Result:  # noqa: ARG002  there is one
-        """Assign podCIDRs to all nodes that lack one; one key stands for all nodes."""
+        """Assign podCIDRs to all Nodes that lack one; the only queue key covers all Nodes."""
         if all(node.spec.pod_cidr for node in env.caches[NODE].values()):
             return NOTHING
         nodes = await env.fetch_objects(NODE, "")

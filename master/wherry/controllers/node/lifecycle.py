@@ -90,7 +90,7 @@ _HEARTBEAT_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDP
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """A node's last heartbeat, and when it was first seen, by this process's clock."""
+    """A node's last heartbeat (Lease and status times), and when this process first saw it."""
 
     sign: tuple[str, str]
     seen_s: float
@@ -339,7 +339,7 @@ class NodeLifecycleController:
         return (lease.metadata.name,)
 
     def _contacted(self) -> None:
-        """Note that the API server is reachable; after a gap all grace periods begin anew."""
+        """Record contact with the API server; after an outage, restart all grace periods."""
         now_s = self._monotonic()
         if now_s - self._contact_s > BLIND_S:
             self._heartbeats = {

@@ -35,7 +35,7 @@ def pod_name(sts: StatefulSet, ordinal: int) -> str:
 
 
 def ordinal_of(sts: StatefulSet, pod: Pod) -> int | None:
-    """Return the ordinal in a pod's name, None if the name is not one of the set's."""
+    """Return the ordinal in the pod's name; None unless the name is `STATEFULSET-N`."""
     text = pod.metadata.name.removeprefix(f"{sts.metadata.name}-")
     if not text.isdecimal() or pod.metadata.name != pod_name(sts, int(text)):
         return None
@@ -43,12 +43,12 @@ def ordinal_of(sts: StatefulSet, pod: Pod) -> int | None:
 
 
 def identity_labels(sts: StatefulSet, ordinal: int) -> dict[str, str]:
-    """Return the labels by which one pod of the set can be selected."""
+    """Return the `pod-name` and `pod-index` labels of the StatefulSet's pod `ordinal`."""
     return {POD_NAME: pod_name(sts, ordinal), POD_INDEX: str(ordinal)}
 
 
 def stateful_pod(sts: StatefulSet, ordinal: int, revision: ControllerRevision) -> Json:
-    """Build the pod with that ordinal from the template of a revision."""
+    """Build the StatefulSet's pod `ordinal` from the pod template in `revision`."""
     template = template_of(revision)
     claimed = {
         name: {"name": name, "persistentVolumeClaim": {"claimName": claim}}

@@ -55,7 +55,7 @@ class HoldExpiry:
         """By claim: the annotation, and when it was first seen."""
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Remove the hold on the claim `key` if its annotation has not changed for too long."""
+        """Remove the hold annotation from the claim `key` if it was not renewed in time."""
         claim, now = env.caches[CLAIM].get(key), self._monotonic()
         seen, since = self._seen.pop(key, (None, now))
         if claim is None or (record := record_of(claim.metadata)) is None:

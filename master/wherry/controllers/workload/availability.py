@@ -31,7 +31,7 @@ def count_available(pods: Iterable[Pod], min_ready_s: int, now: float) -> tuple[
 
 
 def ready_since(pod: Pod) -> float | None:
-    """Return when the pod's Ready condition last changed."""
+    """Return the epoch time at which the pod's Ready condition last changed, or None."""
     ready = find(pod.status.conditions, "Ready")
     date = ready.last_transition_time if ready is not None else None
     return parse_time(date) if date else None

@@ -67,7 +67,7 @@ def template_meta(template: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def normalized(template: Mapping[str, Any]) -> Json:
-    """Return the template as it is compared: no hash label, no nulls, no empty defaults."""
+    """Return a pod template in comparable form: no hash label, nulls or empty defaults."""
     copy: Json = _strip(template)
     labels = copy.get("metadata", {}).get("labels", {})
     if HASH_LABEL in labels:

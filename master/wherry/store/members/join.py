@@ -30,7 +30,7 @@ _AGAIN_S: Final = (0.3, 0.7)
 
 
 def place_of(configuration: Configuration, name: str, peer: str) -> MemberInfo | str:
-    """Return the added member with a joining process's peer address, or why it is refused."""
+    """Return the member registered at the address `peer`, or why `name` may not join there."""
     member = next((one for one in configuration.members if one.peer == peer), None)
     if member is None:
         return (

@@ -78,12 +78,15 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         return next((one for one in self.members if one.key == name), None)
 
     def replaceable(self, member: MemberInfo) -> bool:
-        """Whether a member may get a new id: a voter, or a returning learner that lost its disk again."""
+        """Whether `member` may get a new id after losing its disk: any but a plain learner."""
         return not member.learner or member.id in self.returning
 
 
 class AddMember(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Adds a member. Without a name, the first process that starts at its address takes the place."""
+    """A membership change that adds a voter or learner at the address `peer`.
+
+    If `name` is empty, the first process that joins from that address supplies it.
+    """
 
     name: str
     peer: str
@@ -103,7 +106,7 @@ class RemoveMember(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class UpdateMember(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Changes a member's address; `name` is set when it has started."""
+    """A membership change that sets a member's peer address, and its name at first start."""
 
     id: int
     peer: str
@@ -111,7 +114,10 @@ class UpdateMember(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class ReplaceMember(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Replaces a member whose disk is new by a learner with another id; only by the leader."""
+    """A membership change that replaces a member with a new disk by a learner with a new id.
+
+    Only the leader itself makes this change.
+    """
 
     id: int
 

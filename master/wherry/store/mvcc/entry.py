@@ -114,7 +114,7 @@ class Revoke(msgspec.Struct, frozen=True, array_like=True, tag="revoke"):
 
 
 class Expire(msgspec.Struct, frozen=True, array_like=True, tag="expire"):
-    """End expired leases, each given as (id, serial of the grant that the leader saw expire)."""
+    """The log command that ends expired leases, each given as (id, serial of its grant)."""
 
     leases: tuple[tuple[int, int], ...]
 

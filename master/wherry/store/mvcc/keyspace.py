@@ -45,7 +45,7 @@ class History:
 
 
 class Lease:
-    """A granted lease; `serial` tells two grants of one id apart."""
+    """A granted lease with its keys; `serial` distinguishes successive grants of one id."""
 
     __slots__ = ("keys", "serial", "ttl_s")
 
@@ -175,7 +175,7 @@ class Keyspace:
         return self._size
 
     def peek(self, key: bytes, revision: int) -> KeyValue | None:
-        """Return the version of `key` at `revision`, which the caller knows is not freed."""
+        """Return the version of `key` at `revision`, or None; no check for compaction is made."""
         history = self._histories.get(key)
         return history.at(revision) if history else None
 
@@ -239,9 +239,8 @@ class Keyspace:
     def _count_at(self, key: bytes, end: bytes, revision: int) -> int:
         """Count the keys in [key, end) at an old `revision`.
 
-        It walks the keys or undoes the later changes, whichever are fewer.
-
-        Each page of a list counts all keys behind it; walking them would make a list quadratic.
+        It walks the keys or undoes the later changes, whichever are fewer. Each page of a list
+        counts all remaining keys, so always walking them would make a list quadratic.
         """
         first, last = self._bounds(self._live, key, end)
         count = last - first

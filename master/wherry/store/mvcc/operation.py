@@ -75,25 +75,25 @@ EntryOp = PutOp | UpdateOp | DeleteOp | RangeOp | TxnOp
 
 
 class RangeDone(msgspec.Struct, frozen=True, array_like=True, tag="r"):
-    """Result of a RangeOp."""
+    """The result of a range read inside a transaction."""
 
     result: RangeResult
 
 
 class PutDone(msgspec.Struct, frozen=True, array_like=True, tag="p"):
-    """Result of a PutOp or an UpdateOp."""
+    """The result of a put inside a transaction."""
 
     result: PutResult
 
 
 class DeleteDone(msgspec.Struct, frozen=True, array_like=True, tag="d"):
-    """Result of a DeleteOp."""
+    """The result of a deletion inside a transaction."""
 
     result: DeleteResult
 
 
 class TxnDone(msgspec.Struct, frozen=True, array_like=True, tag="t"):
-    """Result of a TxnOp."""
+    """The result of a nested transaction: the branch taken, and its operations' results."""
 
     succeeded: bool
     results: tuple["OpDone", ...]

@@ -86,7 +86,7 @@ class Session:
         self.results: dict[int, Outcome] = {}
 
     def forget_below(self, oldest: int) -> None:
-        """Drop the results that the client has acknowledged."""
+        """Drop the stored results of commands numbered below `oldest`, which the client has."""
         if oldest <= self.oldest:
             return
         if oldest - self.oldest > len(self.results):

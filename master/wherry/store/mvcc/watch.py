@@ -22,7 +22,7 @@ _Where = tuple[bytes, bytes | None, int]  # key, end, position
 
 
 def _size(event: Event) -> int:
-    """Return the bytes of an event's values; a deletion carries the whole previous one."""
+    """Return the size in bytes of an event's value plus its previous value."""
     return len(event.kv.value) + (len(event.prev.value) if event.prev else 0)
 
 

@@ -56,7 +56,7 @@ class Quota:
         return self._above(size_bytes, 99 if already else 100)
 
     def near(self, size_bytes: int, *, already: bool = False) -> bool:
-        """Whether this size is above 80 % of the quota; if it `already` was, above 78 %."""
+        """Tell whether `size_bytes` is above 80 % of the quota, or 78 % if it `already` was."""
         return self._above(size_bytes, 78 if already else 80)
 
     def _above(self, size_bytes: int, percent: int) -> bool:

@@ -978,7 +978,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._last_response[node] = loop_time()
 
     def _agree(self, configuration: Configuration) -> None:
-        """Record a committed configuration; a new disk takes its id from it."""
+        """Record a committed membership; a member with a new disk learns its id from it."""
         self.agreed = configuration
         own = configuration.named(self._config.name)
         if own is not None and own.id == self._wal.spare and self._wal.fresh:

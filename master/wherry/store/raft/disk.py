@@ -33,7 +33,7 @@ class CorruptError(ConfigError):
 
 
 class DiskError(ConfigError, OSError):
-    """A write or sync failed. Written data may be lost, so the call must never be repeated."""
+    """A write or sync to the disk failed; data may be lost, so it must never be retried."""
 
     def __str__(self) -> str:
         return str(self.args[0])
@@ -106,7 +106,7 @@ class Disk(Reader, Protocol):
         ...
 
     async def run(self, call: Callable[[], T]) -> T:
-        """Run a slow call (checksums, fsync of much) off the event loop."""
+        """Run a slow blocking `call`, such as a checksum or a large fsync, off the event loop."""
         ...
 
     def close(self) -> None:

@@ -39,7 +39,7 @@ class Matched:
 
 @dataclass(frozen=True, slots=True)
 class Append:
-    """Append `entries[skip:]` behind `prev_index`, cutting off the follower's later entries."""
+    """The follower must append the sent entries from `skip` on, truncating after `prev_index`."""
 
     prev_index: int
     prev_term: int

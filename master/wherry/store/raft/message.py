@@ -142,7 +142,7 @@ class SnapshotAck(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 class StaleTerm(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """Answers a message of an old term with the current one."""
+    """The reply to a Raft message from an old term; it carries the current term."""
 
     term: int
 

@@ -164,7 +164,7 @@ def torn_bytes(name: str, data: bytes, position: int, *, last: bool) -> int:
 
 
 def _valid_record_in(data: bytes, start: int, end: int) -> bool:
-    """Whether a good record begins in [start, end): then the bad one before it is damage."""
+    """Whether a valid record begins in [start, end), so an earlier bad one is no torn write."""
     view = memoryview(data)
     for position in range(start, min(end, len(data) - _HEAD.size)):
         kind = data[position + 8]

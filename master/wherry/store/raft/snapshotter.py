@@ -206,7 +206,7 @@ class Snapshotter(Generic[R]):
         self._forget_old()
 
     def _refuse(self, member: str, damaged: SnapshotId) -> None:
-        """Report a damaged snapshot to the leader, as `fresh` so that the reply confirms no reads."""
+        """Tell the leader that its snapshot arrived damaged; the reply confirms no reads."""
         core = self._core()
         if core is not None:
             ack = msg.SnapshotAck(

@@ -128,7 +128,7 @@ class Wal:
     # ---- recovery
 
     def _check_whole(self, names: list[str]) -> None:
-        """Refuse a log of which the beginning, the end or everything is missing."""
+        """Raise `CorruptError` if the log's beginning, its end or the whole log is missing."""
         if self._more:
             raise data_lost(
                 f"{segment_name(number_of(names[-1]) + 1)} offset 0: the segment is missing, "

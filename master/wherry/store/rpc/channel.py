@@ -332,7 +332,7 @@ class Endpoints:
         return stream
 
     def close(self) -> None:
-        """End all connections for requests."""
+        """Close the request connections to all endpoints."""
         for channel in self._channels.values():
             channel.close()
         self._channels.clear()

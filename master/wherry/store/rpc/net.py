@@ -216,7 +216,7 @@ class _Stream(asyncio.Protocol):
         return self._output_bytes + (transport.get_write_buffer_size() if transport else 0)
 
     def watch_revision(self, path: Path) -> None:
-        """Let `published` read the shared revision of the store at the other end."""
+        """Map the peer store's shared revision file at `path`, for `published` to read."""
         if self._transport is not None:
             self._page = map_revision(path, self._transport.get_extra_info("socket").fileno())
 

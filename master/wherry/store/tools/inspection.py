@@ -218,7 +218,7 @@ def _log_is_gone(found: Inspection, names: list[str]) -> None:
 
 
 def untouched(path: Path) -> Disk:
-    """Return a disk on which a log can be opened without any write."""
+    """Return a `Disk` over `path` that discards writes, so a log opens without changing it."""
     return _Untouched(path)  # type: ignore[return-value]  # opening a log calls nothing else
 
 

@@ -62,7 +62,7 @@ def refusal(majority: str) -> ConfigError:
 
 
 async def ask(endpoints: Collection[str], certificates: Sequence[TlsFiles]) -> Answers:
-    """Probe each store, trying the certificates in turn until it accepts one."""
+    """Probe the store at each endpoint, trying `certificates` in turn; return the results."""
     networks: list[Network] = []
     for files in certificates:
         try:
@@ -124,7 +124,10 @@ def majority_beside(store: Path, peers: Collection[str], new: str = "") -> str:
 
 
 def renew_pin(store: Path, cluster: str) -> None:
-    """Tell this machine's clients the new id of the store in `store`, before that store starts."""
+    """Write the new `cluster` id where this machine's clients of the store read it.
+
+    This is done before the store starts, so that no client returns to the old cluster.
+    """
     store = store.absolute()
     file = pin_file(store.with_name(f"{store.name}.sock"))
     if is_masters(store) or file.exists():

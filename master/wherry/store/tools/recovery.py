@@ -122,7 +122,7 @@ def _voters(found: Inspection) -> dict[str, str]:
 
 
 def configuration_of(found: Inspection) -> membership.Configuration | None:
-    """Return the last configuration in the directory; None if only the flags named the members."""
+    """Return a directory's newest membership; None if only the flags named the members."""
     wal = found.wal
     if wal is None:
         return None

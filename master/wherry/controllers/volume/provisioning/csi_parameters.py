@@ -41,7 +41,7 @@ def driver_parameters(order: Order) -> dict[str, str]:
 
 
 def fs_type(storage_class: StorageClass) -> str:
-    """Return the file system that the class asks for; the older key `fsType` may have any case."""
+    """Return the StorageClass's `csi.storage.k8s.io/fstype`, else its `fsType` in any case."""
     given = storage_class.parameters
     older = (value for key, value in given.items() if key.lower() == "fstype")
     return given.get(_FS_TYPE) or next(older, "")
