@@ -40,7 +40,7 @@ class User:
 
     @property
     def component(self) -> str:
-        """The field manager of a component that has no User-Agent: `kube-scheduler`, `kubelet`."""
+        """The default field manager for this user, such as `kube-scheduler` or `kubelet`."""
         if self.name.startswith("system:node:"):
             return "kubelet"
         return self.name.rpartition(":")[2][:_MAX_MANAGER_BYTES]
@@ -50,10 +50,11 @@ ANONYMOUS = User("system:anonymous", ("system:unauthenticated",))
 
 
 class Attributes(msgspec.Struct, frozen=True):
-    """A question for authorization, flow control and audit: about a resource, or about a `path`.
+    """The attributes of a request, on a resource or on a non-resource `path`.
 
-    It is text only, because not every question is an `ApiRequest`: a path may name no kind that is
-    served, and SubjectAccessReviews, impersonation and escalation ask questions of their own.
+    Authorization, flow control and audit decide by these. They are plain strings, because not every
+    check has an `ApiRequest`: a path may name no served kind, and SubjectAccessReviews,
+    impersonation and escalation checks build attributes of their own.
     """
 
     verb: str
@@ -124,7 +125,7 @@ class ApiRequest(msgspec.Struct):
 
     @property
     def served(self) -> Subresource | None:
-        """The subresource's row; None if the request names none, or the kind does not have it."""
+        """The requested `Subresource`; None if there is none, or the kind does not have it."""
         return self.resource.subresource(self.subresource) if self.subresource else None
 
     @property
@@ -154,11 +155,11 @@ class ApiRequest(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class ListOptions:
-    """Selectors as text, and Kubernetes' resourceVersion semantics.
+    """The options of a list: selectors as text, paging, and resourceVersion.
 
-    `revision` is "" (linearizable), "0" (whatever the cache has) or a number;
-    `revision_match` is "", NotOlderThan or Exact. With `most_bytes` a page also ends, whatever
-    the limit, at the object that reaches so many.
+    `revision` is "" (linearizable), "0" (whatever the cache has) or a number; `revision_match` is
+    "", NotOlderThan or Exact. With `most_bytes`, a page also ends at the object with which it
+    reaches that size, whatever `limit` is.
     """
 
     labels: str = ""
@@ -172,10 +173,11 @@ class ListOptions:
 
 @dataclass(frozen=True, slots=True)
 class WatchOptions:
-    """`revision` as the client sent it: "" or "0" begins with synthetic ADDED events.
+    """The options of a watch: selectors, resourceVersion, bookmarks and timeout.
 
-    `send_initial_events` asks for these and a bookmark at their end at any revision; False asks
-    for none, None leaves it to the revision.
+    A `revision` of "" or "0" begins with a synthetic ADDED event for each object.
+    `send_initial_events` True asks for those events, and a bookmark after them, at any revision;
+    False asks for none, and None leaves it to `revision`.
     """
 
     labels: str = ""
@@ -190,9 +192,9 @@ class WatchOptions:
 class DeleteOptions:
     """`metav1.DeleteOptions`, decoded.
 
-    `uid` and `revision` are preconditions, "" for none. `empty` names those that a body has with an
-    empty value (`uid`, `resourceVersion`): no object meets them. `cascading` is `orphanDependents: false`,
-    whose answer is 202 if the object stays for now.
+    `uid` and `revision` are preconditions, "" for none. `empty` names the preconditions (`uid`,
+    `resourceVersion`) that the body sets to "", which no object meets. `cascading` is
+    `orphanDependents: false`, whose answer is 202 if the object stays for now.
     """
 
     grace_s: int | None = None
@@ -205,7 +207,7 @@ class DeleteOptions:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Part of a collection, all at one revision."""
+    """One page of a list: the objects as JSON, all at one revision, and the continue token."""
 
     items: Sequence[bytes]
     revision: int
@@ -232,7 +234,7 @@ class Verbs(Protocol):
         ...
 
     async def list(self, request: ApiRequest, options: ListOptions) -> Page:
-        """Return a page; without a namespace of all namespaces."""
+        """Return one page of a list; without a namespace in `request`, across all namespaces."""
         ...
 
     def watch(
@@ -248,7 +250,7 @@ class Verbs(Protocol):
         ...
 
     async def create(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
-        """Create; with a subresource (binding, eviction, token) act on the object of that name."""
+        """Create an object, or POST to its subresource `binding`, `eviction` or `token`."""
         ...
 
     async def update(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
@@ -256,11 +258,11 @@ class Verbs(Protocol):
         ...
 
     async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
-        """Patch, retrying internally when another write came between."""
+        """Patch an object, retrying internally if a concurrent write conflicts."""
         ...
 
     async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
-        """Begin or finish deletion."""
+        """Remove an object, or set `deletionTimestamp` if finalizers or a grace period hold it."""
         ...
 
     async def delete_collection(
@@ -271,7 +273,10 @@ class Verbs(Protocol):
 
 
 def check_segment(what: str, name: str) -> None:
-    """Refuse a name that would be another path, and so another object's key in the store."""
+    """Raise a 400 if `name` is "." or "..", or contains "/" or "%"; `what` labels the message.
+
+    Such a name could address another object's key in the store.
+    """
     if name in (".", ".."):
         raise BadRequestError(f"{what} parameter invalid: \"{name}\": may not be '{name}'")
     for character in "/%":
@@ -281,7 +286,7 @@ def check_segment(what: str, name: str) -> None:
 
 
 def check_served(request: ApiRequest) -> None:
-    """Refuse a verb that the resource or subresource has not, or that lacks its namespace.
+    """Refuse a verb that the resource or subresource does not serve, or that needs a namespace.
 
     A collection of namespaced objects can only be deleted in one namespace.
 
@@ -303,26 +308,25 @@ def not_allowed() -> MethodNotAllowedError:
 
 
 def check_options(kind: str, causes: Sequence[Cause]) -> None:
-    """Refuse CreateOptions, DeleteOptions or another `kind` of options, with all causes.
-
-    Raises:
-        InvalidError: there is a cause.
-    """
+    """Raise `InvalidError` for options of `kind`, such as DeleteOptions, if there are `causes`."""
     if causes:
         raise refusal.invalid_kind(kind, "meta.k8s.io", "", causes)
 
 
 def check_write(kind: str, manager: str, validation: str, dry_run: Sequence[str] = ()) -> None:
-    """Check the options of a write; `kind` is that of the options, for the message.
+    """Validate a write's `fieldManager`, `fieldValidation` and `dryRun`.
+
+    `kind` is the kind of the options, such as CreateOptions, for the message.
 
     Raises:
-        InvalidError: dryRun or fieldValidation is unknown, or the field manager's name is too long or cannot be printed.
+        InvalidError: `dryRun` or `fieldValidation` has an unknown value, or the field manager's
+            name is too long or unprintable.
     """
     check_options(kind, write_causes(manager, validation, dry_run))
 
 
 def write_causes(manager: str, validation: str, dry_run: Sequence[str]) -> list[Cause]:
-    """Return the errors in the options that all writes have."""
+    """Return the validation errors in a write's `fieldManager`, `fieldValidation` and `dryRun`."""
     wrong = []
     if len(manager.encode()) > _MAX_MANAGER_BYTES:
         wrong.append(fields.too_long("fieldManager", _MAX_MANAGER_BYTES))
@@ -345,7 +349,7 @@ def dry_run_causes(dry_run: Sequence[str]) -> list[Cause]:
 
 
 def decode_delete_options(given: Mapping[str, Any]) -> tuple[DeleteOptions, bool]:
-    """Return DeleteOptions whose fields have their types, and whether they ask for a dry run.
+    """Convert type-checked DeleteOptions JSON; return the options and whether it is a dry run.
 
     Raises:
         InvalidError: the propagation policy or dryRun is unknown.

@@ -1,4 +1,4 @@
-"""The keys of a service that describe its process: command, health, limits, privileges. Pure."""
+"""Translates a Compose service's command, health check, limits and privileges. Pure."""
 
 import math
 import re
@@ -38,7 +38,7 @@ def seconds(keys: Keys, key: str, default: int = 0) -> int:
 
 
 def container(service: Keys, name: str) -> Object:
-    """Return the container, without mounts and ports."""
+    """Return the pod container for a Compose service, without its mounts and ports."""
     for key, reason in _REFUSED.items():
         if service.take(key):
             service.refuse(key, reason)
@@ -59,7 +59,10 @@ def container(service: Keys, name: str) -> Object:
 
 
 def pod_settings(service: Keys, guests: Sequence[Keys] = ()) -> Object:
-    """Return the fields of the pod that concern its processes; `guests` run in the same pod."""
+    """Return a Compose service's pod-level fields: sysctls, hostname, grace period and so on.
+
+    `guests` are the other services that run in the same pod.
+    """
     # As in Docker, every user may listen on every port.
     sysctls = {} if service.values.get("network_mode") == "host" else {_LOW_PORTS: "0"}
     groups: list[int] = []
@@ -119,7 +122,10 @@ def _hostname(service: Keys) -> Object:
 
 
 def _pull_policy(service: Keys) -> str:
-    """Return the policy. Without one, the tag `latest` would be pulled at every restart."""
+    """Return the `imagePullPolicy` for a Compose service's `pull_policy`, IfNotPresent by default.
+
+    Without an explicit policy, the tag `latest` would be pulled at every restart.
+    """
     given = service.take("pull_policy", "missing")
     if given == "always":
         service.note(
@@ -142,7 +148,7 @@ def _image(service: Keys) -> str:
 
 
 def _literal(text: str) -> str:
-    """Keep the agent from expanding `$(NAME)`."""
+    """Double each `$` in `text`, so that the agent does not expand `$(NAME)`."""
     return text.replace("$", "$$")
 
 
@@ -202,7 +208,10 @@ def _quantities(cpus: str | float | None, memory_bytes: str | int | None) -> dic
 
 
 def _number(service: Keys, key: str, name: str | int, database: str) -> int:
-    """Return the id of a user or group. Only the image's /etc/`database` knows other names."""
+    """Return the numeric id for a Compose user or group `name`, which is a number or `root`.
+
+    Any other name refuses the stack, since only the image's /etc/`database` could resolve it.
+    """
     if name != "root" and not re.fullmatch(r"[0-9]+", str(name)):
         run = ["kubectl", "run", "ids", "--rm", "--attach", "--quiet", "--restart=Never"]
         run += [f"--image={service.values.get('image')}", "--command", "--"]

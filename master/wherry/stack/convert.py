@@ -37,7 +37,10 @@ _REVISIONS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class _Pod:
-    """A service and its guests. `members` and `mounts` are by service, the host first."""
+    """A Compose service and the services that share its network, which become one pod.
+
+    `members` and `mounts` are keyed by service name, with the pod's own service first.
+    """
 
     name: str
     kind: str
@@ -104,7 +107,7 @@ def convert(project: Project) -> Stack:
 
 
 def _check_names(project: Project, top: Keys) -> None:
-    """Refuse two services, or two of Docker's volumes, that would be one object."""
+    """Refuse the stack if two Compose services, or two volumes, map to the same object name."""
     first: dict[str, str] = {}
     for name in project.model["services"]:
         if (other := first.setdefault(object_name(name), name)) != name:
@@ -136,7 +139,7 @@ def _check_mounts(project: Project, mounts: Sequence[Mounts], stack: Stack) -> N
 
 
 def _order(top: Keys, hosts: Mapping[str, str]) -> list[str]:
-    """Return the services that have a pod, each after those that its containers depend on."""
+    """Return the Compose services that own a pod, sorted so that `depends_on` comes first."""
     before: dict[str, list[str]] = {host: [] for host in hosts.values()}
     for name, service in top.named("services").items():
         needed = [hosts[it] for it in service.values.get("depends_on", {}) if it in hosts]
@@ -161,13 +164,13 @@ def _never_two(workload: Object) -> bool:
 
 
 def _shape(project: Project, name: str, service: Keys) -> tuple[str, int]:
-    """Return the kind of a service's workload, and its replicas."""
+    """Return the workload kind (Deployment, DaemonSet or Job) and replicas of a Compose service."""
     kind, deploy = kind_of(project, name, service), service.child("deploy")
     return kind, 1 if kind == "DaemonSet" else deploy.take("replicas", service.take("scale", 1))
 
 
 def _neighbours(name: str, pods: Mapping[str, _Pod]) -> list[_Pod]:
-    """Return the pods that need the same node as this one, itself included.
+    """Return the pods that must run on the same node as the pod `name`, itself included.
 
     If `c` mounts the claims of `a` and of `b`, those two must not start on different nodes.
     """
@@ -240,10 +243,11 @@ def _volumes(pod: _Pod, group: Sequence[_Pod]) -> list[Object]:
 
 
 def _containers(project: Project, pod: _Pod) -> Object:
-    """Return `containers` and `initContainers`.
+    """Return `containers` and `initContainers` for the Compose services that share one pod.
 
-    A container whose health another one of the pod awaits becomes a sidecar with a startup probe,
-    so that a VPN's guest sends nothing before the tunnel is up.
+    A service on which another service of the pod depends with `service_healthy` becomes a sidecar
+    with a startup probe. So an application behind a VPN container sends nothing before the tunnel
+    is up.
     """
     first = [*{n: it for m in pod.mounts.values() for n, it in m.init_containers.items()}.values()]
     needs = {name: keys.values.get("depends_on", {}) for name, keys in pod.members.items()}
@@ -277,7 +281,10 @@ def _containers(project: Project, pod: _Pod) -> Object:
 def _dependencies(
     pod: _Pod, services: Mapping[str, Keys], hosts: Mapping[str, str], done: dict[str, Workload]
 ) -> tuple[dict[str, str], list[str]]:
-    """Return the conditions to wait for, and the digests of the services to restart with."""
+    """Return a pod's `depends_on` conditions by workload name, and the digests it restarts with.
+
+    The digests are those of the pod templates of the dependencies that have `restart: true`.
+    """
     needs: dict[str, str] = {}
     followed = []
     for name, keys in _depends_on(pod):
@@ -307,7 +314,7 @@ def _depends_on(pod: _Pod) -> Iterator[tuple[str, Keys]]:
 
 
 def _updates(service: Keys, workload: Object, replicas: int, *, exclusive: bool) -> None:
-    """Write `update_config` into a Deployment or DaemonSet."""
+    """Translate Compose's `deploy.update_config` into a Deployment's or DaemonSet's strategy."""
     update, spec = service.child("deploy").child("update_config"), workload["spec"]
     start_first = update.take("order") == "start-first"
     if start_first and exclusive:

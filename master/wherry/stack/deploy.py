@@ -69,7 +69,7 @@ def rewrites_key(name: str) -> str:
 
 
 async def find(api: RestApi, wanted: Iterable[Kind], name: str = "") -> list[Object]:
-    """Return the objects of a stack; without a name, of all stacks."""
+    """Return the objects of the `wanted` kinds in the stack `name`; with "", in all stacks."""
     labels = f"{STACK}={name}" if name else STACK
     found: list[Object] = []
     for kind in wanted:
@@ -100,7 +100,10 @@ def _storage_problems(
 
 
 class Deployer:
-    """Changes the stack `name`, says what it does, and waits at most `timeout_s` for each step."""
+    """Deploys or removes the Compose stack `name`, reporting each step through `say`.
+
+    Each wait lasts at most `timeout_s`.
+    """
 
     def __init__(
         self, api: RestApi, name: str, say: Callable[[str], None], timeout_s: float
@@ -116,9 +119,9 @@ class Deployer:
         pull: bool = False,
         change_storage: Collection[str] = (),
     ) -> None:
-        """Make the namespace's objects those of `stack`.
+        """Create, update and prune the namespace's objects so that they match `stack`.
 
-        The containers named in `change_storage` may get other storage than they have.
+        The containers named in `change_storage` may have their volumes changed.
 
         Raises:
             ConfigError: the stack cannot be applied, or a service does not get ready.
@@ -167,7 +170,7 @@ class Deployer:
         await self._start(stack, actual, detach=detach)
 
     async def remove(self, *, volumes: bool) -> None:
-        """Delete the stack's objects; claims only with `volumes`. The namespace stays.
+        """Delete the stack's objects, its PVCs only with `volumes`; the namespace stays.
 
         Raises:
             ConfigError: there is no such stack, or its pods do not end.
@@ -218,7 +221,10 @@ class Deployer:
     async def _check(
         self, stack: Stack, actual: dict[tuple[str, str], Object], namespace: str
     ) -> None:
-        """Refuse before anything changes. `namespace` stands in for one that does not exist yet."""
+        """Dry-run the stack's objects, and raise `ConfigError` before anything has changed.
+
+        The dry runs go to `namespace`, which is `default` if the stack's own does not exist yet.
+        """
         problems = [
             f"{kind.lower()}/{name} is external: create it in the namespace {self._name}"
             for kind, name in sorted(stack.external)
@@ -238,7 +244,7 @@ class Deployer:
         _refuse(problems)
 
     async def _try(self, obj: Object, old: Object | None, namespace: str) -> None:
-        """Send what `_apply` will send, as a dry run."""
+        """Send the create or patch of one stack object to the API server as a dry run."""
         kind, query = _KINDS[obj["kind"]], "?dryRun=All&fieldValidation=Strict"
         path = kind.path(namespace, key(obj)[1]) + query
         if namespace != self._name or kind == kinds.JOB:  # the name may be taken at present
@@ -252,7 +258,10 @@ class Deployer:
             await self._api.request("PATCH", path, body, headers={"Content-Type": PatchType.APPLY})
 
     async def _rewrite(self, lines: Sequence[str], *, dry_run: bool = False) -> None:
-        """Set or remove the stack's key among the DNS settings, and leave the others alone."""
+        """Write the stack's DNS rewrite `lines` to its key in the ConfigMap `coredns-custom`.
+
+        Without lines the key is removed. Other keys are left alone.
+        """
         (kind, name), text = _DNS, "".join(f"{line}\n" for line in lines) or None
         data = {"data": {rewrites_key(self._name): text}}
         query = "?dryRun=All" if dry_run else ""
@@ -299,7 +308,10 @@ class Deployer:
         self._say(f"{shown(obj)} {'unchanged' if same else 'configured' if old else 'created'}")
 
     async def _delete(self, objects: Sequence[Object], word: str) -> None:
-        """Delete these very objects, and wait until their pods are gone."""
+        """Delete `objects` by uid, and wait until they and their pods are gone.
+
+        `word` is printed after each object's name: "deleted" or "pruned".
+        """
         for obj in objects:
             kind, uid = _KINDS[obj["kind"]], obj["metadata"]["uid"]
             how = "Foreground" if kind in WORKLOADS else ""
@@ -369,7 +381,10 @@ class Deployer:
                 await asyncio.sleep(_POLL_S)
 
     async def _give_up(self, found: Failure, old: Object | None) -> str:
-        """Limit the harm of a Deployment that has failed; return what was done, as a clause."""
+        """Roll back a failed Deployment, or scale it to 0 if nodes reject its pods.
+
+        Return a clause for the error message that says what was done, or "".
+        """
         desired, name = found.object, key(found.object)[1]
         if desired["kind"] != kinds.DEPLOYMENT.kind:
             return ""
@@ -384,9 +399,10 @@ class Deployer:
         return ""
 
     async def _roll_back(self, actual: Object) -> str:
-        """Have the controller roll back now, by a short deadline.
+        """Trigger a Deployment's automatic rollback by shortening `progressDeadlineSeconds`.
 
-        By itself it might never do so: each start of a crashing container counts as progress.
+        The deadline might otherwise never pass: each start of a crashing container counts as
+        progress. Return a clause for the error message that gives the outcome.
         """
         spec, name = actual["spec"], key(actual)[1]
         sets = await find(self._api, [kinds.REPLICA_SET], self._name)

@@ -1,4 +1,7 @@
-"""The label `wherry.io/https: HOST[,HOST][:PORT]`, which gives a service an Ingress with TLS. Pure."""
+"""Gives a Compose service an Ingress with TLS for the label `wherry.io/https`. Pure.
+
+The label's value is `HOST[,HOST][:PORT]`.
+"""
 
 import re
 from typing import Final
@@ -15,7 +18,10 @@ _HOST: Final = re.compile(rf"(\*\.)?({_PART}\.)+[a-z]([-a-z0-9]{{0,61}}[a-z0-9])
 
 
 def add_ingress(service: Keys, name: str, host_service: str, stack: Stack) -> None:
-    """Add an Ingress and its Service; the pod is that of `host_service`."""
+    """Add an Ingress and a Service to `stack` if a Compose service has the label `wherry.io/https`.
+
+    The Service selects the pod of `host_service`, in which the service runs.
+    """
     if LABEL not in (service.values.get("labels") or {}):
         return
     labels = service.child("labels")

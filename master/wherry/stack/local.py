@@ -18,11 +18,14 @@ MAX_ENTRIES: Final = 500
 
 
 class _UnusableError(Exception):
-    """A folder cannot be uploaded; this ends its reading."""
+    """A local file or folder cannot be uploaded to the cluster; the message says why."""
 
 
 class Readable:
-    """The paths that may be read: the project's folder, unless it holds the home directory."""
+    """The local paths that a Compose file may have read: the project's folder, and `allowed`.
+
+    The project's folder is excluded if it contains the home directory.
+    """
 
     def __init__(self, directory: Path, home: Path, allowed: Iterable[Path] = ()) -> None:
         self._roots = [_real(path) for path in allowed]
@@ -34,7 +37,7 @@ class Readable:
         return any(_real(path).is_relative_to(root) for root in self._roots)
 
     def read(self, path: Path) -> Local:
-        """Return what is at a path."""
+        """Return the `File` or `Folder` at a local path, or `Missing`, `Outside` or `Unusable`."""
         if path not in self and not path.is_relative_to(self._directory):
             return Outside()
         if not os.path.lexists(path):

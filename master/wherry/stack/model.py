@@ -1,4 +1,4 @@
-"""What goes into the translation and what comes out. Pure."""
+"""The input (`Project`) and the output (`Stack`) of the Compose translation. Pure."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -39,17 +39,17 @@ class Folder:
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """Nothing is at this path."""
+    """Nothing exists at a local path that a Compose file names."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outside:
-    """The path was not looked at: it is neither in the project's folder nor allowed."""
+    """A local path that was not read: it is outside the project's folder and `--upload`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unusable:
-    """The path exists and cannot be uploaded."""
+    """A local path that a Compose file names exists, but cannot be uploaded for `reason`."""
 
     reason: str
 
@@ -62,13 +62,13 @@ class Project:
     """A parsed Compose project.
 
     Attributes:
-        name: Of the stack, and of its namespace.
+        name: The name of the stack, and of its namespace.
         model: The output of `docker compose config`, with `$$` turned into `$`.
         directory: The folder of the first Compose file.
         local: What is at each path that a bind mount, secret or config names.
         variables: The values of the variables that secrets and configs name.
-        node: Bind mounts are paths of this node.
-        volume_size: What a new claim requests.
+        node: The node whose paths the bind mounts are (`--node`); "" for none.
+        volume_size: The storage request of a new PersistentVolumeClaim.
         node_paths: If there are any, only these paths and those below them are the node's.
         claims: The names of the stack's claims that exist.
     """
@@ -84,13 +84,13 @@ class Project:
     claims: Collection[str] = ()
 
     def of_node(self, path: str) -> bool:
-        """Tell whether `--node` makes a bind mount a path of that node."""
+        """Tell whether `--node` and `--node-path` make the bind mount `path` a hostPath."""
         return bool(self.node) and any(
             PurePosixPath(path).is_relative_to(root) for root in self.node_paths or ["/"]
         )
 
     def shown(self, path: str) -> str:
-        """Return `./data` for a path in the project's folder, any other as it is."""
+        """Format a path for messages: `./data` inside the project's folder, else unchanged."""
         if PurePosixPath(path).is_relative_to(self.directory):
             return f"./{PurePosixPath(path).relative_to(self.directory)}".removesuffix("/.")
         return path
@@ -98,12 +98,12 @@ class Project:
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """A service's Deployment, DaemonSet or Job.
+    """The Deployment, DaemonSet or Job of a Compose service.
 
     Attributes:
-        object: Its manifest.
-        needs: The condition that it needs of other workloads, by their names.
-        awaited: It is a Job, and the deploy waits for its end.
+        object: The manifest.
+        needs: The `depends_on` condition for each workload that must come first, by name.
+        awaited: The workload is a Job, and the deploy waits for it to complete.
     """
 
     object: Object
@@ -112,7 +112,7 @@ class Workload:
 
     @property
     def is_job(self) -> bool:
-        """Tell whether its pods may end for good."""
+        """Tell whether the workload is a Job."""
         return bool(self.object["kind"] == "Job")
 
     @property
@@ -122,26 +122,26 @@ class Workload:
 
     @property
     def pod(self) -> Object:
-        """Return the `spec` of its pods."""
+        """Return the `spec` of the workload's pod template."""
         spec: Object = self.object["spec"]["template"]["spec"]
         return spec
 
 
 @dataclass(slots=True)
 class Stack:
-    """The translation's result.
+    """A Compose project translated into Kubernetes objects, with notes and refusals.
 
     Attributes:
-        name: Also the namespace.
-        objects: All but workloads, by kind and name.
-        workloads: Each after those it depends on.
-        external: Kind and name of objects that the user must have created.
-        rewrites: Lines for the cluster's DNS, for names that no Service can have.
+        name: The name of the stack, and of its namespace.
+        objects: All objects but the workloads, by kind and name.
+        workloads: The workloads, each after those that it depends on.
+        external: Kind and name of the objects that the user must have created.
+        rewrites: Rewrite rules for the cluster's DNS, for names that no Service can have.
         notes: Decisions that the user should know, as `KEY: TEXT`.
-        refusals: Why it cannot be deployed, in the same form.
-        unfilled: Why it cannot be deployed unless a claim exists already, by the claim's name.
-        earlier: For a claim's name, those of the claims that held the same folders or volume
-            with other versions of the file.
+        refusals: The reasons why the stack cannot be deployed, in the same form.
+        unfilled: By claim name, a refusal that applies unless that claim exists already.
+        earlier: By claim name, the names under which other versions of the Compose file would
+            have stored the same folder or volume.
     """
 
     name: str
@@ -160,7 +160,7 @@ class Stack:
         return {"apiVersion": api_version, "kind": kind, "metadata": metadata, **fields}
 
     def add(self, api_version: str, kind: str, name: str, **fields: Any) -> None:
-        """Add an object."""
+        """Add a manifest with the stack's namespace and label to `objects`."""
         self.objects[kind, name] = self.new(api_version, kind, name, **fields)
 
     def manifests(self) -> list[Object]:
@@ -171,10 +171,10 @@ class Stack:
 
 
 class Keys:
-    """A mapping of the model that remembers which keys were read.
+    """A mapping in the Compose model that records which of its keys the translation has read.
 
-    What no part of the translation reads has no effect, and `unread` names it. That includes keys
-    that a later version of Compose adds.
+    A key that is never read has no effect, and `unread` reports it. That includes keys that a later
+    version of Compose adds.
     """
 
     def __init__(self, values: Mapping[str, Any] | None, path: str, stack: Stack) -> None:
@@ -185,35 +185,35 @@ class Keys:
         self._children: dict[str, Keys] = {}
 
     def take(self, key: str, default: Any = None) -> Any:
-        """Return a value, which thereby has an effect."""
+        """Return the value of `key`, or `default` if it is unset, and mark the key as read."""
         self._read.add(key)
         value = self.values.get(key)
         return default if value is None else value
 
     def child(self, key: str) -> "Keys":
-        """Return a nested mapping, which is empty if the key is absent."""
+        """Return the nested mapping at `key` as `Keys`; it is empty if the key is absent."""
         return self._child(key, self.take(key))
 
     def items(self, key: str) -> list["Keys"]:
-        """Return a list of mappings."""
+        """Return the list of mappings at `key`, each as `Keys`."""
         return [self._child(f"{key}[{i}]", item) for i, item in enumerate(self.take(key, ()))]
 
     def named(self, key: str) -> dict[str, "Keys"]:
-        """Return a mapping of mappings."""
+        """Return the mappings below `key`, such as `services`, as `Keys` by name."""
         parent = self.child(key)
         return {name: parent.child(name) for name in parent.values}
 
     def note(self, key: str, text: str) -> None:
-        """Tell the user what became of a key; "" is this mapping itself."""
+        """Add a note for the user about how `key` was translated; "" is this mapping itself."""
         self._read.add(key)
         self._stack.notes.append(f"{self._at(key)}: {text}")
 
     def refuse(self, key: str, reason: str) -> None:
-        """Refuse the stack because of a key."""
+        """Record that the stack cannot be deployed because of `key`, with the `reason`."""
         self._stack.refusals.append(f"{self._at(key)}: {reason}")
 
     def unread(self) -> Iterator[str]:
-        """Yield the paths of keys that say something and were not read."""
+        """Yield the dotted paths of the keys that have a value but were never read."""
         for key, value in self.values.items():
             if key not in self._read and value not in (None, {}) and not key.startswith("x-"):
                 yield self._at(key)
@@ -228,7 +228,7 @@ class Keys:
 
 
 def containers(pod: Object) -> list[Object]:
-    """Return the containers of a pod's `spec` that are services; each has its service's name."""
+    """Return a pod spec's sidecars and regular containers: one for each Compose service."""
     sidecars = [it for it in pod.get("initContainers", ()) if "restartPolicy" in it]
     return [*sidecars, *pod["containers"]]
 

@@ -1,4 +1,4 @@
-"""Volumes, bind mounts, secrets and configs of a service. Pure.
+"""Volumes, bind mounts, secrets and configs of a Compose service. Pure.
 
 Compose runs on one machine, so a bind mount may be a configuration, a place for data, or a part
 of the operating system. The path and what lies there decide; the first row that fits counts:
@@ -62,7 +62,7 @@ def is_of_system(path: str) -> bool:
 
 
 def volume_claims(project: Project) -> dict[str, str]:
-    """Return the name of a claim for each key of `volumes`.
+    """Return the PersistentVolumeClaim name for each key of the Compose file's `volumes`.
 
     In the stack `blog`, Docker calls the volume of the key `db` `blog_db`. Another key with
     `name: blog_db` is the same volume, so both are the claim `db`. Earlier releases called the
@@ -82,14 +82,14 @@ def volume_claims(project: Project) -> dict[str, str]:
 
 
 class Mounts:
-    """Collects the volumes and mounts of one pod, and adds their objects to the stack.
+    """Translates a Compose service's mounts to pod volumes, and adds their objects to the stack.
 
     Attributes:
-        claims: The names of its claims that the stack creates.
-        filled: Those of them that it writes to, or fills with files of the project.
-        unfilled: For the others, the key that mounts it and what to do if nobody writes to it.
+        claims: The names of the mounted PersistentVolumeClaims that the stack creates.
+        filled: Those claims that the service writes to, or fills with files of the project.
+        unfilled: For each read-only claim, the refusal to show if no service writes to it.
         writes: The pod writes to storage that outlives it.
-        pinned: It needs the node of `--node`.
+        pinned: The pod needs the node of `--node`.
     """
 
     def __init__(self, project: Project, top: Keys, stack: Stack, *, single: bool) -> None:
@@ -103,7 +103,7 @@ class Mounts:
         self._project, self._top, self._stack, self._single = project, top, stack, single
 
     def read(self, service: Keys, name: str) -> None:
-        """Translate all keys of a service that mount something."""
+        """Translate a Compose service's volumes, tmpfs, shm_size, devices, secrets and configs."""
         for entry in service.items("volumes"):
             match entry.take("type"):
                 case "bind":
@@ -270,7 +270,7 @@ class Mounts:
         return self._outside(path) and is_of_system(path)
 
     def _shared_root(self, path: str) -> str:
-        """Return the outermost mounted folder that holds data and `path`; "" if there is none.
+        """Return the outermost bind-mounted data folder that contains `path`, or "".
 
         With `./data` and `./data/db`, both services must see the same files, so there is one claim.
         A read-only folder with local files is a configuration, and holds no data.
@@ -302,7 +302,10 @@ class Mounts:
         self._mount(entry.take("target"), source, sub_path, read_only=True)
 
     def _folder(self, entry: Keys, path: str) -> None:
-        """Mount a claim. Its name does not depend on where the project's folder is."""
+        """Turn the bind mount of a folder into a PersistentVolumeClaim, and mount that.
+
+        The claim's name does not depend on where the project's folder is.
+        """
         root = self._shared_root(path) or path
         shown, local = self._project.shown(root), self._project.local.get(root, Outside())
         name = self._folder_claim(root)
@@ -345,7 +348,7 @@ class Mounts:
         return hashed_name("-".join(PurePosixPath(shown).parts[-2:]), shown)
 
     def _granted(self, entry: Keys, section: str, kind: str, folder: str) -> None:
-        """Mount a secret or config."""
+        """Mount a Compose secret or config as one file, from a Secret or ConfigMap (`kind`)."""
         name = entry.take("source")
         definition = self._top.child(section).child(name)
         target = str(PurePosixPath(folder, entry.take("target", name)))
@@ -390,7 +393,7 @@ class Mounts:
         return File(definition.take("content", "").encode())
 
     def _upload(self, kind: str, name: str, files: Mapping[str, File], mode: int = 0) -> Object:
-        """Add a ConfigMap or Secret with these files; return the source of a volume."""
+        """Add a ConfigMap or Secret with `files` to the stack; return its volume source."""
         content: dict[str, dict[str, str]] = {}
         items = []
         for index, (path, file) in enumerate(sorted(files.items())):

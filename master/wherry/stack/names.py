@@ -1,4 +1,4 @@
-"""Names of objects for names of Compose. Pure."""
+"""Turns Compose names into valid Kubernetes object names. Pure."""
 
 import hashlib
 import json
@@ -10,7 +10,7 @@ _LONGEST: Final = 52
 
 
 def is_label(name: str) -> bool:
-    """Tell whether a Service may have this name."""
+    """Tell whether `name` is an RFC 1035 DNS label, and so a valid Service name."""
     return re.fullmatch(r"[a-z]([-a-z0-9]{0,61}[a-z0-9])?", name) is not None
 
 
@@ -20,19 +20,19 @@ def digest(value: Any) -> str:
 
 
 def object_name(name: str) -> str:
-    """Return `my-db` for `My_DB`, and `x-2fa` for `2fa`."""
+    """Turn a Compose name into an object name: `my-db` for `My_DB`, `x-2fa` for `2fa`."""
     words = _words(name)
     words = words if words[:1].isalpha() else f"x-{words}".rstrip("-")
     return words if len(words) <= _LONGEST else hashed_name(words, name)
 
 
 def hashed_name(name: str, content: Any) -> str:
-    """Return a name that reminds of `name` and differs for each `content`."""
+    """Return an object name made of `name`, shortened, and a hash of `content`."""
     return f"{_words(name)[: _LONGEST - 9].rstrip('-') or 'x'}-{digest(content)}"
 
 
 def printable(text: str) -> str:
-    """Escape control characters, with which a file's name could erase the lines above it."""
+    """Escape unprintable characters, so that a file name cannot erase lines on the terminal."""
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 

@@ -1,4 +1,4 @@
-"""Names, ports and networks of services. Pure.
+"""Translates the DNS names, ports and networks of Compose services. Pure.
 
 A container of Compose is reachable on every port, declared or not. Each name is therefore a
 headless Service. A name that no Service may have, such as `my_db`, becomes a rewrite in the
@@ -18,14 +18,17 @@ _ANY_ADDRESS: Final = ("", "0.0.0.0", "::")  # noqa: S104
 
 
 def selector(stack: Stack, service: str) -> dict[str, str]:
-    """Return the labels of a service's pods."""
+    """Return the labels that select the pods of a Compose service."""
     return {STACK: stack.name, SERVICE: object_name(service)}
 
 
 def add_names(
     project: Project, services: Mapping[str, Keys], stack: Stack, single: set[str]
 ) -> None:
-    """Add a Service or a rewrite for each name; `single` are the services that never have two pods."""
+    """Add a headless Service, or a DNS rewrite, for each name and alias of a Compose service.
+
+    `single` are the services that never have two pods.
+    """
     owners = {object_name(name): name for name in services}
     for name, keys, key, given in _names(project, services):
         alias = given.lower()
@@ -50,7 +53,10 @@ def add_names(
 
 
 def keep_ports_open(stack: Stack, single: set[str]) -> None:
-    """As in Docker, let a published port lead to an unhealthy container, if it has no replica."""
+    """Set `publishNotReadyAddresses` on the published ports of the one-pod services `single`.
+
+    As in Docker, a published port then reaches the container even while it is unhealthy.
+    """
     for name in single:
         for suffix in ("published", "random"):
             if service := stack.objects.get(("Service", f"{object_name(name)}-{suffix}")):
@@ -58,7 +64,10 @@ def keep_ports_open(stack: Stack, single: set[str]) -> None:
 
 
 def hosts(project: Project, services: Mapping[str, Keys]) -> dict[str, str]:
-    """Return for each service the one whose network it uses; most use their own."""
+    """Map each Compose service to the service whose network it joins by `network_mode`.
+
+    A service with a network of its own maps to itself.
+    """
     names = {f"service:{name}": name for name in services}
     for name, service in services.items():
         container = service.values.get("container_name", f"{project.name}-{name}-1")
@@ -76,7 +85,10 @@ def hosts(project: Project, services: Mapping[str, Keys]) -> dict[str, str]:
 
 
 def loopback_ports(project: Project) -> set[int]:
-    """Return the ports of 127.0.0.1 that services in the host's network may connect to."""
+    """Return the ports that the project's files name as `localhost:PORT` or `127.0.0.1:PORT`.
+
+    The result is empty unless a service has `network_mode: host`, and so could connect to them.
+    """
     services = project.model["services"].values()
     if all(service.get("network_mode") != "host" for service in services):
         return set()
@@ -85,7 +97,7 @@ def loopback_ports(project: Project) -> set[int]:
 
 
 def note_dockers_resolver(project: Project, stack: Stack) -> None:
-    """Say so if the stack's files name the address of Docker's DNS, as those of nginx often do."""
+    """Add a note if the project's files name 127.0.0.11, Docker's DNS, as nginx's often do."""
     if re.search(r"(?<![0-9.])127\.0\.0\.11(?![0-9])", _all_text(project)):
         stack.notes.append(
             "the files name 127.0.0.11, Docker's DNS, where nothing answers in a pod; write"
@@ -95,7 +107,10 @@ def note_dockers_resolver(project: Project, stack: Stack) -> None:
 
 
 def _names(project: Project, services: Mapping[str, Keys]) -> Iterator[tuple[str, Keys, str, str]]:
-    """Yield a service, the mapping and key that give it a name, and the name; the first one wins."""
+    """Yield (service, Compose mapping, key, DNS name) for each name that leads to a service.
+
+    The mapping and key are where the name is defined. Of two equal names, the earlier one wins.
+    """
     for name, service in services.items():
         yield name, service, "", name
     for name, service in services.items():
@@ -116,7 +131,10 @@ def _names(project: Project, services: Mapping[str, Keys]) -> Iterator[tuple[str
 
 
 def _mentioned(stack: str, service: str, text: str) -> list[str]:
-    """Return the generated names that occur in `text`: each needs a rewrite, and rights for it."""
+    """Return the names that Compose or Swarm generate for a service and that occur in `text`.
+
+    Unused names are left out, since each needs a DNS rewrite and the right to write it.
+    """
     swarm = f"{stack}_{service}"
     names = (swarm, f"tasks.{service}", f"tasks.{swarm}", f"{stack}-{service}-1")
     return [name for name in names if re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", text)]
@@ -133,7 +151,7 @@ def _all_text(project: Project) -> str:
 
 
 def pod_network(service: Keys) -> Object:
-    """Return the fields of the pod that concern its network."""
+    """Return a Compose service's `hostNetwork`, `dnsPolicy`, `hostAliases` and `dnsConfig`."""
     mode = service.take("network_mode", "bridge")
     if mode == "host":
         service.note("network_mode", "the container uses its node's network")
@@ -162,7 +180,7 @@ def pod_network(service: Keys) -> Object:
 
 
 def publish(service: Keys, name: str, stack: Stack, loopback: Collection[int] = ()) -> list[Object]:
-    """Add the Services for `ports`; return the container's ports on its node.
+    """Add Services for a Compose service's `ports`; return its container ports with `hostPort`.
 
     A load balancer does not answer on 127.0.0.1, so the ports of `loopback` are host ports too.
     """
@@ -222,7 +240,10 @@ def _add_published(
 
 
 def add_policies(top: Keys, services: Mapping[str, Keys], stack: Stack) -> None:
-    """Separate services that share no network, and keep those of `internal` networks inside."""
+    """Add NetworkPolicies that separate Compose services which share no network.
+
+    A service that is only in `internal` networks also gets its egress restricted.
+    """
     internal = set()
     for name, network in top.named("networks").items():
         network.take("name")

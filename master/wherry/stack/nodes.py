@@ -1,7 +1,7 @@
 """Compares a stack with the cluster's nodes, before anything is changed. Pure.
 
-What is not known, because the user may not read it or an agent does not tell, is no obstacle here.
-The deploy then stops at the first pod that fails.
+A check is skipped if the user may not read its data, or an agent does not report it. The deploy
+then stops at the first pod that fails.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -36,10 +36,10 @@ def candidates(pod: Object, nodes: Iterable[Object]) -> list[Object]:
 
 
 def stay(stack: Stack, actual: Iterable[Object], pods: Sequence[Object]) -> None:
-    """Let the next pods of a service prefer its present nodes, if its files or ports are theirs.
+    """Give a service with data or ports on its nodes a preferred affinity for those nodes.
 
-    It is a preference, because the path may be a network file system that all nodes have. It changes
-    only together with the rest of the template, so it never causes a restart.
+    The affinity is only preferred, because the path may be a network file system that all nodes
+    have. It changes only together with the rest of the template, so it never causes a restart.
     """
     templates = {key(obj): obj["spec"]["template"] for obj in actual if obj["kind"] == "Deployment"}
     for workload in stack.workloads:
@@ -77,7 +77,7 @@ def _meta(node: Object) -> ObjectMeta:
 
 
 def unsafe_sysctls(workload: Workload) -> list[str]:
-    """Return the sysctls that a node must allow."""
+    """Return the workload's sysctls that a node must list in `--allowed-unsafe-sysctls`."""
     sysctls = workload.pod.get("securityContext", {}).get("sysctls", ())
     return [name for it in sysctls if (name := dotted(it["name"])) not in SAFE]
 
@@ -85,7 +85,10 @@ def unsafe_sysctls(workload: Workload) -> list[str]:
 def refused_sysctls(
     stack: Stack, nodes: Sequence[Object], allowed: Mapping[str, Sequence[str]]
 ) -> Iterator[str]:
-    """Name the nodes that would reject a pod; `allowed` has the patterns of those that told."""
+    """Yield an error for each workload whose sysctls one of its possible nodes does not allow.
+
+    `allowed` has the `allowedUnsafeSysctls` patterns of each node that reported them.
+    """
     for workload in stack.workloads:
         needed = unsafe_sysctls(workload)
         names = [node["metadata"]["name"] for node in candidates(workload.pod, nodes)]
@@ -104,7 +107,7 @@ def refused_sysctls(
 
 
 def unknown_nodes(stack: Stack, nodes: Sequence[Object]) -> Iterator[str]:
-    """Name the workloads that are pinned to a node that does not exist."""
+    """Yield an error for each workload that is pinned to a node that does not exist."""
     names = [node["metadata"]["name"] for node in nodes]
     known = {*names, *(_meta(node).labels.get("kubernetes.io/hostname") for node in nodes)}
     for workload in stack.workloads:
@@ -113,7 +116,7 @@ def unknown_nodes(stack: Stack, nodes: Sequence[Object]) -> Iterator[str]:
 
 
 def missing_images(stack: Stack, nodes: Sequence[Object]) -> list[str]:
-    """Name the images with `pull_policy: never` that no node has."""
+    """Return an error for each image with `pull_policy: never` that no node has."""
     lists = [node.get("status", {}).get("images", ()) for node in nodes]
     if any(len(images) >= _LISTED_IMAGES for images in lists):
         return []
@@ -133,7 +136,10 @@ def missing_images(stack: Stack, nodes: Sequence[Object]) -> list[str]:
 
 
 def _plain(image: str) -> str:
-    """Return `nginx:latest` for `nginx` and for `docker.io/library/nginx:latest`."""
+    """Normalise an image name for comparison: `nginx:latest` for `docker.io/library/nginx`.
+
+    A name with a digest gives just the digest.
+    """
     if "@" in image:
         return image.partition("@")[2]
     name = image.removeprefix("docker.io/").removeprefix("library/")
@@ -141,7 +147,10 @@ def _plain(image: str) -> str:
 
 
 def split_claims(stack: Stack, claims: Iterable[Object]) -> list[str]:
-    """Name the services that need one node, while their data lies on several."""
+    """Return an error for each group of services that needs one node, but is tied to several.
+
+    A service is tied to a node by its local-path claims, or by being pinned.
+    """
     homes = {
         claim["metadata"]["name"]: node
         for claim in claims

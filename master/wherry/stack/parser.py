@@ -1,4 +1,4 @@
-"""Runs `docker compose config`, which needs no daemon, and reads what its output names.
+"""Runs `docker compose config`, which needs no daemon, and reads the files it names.
 
 The parser itself reads local files (`include`, `extends`, `env_file`) and the shell's variables,
 and their values end up in the cluster. They are checked and reported like uploads.
@@ -36,7 +36,7 @@ _INSTALL: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """The command line's arguments that say what to read; see `Project` for some."""
+    """The arguments of `wherry stack` that name the project, its files and its options."""
 
     name: str
     files: Sequence[Path]
@@ -49,10 +49,11 @@ class Request:
 
 
 def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, list[str]]:
-    """Return the project, and notes: what was read for it, and the parser's warnings.
+    """Parse the Compose files; return the project, and notes on files read and parser warnings.
 
     Raises:
-        ConfigError: there is no parser, it refuses the files, or they name one that may not be read.
+        ConfigError: Docker Compose is missing or refuses the files, or they name a file that may
+            not be read.
     """
     files = [_absolute(file) for file in request.files]
     directory = files[0].parent
@@ -122,7 +123,7 @@ def _overrides(files: Sequence[Path]) -> list[Path]:
 
 
 def _check_encoding(path: Path) -> None:
-    """Refuse a file of variables in UTF-16, whose raw bytes the parser would quote."""
+    """Refuse an env file that is in UTF-16 or UTF-32, whose raw bytes Compose would print."""
     with suppress(OSError):  # the parser reports that
         if path.is_file():
             with path.open("rb") as file:
@@ -132,19 +133,25 @@ def _check_encoding(path: Path) -> None:
 
 
 def _absolute(path: Path) -> Path:
-    """Remove `..` and keep links, as the parser does."""
+    """Return an absolute path without `..`, leaving symbolic links, as Docker Compose does."""
     return Path(os.path.normpath(path.absolute()))
 
 
 def _admit(key: str, path: Path, readable: Readable) -> dict[Path, str]:
-    """Return path and key of a file that the parser will read; nothing if there is none."""
+    """Check that Docker Compose may read `path`; return {path: key}, or {} if it is no file.
+
+    Raises `ConfigError` if the path exists outside the `readable` paths.
+    """
     if os.path.lexists(path) and path not in readable:
         raise ConfigError(f"{key}: {path} is not read without --upload {os.path.realpath(path)}")
     return {path: key} if os.path.isfile(path) else {}  # noqa: PTH113 - it raises no error
 
 
 def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str]:
-    """Follow `include` and `extends` from the files of the command line."""
+    """Return the files that `include` and `extends` make Compose read, each with its Compose key.
+
+    Raises `ConfigError` if one of them may not be read.
+    """
     read: dict[Path, str] = {}
     pending = [(file, base) for file in files for base in {files[0].parent, file.parent}]
     for file, base in pending:  # the list grows
@@ -162,9 +169,9 @@ def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str
 
 
 def _references(file: Path, base: Path, *, nested: bool) -> Iterator[tuple[str, Path, Path | None]]:
-    """Yield key and path of the files that `include` and `extends` name.
+    """Yield (Compose key, path, base folder) for each file that `include` or `extends` names.
 
-    The third value of a Compose file is the folder that its own paths start from.
+    The base folder is where the named Compose file's relative paths start; None for an env file.
     """
 
     def resolve(key: str, text: object) -> Path:
@@ -265,7 +272,7 @@ def _run(
 
 
 def _model(command: Sequence[str], environment: Mapping[str, str]) -> tuple[Object, list[str]]:
-    """Return the parser's output, in which it has doubled every `$`, and its warnings."""
+    """Run `docker compose config`; return its JSON with `$$` turned into `$`, and its warnings."""
     done = _run([*command, "--format=json"], environment)
     try:
         model: Object = json.loads(done.stdout.replace("$$", "$"))

@@ -1,4 +1,4 @@
-"""Where the pods of a service run: `deploy.placement` and `platform`. Pure."""
+"""Translates a Compose service's `deploy.placement` and `platform` into affinities. Pure."""
 
 import re
 from typing import Final
@@ -16,9 +16,10 @@ _MASTER: Final = "node-role.kubernetes.io/control-plane"
 
 
 def placement(service: Keys, labels: dict[str, str], node: str, together: list[str]) -> Object:
-    """Return the fields of a pod with these labels.
+    """Return `affinity` and `topologySpreadConstraints` for a Compose service's pods.
 
-    It runs on `node`, if that is given, and on the node of the services `together`.
+    `labels` are the pods' labels. The pods run on `node`, if given, and on the same node as the
+    services in `together`.
     """
     keys = service.child("deploy").child("placement")
     required = [_requirement(keys, text) for text in keys.take("constraints", ())]

@@ -1,4 +1,4 @@
-"""How far a workload has come, and what a second deploy changes. Pure."""
+"""Computes a stack workload's rollout progress, and what a repeated deploy changes. Pure."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -21,7 +21,7 @@ _BACKING_OFF: Final = ("CrashLoopBackOff", "ImagePullBackOff", "ErrImagePull", "
 
 
 def key(obj: Object) -> tuple[str, str]:
-    """Return kind and name."""
+    """Return an object's (kind, name)."""
     return obj["kind"], obj["metadata"]["name"]
 
 
@@ -30,7 +30,7 @@ def _digest(template: Object) -> str:
 
 
 def shown(obj: Object) -> str:
-    """Return `deployment/web`."""
+    """Return an object's kind and name as kubectl prints them: `deployment/web`."""
     return f"{obj['kind'].lower()}/{obj['metadata']['name']}"
 
 
@@ -52,7 +52,7 @@ def pods_of(workload: Object, pods: Iterable[Object]) -> list[Object]:
 
 
 def given_up(workload: Object, pods: Iterable[Object]) -> list[Object]:
-    """Return the workload's pods that have failed, or sit out a back-off of up to five minutes."""
+    """Return the workload's pods that have failed, or wait in a crash or image pull back-off."""
     return [
         pod
         for pod in pods_of(workload, pods)
@@ -62,7 +62,10 @@ def given_up(workload: Object, pods: Iterable[Object]) -> list[Object]:
 
 
 def runs_on(desired: Object, actual: Object, pods: Iterable[Object]) -> bool:
-    """Tell whether a Job is left alone: as `docker compose up` does, while it runs unchanged."""
+    """Tell whether a deploy keeps the Job `actual`, since it is running and unchanged.
+
+    `docker compose up` likewise leaves a running container alone.
+    """
     old, new = actual["spec"], desired["spec"]
     return (
         "deletionTimestamp" not in actual["metadata"]
@@ -75,7 +78,7 @@ def runs_on(desired: Object, actual: Object, pods: Iterable[Object]) -> bool:
 
 
 def can_roll_back(deployment: Object, replica_sets: Iterable[Object]) -> bool:
-    """Tell whether the Deployment's last complete revision is another than its newest."""
+    """Tell whether a Deployment has a complete earlier ReplicaSet to roll back to."""
     return any(
         _LAST_COMPLETE in it["metadata"].get("annotations", {})
         and it["metadata"]["labels"].get(SERVICE) == key(deployment)[1]
@@ -85,7 +88,10 @@ def can_roll_back(deployment: Object, replica_sets: Iterable[Object]) -> bool:
 
 
 def keep_shared_addresses(stack: Stack, actual: Iterable[Object]) -> None:
-    """Keep the traffic policy of the Services that share an address: `Local` would end that."""
+    """Keep the current `externalTrafficPolicy` of Services that share a load balancer IP.
+
+    Setting `Local`, as a stack otherwise does, would end the sharing.
+    """
     for old in actual:
         spec = stack.objects.get(key(old), {}).get("spec", {})
         annotations = old["metadata"].get("annotations", {})
@@ -127,7 +133,7 @@ def reached(workload: Object, pods: Iterable[Object]) -> set[str]:
 
 
 def failure(desired: Object, actual: Object | None) -> str:
-    """Return why waiting for the workload is useless; "" if it is not."""
+    """Return why a deployed workload can no longer become ready; "" if it still can."""
     if actual is None:
         return "it was deleted"
     if _digest(actual["spec"]["template"]) != _digest(desired["spec"]["template"]):
@@ -161,9 +167,10 @@ def replacement(desired: Object, actual: Object) -> Object:
 
 
 def to_prune(stack: Stack, actual: Iterable[Object], users: Sequence[Object]) -> list[Object]:
-    """Return the stack's objects that its file no longer has.
+    """Return the objects in `actual` that the stack's Compose file no longer defines.
 
-    Claims stay, and so do ConfigMaps and Secrets that one of `users`, pods and ReplicaSets, mounts.
+    PersistentVolumeClaims are never pruned, nor are the ConfigMaps and Secrets that a pod or
+    ReplicaSet in `users` mounts.
     """
     keep = {key(obj) for obj in stack.manifests()} | stack.external
     for user in users:

@@ -38,7 +38,9 @@ async def pull(
     say: Callable[[str], None],
     timeout_s: float,
 ) -> None:
-    """Pull the images, and mark the workloads whose pods run others, so that they are replaced.
+    """Have the nodes pull the stack's images, and mark workloads that run an older image.
+
+    The mark is an annotation on the pod template, so that the deploy replaces the pods.
 
     Raises:
         ConfigError: a node cannot pull an image.
@@ -65,7 +67,7 @@ def _own(workload: Workload, pods: Sequence[Object]) -> list[Object]:
 
 
 def _pulls(workload: Workload, nodes: Sequence[Object], pods: Sequence[Object]) -> list[_Pull]:
-    """Return the pulls for every node that the workload's next pod may run on."""
+    """Return (image, node) for each image of a workload and each node its next pod may run on."""
     names = [node["metadata"]["name"] for node in candidates(workload.pod, nodes)]
     if any("persistentVolumeClaim" in it for it in workload.pod.get("volumes", ())):
         here = {pod["spec"].get("nodeName") for pod in _own(workload, pods)}
@@ -75,7 +77,7 @@ def _pulls(workload: Workload, nodes: Sequence[Object], pods: Sequence[Object]) 
 
 
 def _stale(workload: Workload, pods: Sequence[Object], ids: Mapping[_Pull, str]) -> list[list[str]]:
-    """Return pod, running image and pulled image of each container for which these differ."""
+    """Return [pod name, running image ID, pulled image ID] for each outdated container."""
     images = {it["name"]: it["image"] for it in containers(workload.pod)}
     return [
         [pod["metadata"]["name"], status["imageID"], new]

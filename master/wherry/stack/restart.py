@@ -1,4 +1,4 @@
-"""Which kind of workload a service's `restart` policy asks for. Pure.
+"""Chooses the workload kind for a Compose service by its `restart` policy. Pure.
 
 A Deployment restarts a container whenever it ends, so a service that may end for good is a Job:
 
@@ -21,7 +21,7 @@ _AWAITED_RETRIES: Final = 6
 
 
 def kind_of(project: Project, name: str, service: Keys) -> str:
-    """Return `Job`, `Deployment` or `DaemonSet`."""
+    """Return the workload kind for a Compose service: `Job`, `Deployment` or `DaemonSet`."""
     deploy = service.child("deploy")
     mode = deploy.take("mode", "replicated")
     if mode not in ("replicated", "global", "replicated-job"):
@@ -36,7 +36,10 @@ def kind_of(project: Project, name: str, service: Keys) -> str:
 
 
 def must_complete(project: Project, name: str) -> bool:
-    """Tell whether a deploy waits for the service's end."""
+    """Tell whether a deploy waits for the Compose service `name` to run to completion.
+
+    That is so for `replicated-job`, and for a dependency with `service_completed_successfully`.
+    """
     services = project.model["services"]
     return services[name].get("deploy", {}).get("mode") == "replicated-job" or any(
         service.get("depends_on", {}).get(name, {}).get("condition") == COMPLETED
@@ -60,14 +63,17 @@ def job_policy(project: Project, name: str, service: Keys) -> tuple[str, int]:
 
 
 def note_restarts(service: Keys) -> None:
-    """Say so if the container of a Deployment or DaemonSet has a policy that it cannot follow."""
+    """Add a note if `restart` is "no" or `on-failure`, which a Deployment or DaemonSet ignores."""
     condition, _ = _policy(service)
     if condition in ("no", "on-failure"):
         _note(service, "taken for a server, and restarted whenever it ends")
 
 
 def check_guest(project: Project, name: str, service: Keys, kind: str) -> None:
-    """Refuse a service whose end cannot be told from that of the pod that it runs in."""
+    """Refuse a Compose service that joins another service's pod if one of the two runs only once.
+
+    `kind` is the workload kind of that pod.
+    """
     if kind == "Job":
         service.refuse("network_mode", "the other service may end; give it `restart: always`")
     elif must_complete(project, name) or _policy(service)[0] == "no":
@@ -86,7 +92,7 @@ def _note(service: Keys, text: str) -> None:
 
 
 def _policy(service: Keys) -> tuple[str, str]:
-    """Return the condition, "" if there is none, and what follows `on-failure:`."""
+    """Return a Compose service's restart condition ("" if unset), and the N of `on-failure:N`."""
     policy = service.child("deploy").child("restart_policy")
     condition, _, times = service.take("restart", "").partition(":")
     condition = policy.take("condition", "any" if policy.values else condition)

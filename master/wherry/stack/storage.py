@@ -1,4 +1,4 @@
-"""Finds the mounts that a deploy would give other storage. Pure.
+"""Finds the mounts whose backing storage a stack deploy would change. Pure.
 
 A claim's name follows from the whole file, so an edit in one service can change another's:
 
@@ -27,7 +27,10 @@ REMEDY: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Storage:
-    """What a mount shows: the path `inner` of `source`. Only a durable one holds users' data."""
+    """The storage behind a mount: the path `inner` within `source`, such as a claim.
+
+    Only `durable` storage holds users' data.
+    """
 
     source: str
     inner: PurePosixPath = PurePosixPath()  # noqa: RUF009 - immutable
@@ -46,10 +49,10 @@ def changes(
     """Return a line for each mount whose storage would change, except in the services `allowed`.
 
     Args:
-        stack: What is to be deployed.
+        stack: The stack to deploy.
         actual: The stack's workloads in the cluster.
         claims: The names of the stack's claims in the cluster.
-        allowed: Names of containers.
+        allowed: The containers named by `--change-storage`.
     """
     before = dict(it for obj in actual for it in _by_container(obj["spec"]["template"]["spec"]))
     after = dict(it for workload in stack.workloads for it in _by_container(workload.pod))
@@ -62,13 +65,16 @@ def changes(
 
 
 def has_data_on_node(pod: Object) -> bool:
-    """Tell whether a pod mounts a path of its node that is no part of the system."""
+    """Tell whether a pod spec mounts a hostPath other than system paths like `/dev` or `/proc`."""
     paths = [it["hostPath"]["path"] for it in pod.get("volumes", ()) if "hostPath" in it]
     return not all(map(is_of_system, paths))
 
 
 def _abandoned(stack: Stack, claims: Collection[str], allowed: Collection[str]) -> Iterator[str]:
-    """Find a new claim for data that an unused one holds, as after `wherry stack rm` and an edit."""
+    """Yield an error for each mount that would get a new claim while an unused one has its data.
+
+    That happens after `wherry stack rm` and an edit of the Compose file.
+    """
     unused = {name for name in claims if ("PersistentVolumeClaim", name) not in stack.objects}
     mounts = dict(it for workload in stack.workloads for it in _by_container(workload.pod))
     for claim, earlier in stack.earlier.items():

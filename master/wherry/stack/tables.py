@@ -9,7 +9,7 @@ from wherry.stack.progress import counts
 
 
 def stacks(objects: Sequence[Object]) -> str:
-    """Return a row for each stack among these workloads, claims and Services."""
+    """Return the table of `wherry stack ls`, from the stacks' workloads, claims and Services."""
     rows = [["NAME", "SERVICES", "READY", "CLAIMS", "PORTS"]]
     for name in sorted({obj["metadata"]["namespace"] for obj in objects}):
         own = [obj for obj in objects if obj["metadata"]["namespace"] == name]
@@ -22,7 +22,7 @@ def stacks(objects: Sequence[Object]) -> str:
 
 
 def tasks(pods: Iterable[Object], now: float) -> str:
-    """Return a row for each pod."""
+    """Return the table of `wherry stack ps`, with a row for each pod."""
     rows = [["NAME", "SERVICE", "IMAGE", "NODE", "READY", "STATUS", "RESTARTS"]]
     for pod in pods:
         meta, spec, state = pod["metadata"], pod["spec"], pod_state(pod, now)

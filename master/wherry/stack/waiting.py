@@ -5,8 +5,8 @@ ports have addresses. A container without a health check is ready as soon as it 
 would not notice that it crashes three seconds later.
 
 Some troubles never pass, such as an image that the registry does not have. Others usually pass at
-once, such as a pod that no node takes while its predecessor ends. Each `_Trouble` says for how long
-it is borne. Crashes are counted instead: many programs exit until their database answers.
+once, such as a pod that no node takes while its predecessor ends. Each `_Trouble` says how long it
+is tolerated. Crashes are counted instead: many programs exit until their database answers.
 """
 
 import math
@@ -44,7 +44,7 @@ _POOL: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """One look at the stack: its workloads and Services by kind and name, pods, and Events."""
+    """A snapshot of a stack: its workloads and Services by kind and name, its pods and Events."""
 
     objects: Mapping[tuple[str, str], Object]
     pods: Sequence[Object] = ()
@@ -53,7 +53,10 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """The object that ends the deploy, and why. `rejected`: nodes refuse its pods at once."""
+    """A stack's object that is not ready or has failed, and `why`.
+
+    `rejected` is true if nodes refuse its pods at once.
+    """
 
     object: Object
     why: str
@@ -69,13 +72,13 @@ class _Trouble:
 
 @dataclass(slots=True)
 class Wait:
-    """The state of one deploy's waiting.
+    """Tracks the readiness of a stack's workloads while a deploy waits for them.
 
     Attributes:
-        conditions: Those of `depends_on` that each workload has fulfilled at some time.
-        late: What was not ready at the last look, and what is known about the cause.
+        conditions: The `depends_on` conditions that each workload has fulfilled at some time.
+        late: The objects that were not ready at the last `look`, with the known causes.
         failure: Set when the deploy must stop.
-        settled: All is ready, and has been so for long enough.
+        settled: Everything is ready, and has been so for long enough.
     """
 
     conditions: dict[str, set[str]] = field(default_factory=dict)
@@ -88,13 +91,17 @@ class Wait:
     _calm: tuple[object, float] | None = None
 
     def fulfils(self, needs: Mapping[str, str]) -> bool:
-        """Tell whether these workloads have reached these conditions."""
+        """Tell whether each workload in `needs` has reached its `depends_on` condition."""
         return all(need in self.conditions.get(name, ()) for name, need in needs.items())
 
     def look(
         self, now: float, applied: Sequence[Workload], services: Sequence[Object], seen: Seen
     ) -> list[str]:
-        """Judge the workloads that were applied, and the load balancers; return lines to print."""
+        """Update the readiness state from the snapshot `seen`; return progress lines to print.
+
+        `applied` are the workloads applied so far, and `services` the LoadBalancer Services to wait
+        for.
+        """
         lines: list[str] = []
         self.late = []
         own: dict[str, list[Object]] = {}
@@ -133,7 +140,10 @@ class Wait:
         return lines
 
     def _current(self, workload: Object | None) -> Object | None:
-        """Leave out a progress deadline that had passed before this deploy; its cause may be gone."""
+        """Return a workload without a ProgressDeadlineExceeded condition from before this deploy.
+
+        The cause of that earlier failure may be gone.
+        """
         if workload is None or "status" not in workload:
             return workload
         conditions = workload["status"].get("conditions", ())
@@ -152,7 +162,11 @@ class Wait:
             self.failure = self.failure or found
 
     def _count_crashes(self, workload: Workload, pods: Sequence[Object], *, excused: bool) -> None:
-        """Fail on a container that keeps ending; `excused` while it may wait for another service."""
+        """Set `failure` if a container of the workload keeps crashing.
+
+        Restarts are `excused` while another service, which the container may need, is still
+        starting.
+        """
         for pod in pods:
             for status in statuses(pod):
                 at, count = (pod["metadata"]["name"], status["name"]), status.get("restartCount", 0)
@@ -187,7 +201,7 @@ def _news(workload: Workload, conditions: set[str]) -> list[str]:
 
 
 def _lost(workload: Workload, actual: Object | None, seen: Seen) -> Failure:
-    """Return the failure of a workload that has failed for good, with what its pods say."""
+    """Return the `Failure` of a workload that can no longer become ready, with a pod's cause."""
     why = failure(workload.object, actual)
     pods = pods_of(workload.object, seen.pods)
     causes = [it.text for it in _troubles(workload.object, pods, seen.events)]
@@ -195,7 +209,10 @@ def _lost(workload: Workload, actual: Object | None, seen: Seen) -> Failure:
 
 
 def _last_end(status: Object) -> Object | None:
-    """Return how a container that is meant to run last ended."""
+    """Return a container's latest `terminated` state; None if it has none, or exited 0 at once.
+
+    An exit with code 0 before any restart is the normal end of an init container or a Job.
+    """
     end: Object | None = status.get("state", {}).get("terminated")
     if end and end["exitCode"] == 0 and not status.get("restartCount"):
         return None  # an init container, or a Job's
@@ -285,7 +302,7 @@ def pull_failure(pod: Object, events: Sequence[Object]) -> str:
 
 
 def _unpublished(service: Object | None, *, running: bool) -> _Trouble | None:
-    """Return why a LoadBalancer Service has no address for one of its ports."""
+    """Return why a LoadBalancer Service does not serve all its ports; None if it does."""
     if service is None:
         return _Trouble("it was deleted", 0)
     status = service.get("status", {})
@@ -302,7 +319,11 @@ def _unpublished(service: Object | None, *, running: bool) -> _Trouble | None:
 
 
 def _unserved(ports: Sequence[Object], listed: Sequence[Object]) -> _Trouble | None:
-    """Compare a Service's ports with those of its address, which other controllers do not list."""
+    """Return the problem of a Service port that `status.loadBalancer` lacks or reports as failed.
+
+    Return None if there is none, or if no ports are `listed`, as with other load balancer
+    controllers.
+    """
     errors = {(it["port"], it["protocol"]): it.get("error") for it in listed}
     for port in ports if listed else ():
         at, name = (port["port"], port["protocol"]), f"port {port['port']}/{port['protocol']}"

@@ -92,7 +92,7 @@ class BootstrapConfig:
 
 
 def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
-    """Return (kind, namespace, object) of what every cluster has, in the order of creation."""
+    """Return (kind, namespace, object) for a cluster's default objects, in creation order."""
     objects: list[tuple[Kind, str, Object]] = [
         (kinds.NAMESPACE, "", {"metadata": {"name": name}}) for name in _NAMESPACES
     ]

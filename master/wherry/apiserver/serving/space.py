@@ -65,9 +65,10 @@ class SpaceMonitor:
         return self._refusal or self._disk_failure
 
     def own_problem(self) -> str | None:
-        """Return why the store refuses writes; None if it does not, or if it is the sole local one.
+        """Return why the store refuses writes, or None, for this process's own health report.
 
-        A store that shares its revision through memory on this machine reports the problem itself.
+        The result is also None if the store shares its revision through memory: such a store is on
+        this machine, and reports the problem itself.
         """
         return None if self._store.known_revision() else self._refusal
 

@@ -40,16 +40,16 @@ _PEM: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """A server, and how both sides are authenticated.
+    """The address and TLS settings of a webhook or an aggregated API server.
 
     Attributes:
-        host: The name that its certificate must have.
-        port: Of the host or Service.
-        path: Of a webhook, percent-encoded.
-        service: Namespace and name; None: `host` is dialled.
-        ca_bundle: Its authorities, PEM in base64; "": those of the system.
-        insecure: Accept every certificate.
-        identity: Our client certificate and its key.
+        host: The name that the server's certificate must have.
+        port: The port of the host or Service.
+        path: A webhook's URL path, percent-encoded.
+        service: The Service's namespace and name; if None, `host` is dialled.
+        ca_bundle: The server's CAs, PEM in base64; "" uses the system's.
+        insecure: Accept every server certificate.
+        identity: The paths of the API server's client certificate and its key.
     """
 
     host: str
@@ -65,7 +65,7 @@ class Backend:
         """Read a webhook's `clientConfig` or an APIService's `spec`.
 
         Raises:
-            UnavailableError: it names no server.
+            UnavailableError: the URL or the Service reference is invalid.
         """
         service, named = config.get("service"), None
         try:
@@ -96,7 +96,10 @@ class Backend:
 
 
 class Outbound:
-    """Calls servers. Every failure is an `UnavailableError` whose text says why."""
+    """The API server's HTTPS client for webhooks and aggregated servers, with connection reuse.
+
+    Every failure is an `UnavailableError` whose text says why.
+    """
 
     def __init__(self, verbs: Verbs, rng: Random) -> None:
         self._routes_by = partial(Routes, verbs, direct=TcpDialer(), rng=rng, revision="0")
@@ -104,11 +107,11 @@ class Outbound:
         self._idle: dict[tuple[Way, str, ssl.SSLContext], list[Connection]] = {}
 
     def use_agents(self, dialer: Dialer) -> None:
-        """Connect to agents by `dialer`, which has the certificate that they require."""
+        """Reach pods through their nodes' agents by `dialer`, which has the client certificate."""
         self._routes = self._routes_by(dialer)
 
     async def run(self) -> None:
-        """Close the idle connections now and then, and when cancelled."""
+        """Close the idle connections every minute, and when cancelled."""
         while True:
             try:
                 await asyncio.sleep(_IDLE_S)
@@ -144,7 +147,11 @@ class Outbound:
         *,
         timeout_s: float,
     ) -> tuple[int, bytes]:
-        """Send a request that may be repeated; return the status and the body of the answer."""
+        """Send an HTTPS request to `backend`, and return the response's status and body.
+
+        The request must be safe to repeat: it is sent again if a reused connection turns out
+        closed.
+        """
         headers = [("Host", backend.authority), ("User-Agent", "kube-apiserver"), *headers]
         try:
             async with asyncio.timeout(timeout_s):
@@ -163,11 +170,11 @@ class Outbound:
             raise UnavailableError(f'{method.title()} "{url}": {why}') from error
 
     async def connect(self, backend: Backend) -> Connection:
-        """Open a connection that belongs to the caller."""
+        """Open a new TLS connection to `backend`, outside the pool; the caller closes it."""
         return await self._routes.open(*await self.locate(backend), backend.host)
 
     async def locate(self, backend: Backend) -> tuple[Way, ssl.SSLContext]:
-        """Return the way to a server, and the context that verifies it."""
+        """Return the route to `backend`, and the TLS context that verifies its certificate."""
         return await self._way(backend), tls_of(backend)
 
     async def _way(self, backend: Backend) -> Way:
@@ -199,12 +206,12 @@ class Outbound:
 
 
 def pem_certificates(text: str) -> list[str]:
-    """Return the certificates in a text, without comments or a byte-order mark between them."""
+    """Return the PEM certificate blocks in `text`, without any other text between them."""
     return [f"{block}\n" for block in _PEM.findall(text)]
 
 
 def tls_of(backend: Backend) -> ssl.SSLContext:
-    """Return the context that verifies a server and has our certificate."""
+    """Return the TLS context for `backend`, with its CA bundle and our client certificate."""
     try:
         written = modification_times(backend.identity or ())
         return _context(backend.ca_bundle, backend.identity, written, insecure=backend.insecure)
@@ -216,7 +223,7 @@ def tls_of(backend: Backend) -> ssl.SSLContext:
 def _context(
     ca_bundle: str, identity: tuple[Path, Path] | None, _written: object, *, insecure: bool
 ) -> ssl.SSLContext:
-    """Return a context that verifies as Go does: every certificate of the bundle is an anchor."""
+    """Build a cached TLS client context; as in Go, each `ca_bundle` entry is a trust anchor."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.hostname_checks_common_name = False

@@ -27,7 +27,7 @@ _LEAST = {"tailLines": 0, "limitBytes": 1, "sinceSeconds": 1}
 
 
 class Named(View, frozen=True):
-    """A container, by name."""
+    """A container of a pod's spec, of which only the name is decoded."""
 
     name: str = ""
 
@@ -49,19 +49,19 @@ class StreamPod(View, frozen=True):
 
 
 class DaemonEndpoint(View, frozen=True):
-    """Where the agent listens."""
+    """A Node's `status.daemonEndpoints.kubeletEndpoint`: the port on which its agent listens."""
 
     port: int = msgspec.field(name="Port", default=0)
 
 
 class DaemonEndpoints(View, frozen=True):
-    """`.status.daemonEndpoints`."""
+    """A Node's `status.daemonEndpoints`."""
 
     kubelet_endpoint: DaemonEndpoint = DaemonEndpoint()
 
 
 class StreamNodeStatus(View, frozen=True):
-    """How to reach a node's agent."""
+    """The addresses and the agent's port in a Node's `status`."""
 
     addresses: tuple[NodeAddress, ...] = ()
     daemon_endpoints: DaemonEndpoints = DaemonEndpoints()
@@ -86,10 +86,12 @@ decode_node = Decoder(StreamNode)
 
 
 def choose_container(pod: StreamPod, asked: str) -> str:
-    """Return the requested container.
+    """Return the name of the container for logs, exec or attach.
+
+    That is `asked`, else the pod's default-container annotation, else the pod's only container.
 
     Raises:
-        BadRequestError: it is not in the pod, or none is named and there are several.
+        BadRequestError: the pod has no such container, or has several and none is named.
     """
     name = pod.metadata.name
     main = [c.name for c in pod.spec.containers]
@@ -111,7 +113,7 @@ def choose_container(pod: StreamPod, asked: str) -> str:
 
 
 def node_of(pod: StreamPod) -> str:
-    """Return the node's name.
+    """Return the pod's `spec.nodeName`.
 
     Raises:
         BadRequestError: the pod is not scheduled yet.
@@ -122,7 +124,7 @@ def node_of(pod: StreamPod) -> str:
 
 
 def agent_target(pod: StreamPod, subresource: str, query: Query) -> str:
-    """Return path and query of the request to the agent.
+    """Return the agent's URL path and query for a pod's log, exec, attach or portforward.
 
     Raises:
         BadRequestError: no such container.
@@ -177,9 +179,9 @@ def _join(path: str, parameters: Sequence[tuple[str, str]]) -> str:
 
 
 def websocket_protocols(offered: str) -> str | None:
-    """Return which of the client's subprotocols to pass on, None if it offered only others.
+    """Return the `offered` WebSocket subprotocols that containerd supports, comma-separated.
 
-    No offer at all is one too (kr8s port-forward).
+    Return None if it supports none of them. An empty offer, as from kr8s' port-forward, gives "".
     """
     protocols = [p.strip() for p in offered.split(",") if p.strip()]
     supported = [p for p in protocols if p in _WEBSOCKET]

@@ -1,4 +1,4 @@
-"""Finds the way to a pod, Service or node, and connects: to a pod through its node's agent (ADR 22)."""
+"""Finds the route to a pod, Service or node, and connects; to a pod via its agent (ADR 22)."""
 
 import ssl
 from dataclasses import dataclass
@@ -49,9 +49,10 @@ _decode_service = Decoder(Service)
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """How to reach a target; `pod` (`NAMESPACE/NAME`) is dialled by the agent.
+    """The route from the API server to a proxy target, a webhook or an aggregated server.
 
-    Without an agent it is dialled from here, with an agent and no pod the agent itself is meant.
+    Without `agent`, the API server dials `host` and `port` itself. With `agent` and `pod`
+    (`NAMESPACE/NAME`), the agent dials the pod. With `agent` alone, the target is the agent.
     """
 
     host: str
@@ -62,14 +63,14 @@ class Way:
 
 
 class Routes:
-    """Resolves pods, Services and nodes to a `Way`, and connects.
+    """Resolves pods, Services and nodes to a network route (`Way`), and connects.
 
     Args:
-        verbs: Where the objects are.
+        verbs: Reads the pods, Services, endpoints and nodes.
         dialer: Connects to agents.
-        direct: Connects to targets that are behind no agent.
-        rng: Chooses among endpoints; without one, they are asked in order.
-        revision: "0" reads the objects from the caches.
+        direct: Connects to targets that are not reached through an agent.
+        rng: Shuffles a Service's endpoints; without it, they are tried in order.
+        revision: The resourceVersion for reads; "0" reads from the watch caches.
     """
 
     def __init__(
@@ -82,10 +83,10 @@ class Routes:
         self._revision = revision
 
     async def to(self, request: ApiRequest, asked: Asked) -> Way:
-        """Return the way to the target of a `proxy` subresource.
+        """Return the route to the pod, Service or node of a request for the `proxy` subresource.
 
         Raises:
-            StatusError: there is none.
+            StatusError: the target does not exist, or has no usable address.
         """
         user = request.user
         if request.resource.kind == kinds.NODE:
@@ -97,10 +98,12 @@ class Routes:
         return await self._to_pod(user, pod, address, pod_port(pod, asked), asked)
 
     async def to_service(self, user: User, namespace: str, asked: Asked, *, pods_only: bool) -> Way:
-        """Return the way to a ready endpoint; without `pods_only` also to an external name or address.
+        """Return the route to a ready endpoint of the Service `asked`.
+
+        Without `pods_only`, an ExternalName or an endpoint that is not a pod is allowed too.
 
         Raises:
-            StatusError: there is none.
+            StatusError: the Service or its port does not exist, or it has no usable endpoint.
         """
         spec = _decode_service(await self._get(user, kinds.SERVICE, namespace, asked.name)).spec
         if spec.type == "ExternalName" and not pods_only:
@@ -116,7 +119,7 @@ class Routes:
         raise no_endpoints(asked.name)
 
     async def open(self, way: Way, tls: ssl.SSLContext, server_name: str) -> Connection:
-        """Connect, with TLS if the way is `secure`.
+        """Open a connection along the route `way`, with TLS if `way.secure`.
 
         Raises:
             UnavailableError: the connection or the handshake failed.
@@ -199,7 +202,7 @@ class Routes:
     async def _to_endpoint(
         self, user: User, namespace: str, one: Candidate, asked: Asked
     ) -> Way | None:
-        """Return the way to an endpoint, None where its pod is gone or has another address."""
+        """Return the route to an endpoint; None if its pod is gone or has another IP."""
         if not one.pod:
             check_address(one.address)
             return Way(one.address, one.port, asked.secure)

@@ -67,7 +67,7 @@ _decode_volume = Decoder(PersistentVolume)
 
 
 class PodStreams:
-    """log, exec, attach and portforward of pods."""
+    """Serves the pod subresources `log`, `exec`, `attach` and `portforward` through the agents."""
 
     def __init__(self, verbs: Verbs, dialer: Dialer, metrics: Metrics, gate: Gate) -> None:
         self._gate = gate
@@ -88,7 +88,10 @@ class PodStreams:
         return Stream(self._copy(request, answer), content_type="text/plain", headers=[NO_CACHE])
 
     async def _search(self, request: ApiRequest, query: Query) -> Reply:
-        """Return the names of the nodes, or one node's answer; see `wherry.api.log_search`."""
+        """Serve a log search across pods, as `wherry.api.log_search` defines it.
+
+        Without `?node=`, return the names of all nodes; with it, stream the results of that node.
+        """
         asked, everywhere = LogQuery.parse(query.text), request.namespace == ALL_NAMESPACES
         namespace = None
         if everywhere or asked.deleted:
@@ -121,7 +124,10 @@ class PodStreams:
     async def _while_namespace(
         self, request: ApiRequest, answer: Answer, namespace: ObjectMeta
     ) -> AsyncGenerator[bytes, None]:
-        """Copy an answer until its namespace is gone: the user has no rights in the next one."""
+        """Stream an agent's log search results until `namespace` is deleted or re-created.
+
+        The user's rights do not carry over to a new namespace of the same name.
+        """
         async with aclosing(self._copy(request, answer)) as pieces:
             with suppress(NotFoundError):
                 async for piece in pieces:
@@ -135,11 +141,11 @@ class PodStreams:
         return _decode_metadata(await self._verbs.get(asking, revision)).metadata
 
     async def connect(self, request: ApiRequest, http: Request, query: Query) -> Reply:
-        """Upgrade to exec, attach or port-forward.
+        """Forward an exec, attach or port-forward to the pod's agent, and upgrade the connection.
 
         Raises:
-            BadRequestError: no upgrade, or to a protocol that is not spoken; kubectl then
-                tries SPDY by itself.
+            BadRequestError: the request asks for no upgrade, or for an unsupported protocol;
+                kubectl then tries SPDY by itself.
         """
         if not http.upgrade and (target := _network_target(request, query)):
             return await self._ask_about_network(request, target)
@@ -172,7 +178,7 @@ class PodStreams:
     async def _claim_files(self, request: ApiRequest, query: Query) -> tuple[str, str]:
         """Return the node and the agent's path for `pods/-/exec?claim=NAME&action=`.
 
-        The user must be one who could mount the claim in a pod, and run `tar` there.
+        The user needs `create` on pods and pods/exec, with which they could read the claim anyway.
         """
         user, namespace, name = request.user, request.namespace, query.text("claim")
         for subresource in ("", "exec"):
@@ -242,7 +248,7 @@ def _network_target(request: ApiRequest, query: Query) -> str:
 
 
 def _upgrade_headers(http: Request) -> list[tuple[str, str]]:
-    """Return the headers of the request to the agent."""
+    """Return the SPDY or WebSocket upgrade headers to forward to the agent, without credentials."""
     protocol = http.headers.get("upgrade", "").lower()
     if not http.upgrade or protocol not in ("websocket", "spdy/3.1"):
         raise BadRequestError("Upgrade request required")
@@ -258,14 +264,14 @@ def _upgrade_headers(http: Request) -> list[tuple[str, str]]:
 
 
 async def _failure(answer: Answer) -> Response:
-    """Pass an agent's refusal on."""
+    """Return an agent's error as a Status response; a code below 400 becomes 502."""
     # Only an upgrade or a log is a valid answer.
     code = answer.status if 400 <= answer.status < 600 else 502
     return Response(code, orjson.dumps({**await refusal(answer), "code": code}))
 
 
 async def relay(client: Tunnel, agent: Connection) -> None:
-    """Copy both ways until either side ends."""
+    """Copy bytes between the client's and the agent's connection until either side closes."""
 
     async def upwards() -> None:
         with suppress(OSError):

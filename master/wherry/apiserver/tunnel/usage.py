@@ -37,7 +37,7 @@ _MAX_BYTES = 16 << 20
 
 @dataclass(slots=True)
 class _Kept:
-    """A node's last answer; concurrent requests share one call to the agent."""
+    """A node's cached `/stats/summary`; concurrent requests share one call to the agent."""
 
     asking: asyncio.Lock = field(default_factory=asyncio.Lock)
     until: float = 0.0
@@ -45,14 +45,14 @@ class _Kept:
 
 
 class NodeUsage:
-    """Answers for NodeMetrics and PodMetrics; selectors are those of the nodes and pods themselves.
+    """Serves NodeMetrics and PodMetrics from the agents; selectors apply to the nodes and pods.
 
     Args:
         verbs: Reads nodes and pods.
         gate: Authorization.
         dialer: Connects to agents.
         answer_s: How long a node may take to answer.
-        keep_s: How long its answer, or its silence, counts for later requests: many autoscalers
+        keep_s: How long a node's summary, or its failure, is cached: many autoscalers
             have pods on the same nodes.
     """
 
@@ -84,7 +84,7 @@ class NodeUsage:
             user: The request's user, who is authorized here.
 
         Raises:
-            NotFoundError: no such path, object, or no figures of it yet.
+            NotFoundError: the path or object does not exist, or has no metrics yet.
         """
         if method not in ("GET", "HEAD"):
             raise not_allowed()
@@ -101,7 +101,7 @@ class NodeUsage:
         )
 
     async def get(self, request: ApiRequest) -> bytes:
-        """Return the usage of one node or pod."""
+        """Return the NodeMetrics or PodMetrics of one node or pod, as JSON."""
         read = replace(request, resource=_MEASURED[request.resource.kind])
         found = await self._usage(read, [await self._verbs.get(read)])
         if found:
@@ -112,7 +112,7 @@ class NodeUsage:
         raise NotFoundError(message, name=key, kind=what, group=GROUP)
 
     async def list(self, request: ApiRequest, options: ListOptions) -> Page:
-        """Return the usage of the nodes or pods of a page."""
+        """Return a page of NodeMetrics or PodMetrics, for the nodes or pods `options` selects."""
         read = replace(request, resource=_MEASURED[request.resource.kind])
         page = await self._verbs.list(read, options)
         return dataclasses.replace(page, items=await self._usage(read, page.items))
@@ -146,7 +146,7 @@ class NodeUsage:
         return pod_metrics(pods, (await self._ask(nodes)).values())
 
     async def _ask(self, nodes: Sequence[StreamNode]) -> dict[str, Object]:
-        """Return the summaries of the nodes that answer."""
+        """Fetch `/stats/summary` from the nodes; return the summaries that arrive, by node name."""
         now = asyncio.get_running_loop().time()
         self._kept = {n: k for n, k in self._kept.items() if k.until > now or k.asking.locked()}
         found: dict[str, Object] = {}
@@ -164,7 +164,7 @@ class NodeUsage:
         return found
 
     async def _summary(self, node: StreamNode) -> Object | None:
-        """Return a node's summary, None if it does not answer."""
+        """Return a node's `/stats/summary`, cached for `keep_s`; None if it does not answer."""
         if not self._keep_s:
             return await self._request(node)
         now = asyncio.get_running_loop().time
@@ -204,7 +204,7 @@ _SELF = User("system:apiserver", ("system:masters",))
 
 
 def _address(parts: Sequence[str]) -> tuple[Kind, str, str]:
-    """Return kind, namespace and name of a path."""
+    """Parse the path below metrics.k8s.io/v1beta1 into (kind, namespace, name), or raise 404."""
     match list(parts):
         case ["nodes", *name] if len(name) < 2:
             return NODE_METRICS, "", "".join(name)

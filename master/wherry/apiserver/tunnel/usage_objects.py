@@ -12,7 +12,7 @@ Object = dict[str, Any]
 
 
 def node_metrics(meta: ObjectMeta, summary: Object) -> Object:
-    """Return a NodeMetrics."""
+    """Return the NodeMetrics of a node from its agent's `/stats/summary`."""
     used = summary["node"]
     return {
         "kind": "NodeMetrics",
@@ -25,7 +25,7 @@ def node_metrics(meta: ObjectMeta, summary: Object) -> Object:
 
 
 def pod_metrics(pods: Iterable[Object], summaries: Iterable[Object]) -> list[Object]:
-    """Return the PodMetrics of those of `pods` that have figures, in their order."""
+    """Return PodMetrics for those `pods` that have CPU usage in the `summaries`, in order."""
     used = {pod["podRef"]["uid"]: (s, pod) for s in summaries for pod in s["pods"]}
     found = []
     for pod in pods:
@@ -65,7 +65,7 @@ def _seconds(time: str) -> str:
 
 
 def _window(summary: Object) -> str:
-    """Return a Go duration, as metrics-server prints it: `1.002s`."""
+    """Return a summary's measuring window as a Go duration, like metrics-server: `1.002s`."""
     return f"{summary['node'].get('windowSeconds', 0):g}s"
 
 

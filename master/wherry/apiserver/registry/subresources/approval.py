@@ -28,7 +28,7 @@ def decided(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Ob
 
 
 def dated(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
-    """Return the sent object; the conditions of a CertificateSigningRequest get their times."""
+    """Return `sent`; if it is a CertificateSigningRequest, with its conditions' times set."""
     if request.resource.kind != kinds.CERTIFICATE_SIGNING_REQUEST:
         return sent
     conditions = _dated(sent, old, now)

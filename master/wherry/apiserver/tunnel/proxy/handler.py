@@ -51,14 +51,14 @@ _ENCODING = "content-encoding"
 
 
 class Proxies:
-    """Answers requests for `proxy`.
+    """Serves the `proxy` subresource of pods, Services and nodes.
 
     Args:
-        verbs: Where the objects are.
+        verbs: Reads the pods, Services, endpoints and nodes.
         dialer: Connects to agents.
-        direct: Connects to targets that are behind no agent.
+        direct: Connects to targets that are not reached through an agent.
         metrics: Counts the open streams.
-        rng: Chooses among endpoints; without one, they are asked in order.
+        rng: Shuffles a Service's endpoints; without it, they are tried in order.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class Proxies:
 
     @contextmanager
     def _hold(self, size: int) -> Iterator[None]:
-        """Account for the body of a request while it is kept."""
+        """Reserve `size` bytes for a buffered request body; raise 429 above 64 MiB in total."""
         if size and self._held + size > _MAX_HELD:
             raise TooManyRequestsError("too many requests, please try again later", retry_after_s=1)
         self._held += size
@@ -135,7 +135,11 @@ class Proxies:
         prefix: str = "",
         hosts: tuple[str, ...] = (),
     ) -> Reply:
-        """Pass an answer on to the client; its links get the `prefix` (see `rewrite_url`)."""
+        """Turn a proxied backend's response into the reply for the client.
+
+        The proxy's path `prefix` is added to `Location` and to the links in HTML (see
+        `rewrite_url`).
+        """
         if answer.status == 101:
             return self._upgraded(answer, asked, asked_for=http.upgrade)
         try:

@@ -64,7 +64,7 @@ _ENCODINGS = ("", "identity", "gzip")
 
 
 def is_page(status: int, headers: Sequence[tuple[str, str]]) -> bool:
-    """Tell whether an answer is a whole page whose text can be read."""
+    """Tell whether a proxied response is a complete HTML page, plain or gzipped, to rewrite."""
     given = {name.lower(): value.lower() for name, value in headers}
     media = given.get("content-type", "").partition(";")[0].strip()
     return (
@@ -76,20 +76,22 @@ def is_page(status: int, headers: Sequence[tuple[str, str]]) -> bool:
 
 
 class Page:
-    """One page, in pieces: what `feed` and `end` yield is the page with other URLs, inflated."""
+    """Rewrites the URLs of one HTML page as its body streams through; the output is not gzipped."""
 
     def __init__(self, rewrite: Callable[[str], str], *, gzipped: bool = False) -> None:
-        """`rewrite` gets each URL as the page has it, and returns the one to put there."""
+        """Set up with `rewrite`, which maps each URL in the page to its replacement."""
         self._rewrite = rewrite
         self._inflate = zlib.decompressobj(31) if gzipped else None
         self._held = b""
         self._until: re.Pattern[bytes] | None = None
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """Take a piece; what may be the beginning of a tag is kept until more comes.
+        """Take the next piece of the page's body, and yield the rewritten bytes.
+
+        An incomplete tag at the end is held back until more data comes.
 
         Raises:
-            BadGatewayError: it is not gzip.
+            BadGatewayError: the body is declared as gzip, and cannot be decompressed.
         """
         if self._inflate is None:
             yield self._passed(data)

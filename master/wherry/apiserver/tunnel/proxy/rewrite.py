@@ -1,4 +1,4 @@
-"""Rewrites the heads of proxied requests and their answers. Pure.
+"""Rewrites the paths and headers of proxied requests and their responses. Pure.
 
 Sources: apimachinery `util/proxy` (`UpgradeAwareHandler`, `Transport`) and Go's
 `httputil.ReverseProxy`, whose rules for headers are those of RFC 9110, 7.6.1.
@@ -52,7 +52,10 @@ _LENGTH = re.compile(r"[0-9]{1,18}")
 
 
 def split_path(path: str, *, namespaced: bool) -> tuple[str, str]:
-    """Split a path behind its segment `proxy`: both halves as they came, the second "" or `/...`."""
+    """Split a URL path after its segment `proxy`; the second part is "" or begins with "/".
+
+    Neither part is decoded.
+    """
     count = 7 if namespaced else 5
     parts = path.lstrip("/").split("/", count)
     rest = f"/{parts[count]}" if len(parts) > count else ""
@@ -62,7 +65,7 @@ def split_path(path: str, *, namespaced: bool) -> tuple[str, str]:
 def backend_path(rest: str) -> str:
     """Return the normalised path for the backend: re-escaped, without dots and double slashes.
 
-    A client that sends `/` as `%2F`, as Python's does, means the same. "" stays so.
+    `%2F`, which Python's client sends for `/`, is treated as a slash. An empty `rest` gives "".
     """
     if not rest:
         return ""
@@ -74,7 +77,7 @@ def backend_path(rest: str) -> str:
 
 
 def forwarded_headers(request: Request, uri: str) -> list[tuple[str, str]]:
-    """Return the `request_headers` of a client's request."""
+    """Return the headers with which to forward `request` to a backend (`request_headers`)."""
     return request_headers(
         request.header_lines,
         method=request.method,
@@ -88,14 +91,14 @@ def forwarded_headers(request: Request, uri: str) -> list[tuple[str, str]]:
 def request_headers(
     lines: Lines, *, method: str, body_bytes: int, client: str, uri: str, upgrade: str = ""
 ) -> list[tuple[str, str]]:
-    """Return the headers for the other side.
+    """Return a proxied request's headers: no credentials or hop-by-hop ones, plus X-Forwarded-*.
 
     Args:
-        lines: The client's, names in lower case.
-        method: The request's.
-        body_bytes: Length of its body.
-        client: Address of who asks.
-        uri: The path under which the client knows what it asks for.
+        lines: The client's headers, with names in lower case.
+        method: The HTTP method.
+        body_bytes: The length of the request's body.
+        client: The client's IP address.
+        uri: The path as the client sees it, for X-Forwarded-Uri.
         upgrade: The protocol to switch to, "" for none.
     """
     given = dict(reversed(lines))
@@ -123,13 +126,13 @@ def request_headers(
 
 
 def _without_token(protocols: str) -> str:
-    """Return the subprotocols without the one that is a token."""
+    """Return a Sec-WebSocket-Protocol value without the subprotocol that holds a bearer token."""
     words = [word.strip() for word in protocols.split(",")]
     return ", ".join(word for word in words if word and not word.startswith(PROTOCOL_TOKEN))
 
 
 def _named(lines: Iterable[tuple[str, str]]) -> set[str]:
-    """Return the headers that a Connection header says are for one hop."""
+    """Return the lower-case header names that the Connection header marks as hop-by-hop."""
     return {
         word.strip().lower()
         for name, value in lines
@@ -139,13 +142,13 @@ def _named(lines: Iterable[tuple[str, str]]) -> set[str]:
 
 
 def response_headers(lines: Lines) -> list[tuple[str, str]]:
-    """Return the headers for the client, of those that the other side sent."""
+    """Return a backend's response headers without hop-by-hop, CORS, Date and Content-Length."""
     dropped = _HOP_BY_HOP | _ANSWERED_ANEW | _named(lines)
     return [(name, value) for name, value in lines if name.lower() not in dropped]
 
 
 def body_length(lines: Lines) -> int | None:
-    """Return an answer's Content-Length, None if its body ends by other means."""
+    """Return a response's Content-Length; None if it is absent, invalid or the body is chunked."""
     given: dict[str, set[str]] = {}
     for name, value in lines:
         given.setdefault(name.lower(), set()).update(value.split(","))
@@ -157,18 +160,18 @@ def body_length(lines: Lines) -> int | None:
 
 
 def rewrite_url(url: str, prefix: str, hosts: Sequence[str]) -> str:
-    """Return a URL of an answer so that it leads through the proxy again.
+    """Rewrite a URL in a backend's response so that it leads through the proxy again.
 
-    What is relative or of another host is left alone.
+    A relative URL, or one of another host, is left alone.
 
     Args:
-        url: As it came.
-        prefix: The path of the proxy, up to and with `proxy`, as the client sent it.
-        hosts: Under which names (`host:port`) the other side knows itself: its own, and the
-            Host header of the client.
+        url: The URL as the backend sent it.
+        prefix: The path up to and including `proxy`, as the client sent it.
+        hosts: The names (`host:port`) by which the backend may refer to itself: its own address,
+            and the client's Host header.
 
     Raises:
-        InternalError: it is no URL.
+        InternalError: `url` cannot be parsed.
     """
     try:
         parts = urlsplit(url)

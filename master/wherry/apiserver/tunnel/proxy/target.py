@@ -27,7 +27,7 @@ _MAX_PORT = 65535
 
 
 class Asked(msgspec.Struct, frozen=True):
-    """`[[SCHEME:]NAME[:PORT]]`, as it stands in a path; `port` is a number, a name or ""."""
+    """A proxy target from a URL, `[SCHEME:]NAME[:PORT]`; `port` is a number, a name or ""."""
 
     name: str
     port: str = ""
@@ -53,7 +53,7 @@ class ProxyContainer(View, frozen=True):
 
 
 class ProxyPodSpec(View, frozen=True):
-    """Where a pod runs, and what it listens on."""
+    """The node and the container ports in a pod's `spec`, for the `proxy` subresource."""
 
     node_name: str = ""
     containers: tuple[ProxyContainer, ...] = ()
@@ -81,7 +81,7 @@ class ProxyPod(View, frozen=True):
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Return all of its addresses, the first one first."""
+        """Return the pod's IPs: `status.podIP` first, then the rest of `status.podIPs`."""
         return tuple(dict.fromkeys(a for a in (self.status.pod_ip, *self._others) if a))
 
     @property
@@ -104,7 +104,7 @@ class EndpointsPort(View, frozen=True):
 
 
 class EndpointsSubset(View, frozen=True):
-    """Addresses and the ports that all of them have."""
+    """A subset of an Endpoints object: ready addresses, and the ports that they share."""
 
     addresses: tuple[EndpointsAddress, ...] = ()
     ports: tuple[EndpointsPort, ...] = ()
@@ -117,7 +117,7 @@ class ProxyEndpoints(View, frozen=True):
 
 
 class Candidate(msgspec.Struct, frozen=True):
-    """An endpoint to which the request may go, and its pod, if it has one."""
+    """A ready endpoint of a Service for a proxied request; `pod` is "" if it is not a pod."""
 
     address: str
     port: int
@@ -130,10 +130,10 @@ decode_endpoints = Decoder(ProxyEndpoints)
 
 
 def parse_name(text: str, singular: str) -> Asked:
-    """Read the name of a path.
+    """Parse `[SCHEME:]NAME[:PORT]` from a proxy URL; `singular` names the resource in errors.
 
     Raises:
-        BadRequestError: it has too many parts, no name, or another scheme.
+        BadRequestError: the text has too many parts, no name, or a scheme other than http(s).
     """
     parts = text.split(":")
     match parts:
@@ -151,7 +151,7 @@ def parse_name(text: str, singular: str) -> Asked:
 
 
 def pod_port(pod: ProxyPod, asked: Asked) -> int:
-    """Return the port of a pod: the one asked for, else its first, else the scheme's.
+    """Return the pod port to proxy to: the requested one, else the first, else 80 or 443.
 
     Raises:
         ServiceUnavailableError: no container has a port of that name, or it is out of range.
@@ -168,11 +168,7 @@ def pod_port(pod: ProxyPod, asked: Asked) -> int:
 
 
 def port_number(text: str) -> int:
-    """Return a port given as a number.
-
-    Raises:
-        ServiceUnavailableError: it is none.
-    """
+    """Parse a port number; raise `ServiceUnavailableError` unless it is from 1 to 65535."""
     if not text.isascii() or not text.isdecimal():
         raise unreachable(f"dial tcp: lookup tcp/{text}: unknown port")
     if len(text) > len(str(_MAX_PORT)) or not 0 < int(text) <= _MAX_PORT:
@@ -190,10 +186,12 @@ def _usual(asked: Asked) -> int:
 
 
 def service_port(ports: Sequence[ServicePort], asked: Asked) -> str:
-    """Return the name of the port of a Service that is meant, "" for the one without a name.
+    """Return the name of the Service port that `asked` selects; "" for an unnamed port.
+
+    If `asked` has no port, that is the unnamed port, or else the first port.
 
     Raises:
-        ServiceUnavailableError: it has no such port, or none at all.
+        ServiceUnavailableError: the Service has no such port.
     """
     if _NUMBER.fullmatch(asked.port):
         number = int(asked.port)
@@ -219,7 +217,10 @@ def no_endpoints(name: str) -> ServiceUnavailableError:
 def of_slices(
     slices: Iterable[EndpointSlice], port: str, namespace: str, *, pods_only: bool = True
 ) -> list[Candidate]:
-    """Return the ready endpoints that have a port of that name."""
+    """Return the ready endpoints of the EndpointSlices that have a port named `port`.
+
+    With `pods_only`, only endpoints that are pods in `namespace` are returned.
+    """
     return [
         Candidate(endpoint.addresses[0], number, pod)
         for one in slices
@@ -244,17 +245,16 @@ def of_endpoints(endpoints: ProxyEndpoints, port: str, namespace: str) -> list[C
 def _pod(ref: ObjectReference | None, namespace: str) -> str:
     """Return the name of an endpoint's pod; "" if it is no pod in this namespace.
 
-    Whoever writes endpoints must not reach by them what the API server can reach.
+    A user who can write endpoints must not gain the API server's network access through them.
     """
     return ref.name if ref is not None and (ref.kind, ref.namespace) == ("Pod", namespace) else ""
 
 
 def check_address(address: str) -> None:
-    """Refuse loopback, link-local and multicast addresses.
+    """Raise `BadRequestError` for a loopback, link-local or multicast address, as upstream does.
 
-    Raises:
-        BadRequestError: as upstream's, for who may write addresses must not reach what listens
-            on loopback beside the API server, or a cloud's metadata.
+    A user who can write addresses must not reach services on the API server's loopback interface,
+    or a cloud's metadata service.
     """
     try:
         ip = ipaddress.ip_address(address)
