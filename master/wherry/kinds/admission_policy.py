@@ -1,4 +1,4 @@
-"""Admission policies and their bindings: admissionregistration's validation."""
+"""Defaults and validation of Validating- and MutatingAdmissionPolicies and their bindings."""
 
 from collections.abc import Iterator
 from typing import ClassVar
@@ -72,7 +72,7 @@ def _variable(path: str, name: str) -> list[Cause]:
 
 
 def _expressions(spec: Object) -> Iterator[tuple[str, str, Purpose]]:
-    """Yield the path, text and purpose of each expression that may use `variables`."""
+    """Yield the path, text and purpose of each CEL expression that may use `variables`."""
     for index, each in enumerate(spec.get("validations", ())):
         yield f"validations[{index}].expression", each.get("expression", ""), VALIDATION
         yield f"validations[{index}].messageExpression", each.get("messageExpression", ""), MESSAGE

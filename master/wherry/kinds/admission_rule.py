@@ -1,4 +1,4 @@
-"""The rules of webhooks and admission policies: which requests they match."""
+"""Defaults and validation of the rules that match requests to admission webhooks and policies."""
 
 from typing import Final
 
@@ -33,7 +33,10 @@ MATCH: Final = Defaults(
 
 
 def _resources(path: str, resources: list[str]) -> list[Cause]:
-    """Refuse overlapping resources: `pods/*` covers all subresources, `*/scale` every scale."""
+    """Refuse an admission rule's `resources` that overlap, such as `pods/*` and `pods/log`.
+
+    `pods/*` covers all subresources of pods, and `*/scale` the scale of every resource.
+    """
     wrong: list[Cause] = []
     all_of: set[str] = set()
     of_all: set[str] = set()

@@ -1,4 +1,7 @@
-"""HorizontalPodAutoscaler: autoscaling `ValidateHorizontalPodAutoscaler`. v1 is stored as v2."""
+"""Defaults, validation and columns of HorizontalPodAutoscaler; v1 is stored as v2.
+
+Source: kubernetes autoscaling `ValidateHorizontalPodAutoscaler`.
+"""
 
 from collections.abc import Sequence
 from typing import ClassVar
@@ -130,7 +133,10 @@ def _target(*fits: Check) -> Row:
 
 
 def _one_value(both: str, none: str) -> Check:
-    """Return a check that exactly one of `averageValue` and `averageUtilization` is set."""
+    """Return a check that exactly one of `averageValue` and `averageUtilization` is set.
+
+    `both` and `none` are the error messages for a metric target that has both or neither.
+    """
 
     def check(path: str, target: Object) -> list[Cause]:
         given = [f for f in ("averageUtilization", "averageValue") if f in target]
@@ -219,7 +225,7 @@ _SCALING = Rules(
 
 
 class HorizontalPodAutoscalerStrategy(Strategy):
-    """Scales a workload by metrics. As upstream, it has no generation."""
+    """Defaults and validates a HorizontalPodAutoscaler, which has no `metadata.generation`."""
 
     step_first = False
     first_status: ClassVar[Object] = {"desiredReplicas": 0}

@@ -71,7 +71,7 @@ _TARGET_TYPES: Final = (
 
 
 def to_stored(scaler: Object) -> Object:
-    """Return the v2 object."""
+    """Convert a HorizontalPodAutoscaler from `autoscaling/v1` to the stored `autoscaling/v2`."""
     metadata, notes = _split_annotations(scaler.get("metadata") or {})
     spec, status = dict(scaler.get("spec") or {}), dict(scaler.get("status") or {})
     metrics = [_nested(metric, _SPEC, _with_target_type) for metric in notes.get(METRICS, ())]
@@ -98,7 +98,7 @@ def to_stored(scaler: Object) -> Object:
 
 
 def from_stored(scaler: Object) -> Object:
-    """Return the v1 object."""
+    """Convert a HorizontalPodAutoscaler from the stored `autoscaling/v2` to `autoscaling/v1`."""
     metadata = dict(scaler.get("metadata") or {})
     spec = dict(scaler.get("spec") or {})
     status = {"currentReplicas": 0} | (scaler.get("status") or {})  # v1 requires it, v2 does not
@@ -152,7 +152,10 @@ def _split_annotations(metadata: Object) -> tuple[Object, dict[str, Any]]:
 
 
 def _cpu(metrics: Any, part: str) -> tuple[int | None, list[Object]]:
-    """Split metrics into the first CPU `averageUtilization` and the list of all others."""
+    """Return the first CPU `averageUtilization` in `metrics` (or None), and the other metrics.
+
+    `part` is the key that holds the value: "target" in a spec, "current" in a status.
+    """
     others: list[Object] = []
     found: int | None = None
     for metric in metrics or ():
@@ -166,7 +169,7 @@ def _cpu(metrics: Any, part: str) -> tuple[int | None, list[Object]]:
 
 
 def _flat(metric: Object, forms: Mapping[str, _Flat]) -> Object:
-    """Return a metric in v1's form."""
+    """Convert a metric from autoscaling/v2 to v1; `forms` maps v1's field names to v2's paths."""
     out: Object = {"type": metric.get("type", "")}
     for source, fields in forms.items():
         if source in metric:

@@ -1,4 +1,7 @@
-"""Job and CronJob: batch `ValidateJob`, `ValidateCronJob`, their defaults and strategies."""
+"""Defaults, validation and `kubectl get` columns of Job and CronJob.
+
+Source: kubernetes batch `ValidateJob` and `ValidateCronJob`.
+"""
 
 import re
 from collections.abc import Sequence
@@ -108,7 +111,10 @@ class JobStrategy(Templated):
             obj["metadata"]["labels"] = dict(labels)
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of a name that is no valid host name, of the template, and of too many completions."""
+        """Return warnings on a Job's name as a host name, its pod template and its size.
+
+        An Indexed Job gets a warning if both `completions` and `parallelism` are very large.
+        """
         spec = obj.get("spec", {})
         of_template = warn_of_template("spec.template", spec.get("template", {}))
         return [*names.warn_of_host_name(obj), *of_template, *_too_much(spec)]
@@ -146,7 +152,7 @@ class JobStrategy(Templated):
         )
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Check a new status against the old one and the spec."""
+        """Check a Job's new status against its old status and its spec."""
         return validate_job_status(new, old)
 
 
@@ -212,9 +218,10 @@ _CONTAINERS = ("containers", "initContainers")
 
 
 def _steered(spec: Object) -> Any:
-    """Return the template without the fields that a suspended Job may change.
+    """Return a Job's pod template without the fields that may change while it is suspended.
 
-    That is where its pods may run, how they are labelled, and what their containers ask for.
+    Those are labels, annotations, `nodeSelector`, node affinity, tolerations, scheduling gates and
+    the containers' `resources`. The result serves only for comparison.
     """
     template = spec.get("template", {})
     meta = {k: v for k, v in template.get("metadata", {}).items() if k not in _NOTED}
@@ -292,7 +299,7 @@ class CronJobStrategy(Templated):
         default_template(template["spec"]["template"])
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of the CronJob's name, and of its `jobTemplate` as of a Job."""
+        """Return warnings on a CronJob's name, and the warnings of a Job for `jobTemplate`."""
         job = obj.get("spec", {}).get("jobTemplate", {}).get("spec", {})
         at = "spec.jobTemplate.spec.template"
         of_template = warn_of_template(at, job.get("template", {}))
@@ -304,7 +311,7 @@ class CronJobStrategy(Templated):
         return _zone_in_schedule(spec, {}) + _zone(spec)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Check `timeZone` if it changes; a zone inside `schedule` may stay if it was there."""
+        """Check `timeZone` if it changes; allow `TZ=` in `schedule` only if it had one before."""
         spec, was = new["spec"], old.get("spec", {})
         wrong = _zone_in_schedule(spec, was)
         return wrong + _zone(spec) if spec.get("timeZone") != was.get("timeZone") else wrong

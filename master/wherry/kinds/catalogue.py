@@ -53,14 +53,20 @@ def normalize(
     refuse: Refuse | None = None,
     check: Check | None = None,
 ) -> tuple[dict[str, Any], list[str]]:
-    """Check and normalise an object of a built-in kind, as `Schema.normalize` describes."""
+    """Type-check an object of a built-in kind; return the normalised object and warnings.
+
+    The parameters are those of `Schema.normalize`.
+    """
     return get_schema().normalize(
         kind, obj, field_validation, found=found, refuse=refuse, check=check
     )
 
 
 class Catalogue:
-    """The kinds of one API server. Callers must not keep rows, because custom kinds come and go."""
+    """The resources that one API server serves, built-in and custom.
+
+    Callers must not keep a `Resource` from here, because custom kinds come and go.
+    """
 
     def __init__(self, rows: Iterable[Resource] = BUILT_IN.values()) -> None:
         self._rows: dict[Kind, Resource] = {}
@@ -94,16 +100,18 @@ class Catalogue:
 
     @property
     def rows(self) -> tuple[Resource, ...]:
-        """All kinds, in the order of the documents: custom ones last, by name."""
+        """All served resources in discovery order: built-in ones, then custom ones by name."""
         return self._ordered
 
     @property
     def stored(self) -> tuple[Resource, ...]:
-        """The kinds with objects of their own: each has a place in the store and a watch cache."""
+        """The resources that are stored, each with its own key prefix and watch cache."""
         return tuple(row for row in self._rows.values() if row.storage_prefix)
 
     def at(self, group: str, version: str, plural: str, by: str = "registry") -> Resource | None:
-        """Return the kind that a request names, if the component `by` answers for it.
+        """Return the `Resource` at a request's group, version and plural, or None.
+
+        The result is also None if the resource's `answered_by` is not the handler named `by`.
 
         Raises:
             ServiceUnavailableError: custom kinds are not loaded yet. A client would take a 404 for a deletion.

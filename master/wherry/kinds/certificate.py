@@ -93,7 +93,7 @@ class CertificateSigningRequestStrategy(Strategy):
             new["status"] = {**new["status"], "conditions": conditions}
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check request, signer, usages and duration."""
+        """Check a CSR's `request`, `usages`, `signerName` and `expirationSeconds`."""
         spec = obj.get("spec", {})
         wrong: list[Cause] = []
         try:
@@ -131,7 +131,10 @@ class CertificateSigningRequestStrategy(Strategy):
 
 
 def validate_approval(new: Object, old: Object) -> list[Cause]:
-    """Check the conditions of an approval: each must be valid, and no final one may be removed."""
+    """Check an update of a CSR's `approval` subresource.
+
+    Each condition must be valid, and Approved, Denied and Failed may not be removed.
+    """
     return _each_condition(new) + _removed(new, old)
 
 
@@ -167,7 +170,7 @@ def _counts(obj: Object) -> Counter[str]:
 
 
 def requested_groups(request: str) -> tuple[str, ...]:
-    """Return the organisations in a request (base64 of PEM) that was validated."""
+    """Return the subject's organisations (groups) in a CSR's `spec.request`, base64 of PEM."""
     return groups_of_request(decode(request))
 
 
@@ -175,7 +178,7 @@ def decode(text: str) -> bytes:
     """Decode base64.
 
     Raises:
-        ValueError: it is none.
+        ValueError: `text` is not valid base64.
     """
     try:
         return base64.b64decode(text)
@@ -215,7 +218,7 @@ def _usages(usages: Sequence[str]) -> list[Cause]:
 
 
 def check_signer(path: str, name: str) -> list[Cause]:
-    """Return what is wrong with the name of a signer."""
+    """Return the field errors of a `signerName`, which must look like `example.com/name`."""
     if not name:
         return [fields.required(path)]
     if name == _LEGACY_SIGNER:

@@ -1,4 +1,4 @@
-"""PriorityClass and RuntimeClass."""
+"""Defaults, validation and `kubectl get` columns of PriorityClass and RuntimeClass."""
 
 from typing import Final
 
@@ -76,7 +76,7 @@ def _distinct(path: str, tolerations: list[Object]) -> list[Cause]:
 
 
 class RuntimeClassStrategy(Strategy):
-    """Which handler of the container runtime runs a pod."""
+    """Validates a RuntimeClass, whose immutable `handler` picks the runtime that runs a pod."""
 
     any_finalizer = True
     create_on_update = True

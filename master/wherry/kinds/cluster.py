@@ -1,4 +1,4 @@
-"""Lease."""
+"""Validation and `kubectl get` columns of the kind Lease (coordination.k8s.io)."""
 
 from wherry.api import kinds
 from wherry.kinds.columns import columns
@@ -9,7 +9,7 @@ from wherry.kinds.strategy import Object, Strategy
 
 
 class LeaseStrategy(Strategy):
-    """A Lease. Updates need a resourceVersion, so that two leaders cannot overwrite each other."""
+    """Validates a Lease. Updates need a resourceVersion, so leaders cannot overwrite each other."""
 
     create_on_update = True
     any_finalizer = True

@@ -26,7 +26,7 @@ _YEAR = 365 * _DAY
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """One column; priority 1 is shown by `-o wide` only."""
+    """The definition of one column of `kubectl get`; with `priority` 1 only `-o wide` shows it."""
 
     name: str
     type: str = "string"
@@ -35,7 +35,7 @@ class Column:
     description: str = ""
 
     def to_dict(self) -> dict[str, Any]:
-        """Return the wire form."""
+        """Return the column as an entry of a Table's `columnDefinitions`."""
         return {
             "name": self.name,
             "type": self.type,
@@ -47,14 +47,17 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """All columns of a kind, and the function that makes an object's cells."""
+    """The `kubectl get` columns of a kind, and the function that computes an object's row."""
 
     shown: tuple[Column, ...]
     cells: Callable[[Obj, float], list[Any]]
 
 
 def columns(*described: str | tuple[str, Cell] | tuple[str, str, Any]) -> Columns:
-    """Return columns from titles with a path or function; "Name" and "Age" need neither."""
+    """Build a kind's `kubectl get` columns, one for each argument.
+
+    An argument is "Name", "Age", `(title, cell function)` or `(title, field path, text if empty)`.
+    """
     titles: list[str] = []
     cells: list[Cell] = []
     for each in described:
@@ -68,7 +71,10 @@ def columns(*described: str | tuple[str, Cell] | tuple[str, str, Any]) -> Column
 
 
 def titled(titles: str, cells: Callable[[Obj, float], list[Any]]) -> Columns:
-    """Return columns (`Name|Ready|IP+`) whose cells one function makes."""
+    """Build `kubectl get` columns from `titles` such as `Name|Ready|Count:integer|IP+`.
+
+    A `+` marks a column for `-o wide`. `cells` computes an object's whole row.
+    """
     shown = []
     for word in titles.split("|"):
         title, _, kind = word.rstrip("+").partition(":")
@@ -78,7 +84,7 @@ def titled(titles: str, cells: Callable[[Obj, float], list[Any]]) -> Columns:
 
 
 def field(path: str, otherwise: Any = "") -> Cell:
-    """Return a cell that shows a field such as `spec.nodeName`, or `otherwise` if it is empty."""
+    """Return a cell function that shows the field at `path`, or `otherwise` if it is empty."""
     names = path.split(".")
 
     def cell(obj: Obj, _: float) -> Any:
@@ -93,19 +99,18 @@ def field(path: str, otherwise: Any = "") -> Cell:
 
 
 def count(path: str) -> Cell:
-    """Return a cell with the number of entries of a list or map."""
+    """Return a table cell function that shows the length of the list or map at `path`."""
     found = field(path, ())
     return lambda obj, now: len(found(obj, now))
 
 
 def flag(path: str) -> Cell:
-    """Return the cell of a boolean, false where it is absent."""
+    """Return a table cell function that shows the boolean at `path`, False if it is absent."""
     found = field(path, otherwise=False)
     return lambda obj, now: bool(found(obj, now))
 
 
 def name_of(obj: Obj) -> str:
-    """Return metadata.name."""
     return str(obj["metadata"].get("name", ""))
 
 
@@ -114,7 +119,7 @@ def _name(obj: Obj, _: float) -> str:
 
 
 def created(obj: Obj, now: float) -> str:
-    """Return the age of an object at `now` (epoch seconds)."""
+    """Return an object's AGE cell, such as `3h20m`, at `now` (epoch seconds)."""
     return age(obj["metadata"].get("creationTimestamp"), now)
 
 
@@ -128,7 +133,7 @@ GENERIC: Final = columns(
 
 
 def labels_text(labels: Mapping[str, str] | None) -> str:
-    """Return `a=b,c=d` in the order of the keys, `<none>` for no labels."""
+    """Format labels as `a=b,c=d`, sorted by key; `<none>` if there are no labels."""
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items())) or NONE
 
 
@@ -144,7 +149,10 @@ def shortened(parts: list[str], most: int = 3) -> str:
 
 
 def of_containers(path: str, what: str) -> Cell:
-    """Return the cell that names the containers of a pod template, or their images."""
+    """Return a cell function that lists one field of all containers, separated by commas.
+
+    `path` leads to the pod template, and `what` is the field: "name" or "image".
+    """
     found = field(f"{path}.spec.containers", ())
     return lambda obj, now: ",".join(each.get(what, "") for each in found(obj, now))
 
@@ -158,13 +166,13 @@ SELECTOR: Final = ("Selector+", lambda obj, _: selector_text(obj.get("spec", {})
 
 
 def condition_of(obj: Obj, kind: str) -> Obj | None:
-    """Return the condition of that type, if there is one."""
+    """Return the entry of `status.conditions` whose type is `kind`, or None."""
     conditions = obj.get("status", {}).get("conditions") or ()
     return next((each for each in conditions if each.get("type") == kind), None)
 
 
 def has_condition(obj: Obj, kind: str) -> bool:
-    """Tell whether a condition is True."""
+    """Tell whether `status.conditions` has a condition of type `kind` with status True."""
     return (condition_of(obj, kind) or {}).get("status") == "True"
 
 
@@ -172,7 +180,7 @@ def has_condition(obj: Obj, kind: str) -> bool:
 
 
 def format_duration(seconds: float) -> str:
-    """Return `42s`, `2m5s`, `12m`, `3h20m`, `9h`, `2d1h`, `5d`, `2y30d`, `9y`."""
+    """Format a duration as kubectl's AGE column does: `42s`, `2m5s`, `3h20m`, `5d`, `2y30d`."""
     if int(seconds) < -1:  # clocks may differ by a second
         return "<invalid>"
     whole = max(int(seconds), 0)
@@ -197,7 +205,7 @@ def _two(whole: int, unit: int, name: str, smaller: int, smaller_name: str) -> s
 
 
 def age(timestamp: str | None, now: float) -> str:
-    """Return how long ago a metav1.Time was, `<unknown>` where there is none."""
+    """Format the time from an RFC 3339 `timestamp` to `now`; `<unknown>` if unset or invalid."""
     if not timestamp:
         return UNKNOWN
     try:

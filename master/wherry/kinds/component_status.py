@@ -25,10 +25,10 @@ COMPONENTS: Final = {
 
 
 def component_statuses(leases: Iterable[Object], *, now: float) -> list[Object]:
-    """Return all statuses, by name.
+    """Return the ComponentStatuses of controller manager, etcd and scheduler, sorted by name.
 
     Args:
-        leases: Those of `NAMESPACE`. That they could be read shows that the store works.
+        leases: The Leases in kube-system. Having read them proves that the store is healthy.
         now: Epoch seconds.
     """
     by_name = {lease["metadata"]["name"]: lease for lease in leases}

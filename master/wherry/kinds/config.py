@@ -1,4 +1,4 @@
-"""ConfigMap and Secret."""
+"""Defaults, validation and `kubectl get` columns of ConfigMap, Secret and ServiceAccount."""
 
 import base64
 import binascii
@@ -31,7 +31,7 @@ class ConfigMapStrategy(Strategy):
     """Validates a ConfigMap: its keys must be valid file names, and its size is bounded."""
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check keys and size."""
+        """Check the keys of `data` and `binaryData`, and that the values total at most 1 MiB."""
         text, binary = obj.get("data", {}), obj.get("binaryData", {})
         wrong: list[Cause] = []
         for key in text:
@@ -61,7 +61,7 @@ def _immutable(new: Object, old: Object, *contents: str) -> list[Cause]:
 
 
 def _encoded(secret: Object) -> None:
-    """Fold stringData into data."""
+    """Move a Secret's `stringData` into `data`, base64-encoded."""
     if plain := secret.pop("stringData", None):
         encoded = {k: base64.b64encode(v.encode()).decode() for k, v in plain.items()}
         secret["data"] = {**secret.get("data", {}), **encoded}
@@ -138,7 +138,7 @@ def _plain(obj: Object, key: str) -> bytes:
 
 
 class ServiceAccountStrategy(Strategy):
-    """An identity for pods. Of a reference to one of its Secrets, only the name is stored."""
+    """Prepares a ServiceAccount for storage: entries of `secrets` keep only their `name`."""
 
     def prepare_create(self, obj: Object) -> None:
         """Keep only the name of each entry of the ServiceAccount's `secrets`."""

@@ -1,9 +1,9 @@
 """Parses cron schedules, with the errors of robfig/cron's standard parser, and finds their times.
 
 A schedule has five fields, or is `@daily` and the like, or `@every 1h30m`. It names minutes by
-local time: where clocks are set forward, the minutes that are left out are skipped, and where
-they are set back, a repeated minute is due twice. No Python library reads the same schedules:
-others have further fields, or take `*/2` in the field of days for any day.
+local time: where clocks are set forward, the minutes that are left out are skipped, and where they
+are set back, a repeated minute is due twice. No Python library reads the same schedules: they have
+further fields, or take `*/2` in the field of days for any day.
 
 Pure.
 """
@@ -54,10 +54,10 @@ class ScheduleError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """Minutes, hours, days, months and weekdays at which something is due.
+    """A parsed cron schedule: the minutes, hours, days, months and weekdays that match.
 
-    Where days of the month and of the week are both restricted, one of them is enough.
-    With `every_s` only that counts: the seconds from one time to the next.
+    If both `days` and `weekdays` are restricted (`any_day` is false), a date need match only one of
+    the two. A non-zero `every_s` is the interval of `@every`, and overrides all other fields.
     """
 
     minutes: AbstractSet[int] = frozenset()
@@ -69,7 +69,7 @@ class Schedule:
     every_s: int = 0
 
     def next(self, after: float, zone: tzinfo = UTC) -> float | None:
-        """Return the first time after `after`, both in epoch seconds; None if there is none."""
+        """Return the schedule's first time after `after` (epoch seconds); None if never due."""
         if self.every_s:
             return float(int(after) + self.every_s)
         now = (int(after) // 60 + 1) * 60
@@ -95,13 +95,13 @@ class Schedule:
 
 
 def zone_in(text: str) -> str:
-    """Return the zone that a schedule itself names, "" for none."""
+    """Return the time zone in a cron schedule's `TZ=` or `CRON_TZ=` prefix; "" if it has none."""
     first = text.partition(" ")[0]
     return first.partition("=")[2] if text.startswith(_ZONES) else ""
 
 
 def refuse_schedule(text: str) -> str:
-    """Return why a schedule cannot be read, or "" where it can."""
+    """Return the parse error of the cron schedule `text`, or "" if the schedule is valid."""
     try:
         parse_schedule(text)
     except ScheduleError as error:
@@ -110,10 +110,10 @@ def refuse_schedule(text: str) -> str:
 
 
 def parse_schedule(text: str) -> Schedule:
-    """Read a schedule; the zone that it may name is left to `zone_in`.
+    """Parse a cron schedule, ignoring a `TZ=` or `CRON_TZ=` prefix (`zone_in` reads that).
 
     Raises:
-        ScheduleError: it is none.
+        ScheduleError: `text` is not a valid schedule.
     """
     if text.startswith(_ZONES):
         text = text.partition(" ")[2].strip()
@@ -138,7 +138,7 @@ def parse_schedule(text: str) -> Schedule:
 
 
 def _is_any(expression: str) -> bool:
-    """Tell whether an expression restricts nothing, as `*`; `*/2` does."""
+    """Tell whether a cron field's `expression` is a plain wildcard: `*` or `?`, but not `*/2`."""
     span, _, step = expression.partition("/")
     return span[:1] in ("*", "?") and int(step or 1) == 1
 

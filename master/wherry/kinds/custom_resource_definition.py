@@ -1,7 +1,7 @@
-"""CustomResourceDefinition. What it defines is in `wherry.kinds.custom`.
+"""Defaults and validation of CustomResourceDefinition; `kinds.custom` handles its objects.
 
-Paths in causes are those of upstream's internal type, since users search for them: what all
-versions have in common stands directly in `spec` there, and the schema is called `validation`.
+Errors use the field paths of Kubernetes' internal type, since users search for those. There, a
+setting that all versions share stands directly in `spec`, and the schema is called `validation`.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -233,7 +233,10 @@ def _checked_part(version: Object) -> tuple[Object, bool]:
 
 
 def _schemas(spec: Object, checked: Sequence[Object]) -> Iterator[Written]:
-    """Yield the schemas to validate: those that differ from all of the `checked` versions."""
+    """Yield the schemas in a CRD's `spec` that need validation.
+
+    A schema is skipped if one of the `checked` versions, which are already stored, has the same.
+    """
     for path, version in _parts(spec, "schema"):
         schema, has_status = part = _checked_part(version)
         is_new = not any(same(part, _checked_part(each)) for each in checked)
@@ -243,7 +246,10 @@ def _schemas(spec: Object, checked: Sequence[Object]) -> Iterator[Written]:
 
 
 def _version_causes(spec: Object, checked: Sequence[Object]) -> list[Cause]:
-    """Check the parts of all versions, except for the schemas of those that were `checked`."""
+    """Check a CRD's schemas, subresources, printer columns and `selectableFields`.
+
+    A schema is skipped if one of the `checked` versions, which are already stored, has the same.
+    """
     wrong = [cause for written in _schemas(spec, checked) for cause in check_schema(written)]
     for name in ("subresources", "additionalPrinterColumns"):
         for path, version in _parts(spec, name):
@@ -281,7 +287,7 @@ def _selectable(path: str, version: Object) -> Iterator[Cause]:
 
 
 def _ignored(version: Object) -> Iterator[str]:
-    """Yield warnings about the formats and columns of a definition's version that have no effect."""
+    """Yield warnings about a CRD version's formats and printer columns that have no effect."""
     for _, schema in places("", _schema_of(version)):
         if (name := schema.get("format")) and not formats.is_known(schema.get("type", ""), name):
             yield f'unrecognized format "{name}"'
@@ -357,7 +363,7 @@ class CustomResourceDefinitionStrategy(Strategy):
             self.default(new)
 
     def work_ahead(self, new: Object, old: Object | None) -> Iterator[None]:
-        """Check the schemas that changed."""
+        """Check a CRD's changed schemas in short steps, and cache the errors for validation."""
         if new is old:  # only the status changes
             return
         checked = old["spec"].get("versions", []) if old else []
@@ -365,7 +371,7 @@ class CustomResourceDefinitionStrategy(Strategy):
             yield from check_ahead(written)
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check the name and all schemas."""
+        """Check that a CRD is named `<plural>.<group>`, and check each of its versions."""
         return _name(obj) + _version_causes(obj["spec"], ())
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
@@ -390,7 +396,7 @@ class CustomResourceDefinitionStrategy(Strategy):
         return wrong + _version_causes(new["spec"], checked)
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of formats and columns that are ignored."""
+        """Warn of unknown `format` values and of printer columns whose `jsonPath` is unusable."""
         versions = obj.get("spec", {}).get("versions", ())
         return list(dict.fromkeys(text for version in versions for text in _ignored(version)))
 

@@ -1,4 +1,7 @@
-"""The request policy of a device's capacity: resource.k8s.io `validateRequestPolicy`."""
+"""Validates the `requestPolicy` of a device's capacity in a ResourceSlice.
+
+Source: kubernetes resource.k8s.io `validateRequestPolicy`.
+"""
 
 from math import ceil
 
@@ -76,7 +79,10 @@ def _range(path: str, valid: Object, default: str, whole: str) -> list[Cause]:
 
 
 def _step(path: str, valid: Object, default: str, whole: str) -> list[Cause]:
-    """Check that default and maximum are whole steps above the minimum."""
+    """Check `validRange.step`: `default` and `max` must be whole steps above `min`.
+
+    `min` plus one step must also fit into `whole`, the device's capacity.
+    """
     step, least = amount_of(valid["step"]), amount_of(valid["min"])
     if step <= 0:
         return [fields.invalid(path, valid["step"], "must be greater than zero")]

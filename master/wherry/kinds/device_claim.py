@@ -1,4 +1,7 @@
-"""The spec of a ResourceClaim: resource.k8s.io `validateDeviceClaim`."""
+"""Defaults and validation of a ResourceClaim's spec.
+
+Source: kubernetes resource.k8s.io `validateDeviceClaim`.
+"""
 
 import re
 from collections.abc import Collection, Mapping
@@ -81,7 +84,10 @@ def check_pool_name(path: str, name: str) -> list[Cause]:
 
 
 def by_name(check: Check) -> Check:
-    """Return the check of a map of attributes or capacities, whose names may lack the domain."""
+    """Return a check of a device's `attributes` or `capacity` map; `check` gets each value.
+
+    The keys are checked as attribute names, which may omit the domain.
+    """
     return lambda path, values: [
         cause
         for name, value in values.items()
@@ -195,7 +201,7 @@ _REQUESTS = Rules(
 
 
 def validate_claim(path: str, spec: Object) -> list[Cause]:
-    """Check requests, constraints and configurations of a claim's spec (defaults are in)."""
+    """Check the requests, constraints and config of a ResourceClaim's defaulted spec."""
     devices, at = spec.get("devices", {}), f"{path}.devices"
     known = request_names(spec)
     wrong = _REQUESTS(at, devices)
@@ -219,7 +225,7 @@ def _constraint(path: str, each: Object) -> list[Cause]:
 
 
 def request_names(spec: Object) -> Mapping[str, Collection[Any]]:
-    """Return the names of a claim's subrequests, by request."""
+    """Map each request name in a ResourceClaim's spec to its `firstAvailable` subrequest names."""
     return {
         request.get("name", ""): {sub.get("name") for sub in request.get("firstAvailable", ())}
         for request in spec.get("devices", {}).get("requests", ())
@@ -227,7 +233,10 @@ def request_names(spec: Object) -> Mapping[str, Collection[Any]]:
 
 
 def check_reference(path: str, name: str, known: Mapping[str, Collection[Any]]) -> list[Cause]:
-    """Check `request` or `request/subrequest`."""
+    """Check that `name`, written `request` or `request/subrequest`, names a claim's request.
+
+    `known` maps the ResourceClaim's request names to the names of their subrequests.
+    """
     request, slash, sub = name.partition("/")
     if "/" in sub:
         return [fields.invalid(path, name, _REFERENCE)]
@@ -254,7 +263,7 @@ def check_references(
 
 
 def _attribute(path: str, text: str, *, full: bool = True) -> list[Cause]:
-    """Check the name of an attribute: `domain/identifier`, or unless `full` only the latter."""
+    """Check a device attribute's name, `domain/identifier`; only `full` requires the domain."""
     if not text:
         return [fields.required(path, "name required")]
     domain, slash, name = text.rpartition("/")

@@ -1,4 +1,7 @@
-"""The status of a ResourceClaim: resource.k8s.io `validateResourceClaimStatusUpdate`."""
+"""Validates updates of a ResourceClaim's status.
+
+Source: kubernetes resource.k8s.io `validateResourceClaimStatusUpdate`.
+"""
 
 import re
 from typing import Final
@@ -82,7 +85,7 @@ _ALLOCATION: Final = Rules(
 
 
 def results_of(claim: Object) -> list[Object]:
-    """Return the allocated devices of a claim."""
+    """Return a ResourceClaim's `status.allocation.devices.results`; [] if it is not allocated."""
     return list(claim.get("status", {}).get("allocation", {}).get("devices", {}).get("results", ()))
 
 
@@ -91,7 +94,7 @@ def _share(device: Object) -> tuple[str, ...]:
 
 
 def _reported(claim: Object) -> list[Cause]:
-    """Check that drivers report on allocated devices, once on each."""
+    """Check that a ResourceClaim's `status.devices` lists only allocated devices, each once."""
     allocated, seen = set(map(_share, results_of(claim))), set[tuple[str, ...]]()
     wrong: list[Cause] = []
     for index, share in enumerate(map(_share, claim.get("status", {}).get("devices", ()))):
@@ -113,12 +116,15 @@ def drop_deallocated(new: Object, old: Object) -> None:
 
 
 def _same(one: Object, other: Object) -> bool:
-    """Compare two allocations of a claim, ignoring empty lists and structs that Go clients change."""
+    """Tell whether two allocations of a ResourceClaim are equal, ignoring empty fields.
+
+    Go clients add or drop empty lists and structs.
+    """
     return msgspec.convert(one, Allocation) == msgspec.convert(other, Allocation)
 
 
 def validate_claim_status(new: Object, old: Object) -> list[Cause]:
-    """Check a status update. An allocation is set or removed, and never changed."""
+    """Check a ResourceClaim's status update; `allocation` may be set or removed, not changed."""
     status, was = new.get("status", {}), old.get("status", {})
     wrong = _STATUS("status", status) + _reported(new)
     consumers = status.get("reservedFor", [])

@@ -1,4 +1,7 @@
-"""The spec of a ResourceSlice: resource.k8s.io `validateResourceSliceSpec`."""
+"""Validates the spec of a ResourceSlice.
+
+Source: kubernetes resource.k8s.io `validateResourceSliceSpec`.
+"""
 
 from functools import partial
 from typing import Final

@@ -24,7 +24,7 @@ _CLAIM = Defaults(within={"spec": CLAIM})
 
 
 class ResourceClaimStrategy(Strategy):
-    """A claim to devices, whose spec is immutable."""
+    """Defaults and validates a ResourceClaim, whose spec is immutable."""
 
     status_metadata = ()
     first_status: ClassVar[Object] = {}
@@ -35,7 +35,7 @@ class ResourceClaimStrategy(Strategy):
         return validate_claim("spec", obj.get("spec", {}))
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Drop the status of deallocated devices."""
+        """Drop the entries of a ResourceClaim's `status.devices` that are no longer allocated."""
         drop_deallocated(new, old)
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:

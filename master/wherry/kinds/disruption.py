@@ -1,4 +1,7 @@
-"""PodDisruptionBudget: policy `ValidatePodDisruptionBudget`."""
+"""Validation and `kubectl get` columns of PodDisruptionBudget.
+
+Source: kubernetes policy `ValidatePodDisruptionBudget`.
+"""
 
 from functools import partial
 from typing import ClassVar
@@ -26,7 +29,7 @@ def _one_bound(path: str, spec: Object) -> list[Cause]:
 
 
 class PodDisruptionBudgetStrategy(Strategy):
-    """How many pods of a set may be missing at a time. Source: policy `ValidatePodDisruptionBudget`."""
+    """Validates a PodDisruptionBudget, which may set `minAvailable` or `maxUnavailable`."""
 
     check_name = staticmethod(names.path_segment)
     any_finalizer = True

@@ -1,4 +1,4 @@
-"""Endpoints and EndpointSlice."""
+"""Defaults, validation and `kubectl get` columns of Endpoints and EndpointSlice."""
 
 from collections.abc import Iterator
 from typing import Any

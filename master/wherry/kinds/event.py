@@ -1,8 +1,8 @@
-"""Event: core `ValidateEventCreate` and `ValidateEventUpdate`.
+"""Validation and columns of Event, and conversion between `v1` and `events.k8s.io/v1`.
 
-An Event with an eventTime has the new form, with more required fields. `v1` also accepts the old
-form, so that old clients go on. `events.k8s.io/v1` accepts only the new one, and only the series
-can change.
+An Event with an `eventTime` has the new form, with more required fields. `v1` also accepts the old
+form, so that old clients keep working. `events.k8s.io/v1` accepts only the new form, and lets an
+update change only `series`. Source: kubernetes core `ValidateEventCreate`, `ValidateEventUpdate`.
 """
 
 from collections.abc import Sequence
@@ -42,7 +42,7 @@ _SHOWN: Final = {"reportingComponent": "reportingController"}
 
 
 class EventStrategy(Strategy):
-    """An Event about an object, deleted after an hour."""
+    """Defaults and validates a core `v1` Event. Events are deleted after an hour."""
 
     create_on_update = True
     any_finalizer = True
@@ -57,12 +57,12 @@ class EventStrategy(Strategy):
             obj.setdefault("reportingInstance", source.get("host", ""))
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check an Event's namespace against its object's, and the reporter of one with `eventTime`."""
+        """Check `involvedObject.namespace`, and the fields that `eventTime` makes required."""
         return _either_form(obj, "reportingComponent")
 
 
 def validate_new(event: Object) -> list[Cause]:
-    """Return what is wrong with an event (as stored) that is made by events.k8s.io/v1."""
+    """Return the errors of an Event created through events.k8s.io/v1, given in core v1 form."""
     wrong = _either_form(event, _SHOWN["reportingComponent"])
     wrong += _subdomain(event["metadata"])
     wrong += _series(event)
@@ -76,7 +76,7 @@ def validate_new(event: Object) -> list[Cause]:
 
 
 def validate_step(new: Object, old: Object) -> list[Cause]:
-    """Return what is wrong with a change of an event (both as stored) by events.k8s.io/v1."""
+    """Return the errors of an Event update through events.k8s.io/v1, given in core v1 form."""
     wrong = _either_form(new, _SHOWN["reportingComponent"])
     if new.get("series") != old.get("series"):
         wrong += _series(new)
@@ -157,12 +157,12 @@ _SELECTED: Final = {
 
 
 def to_stored(event: Object) -> Object:
-    """Return the core Event."""
+    """Convert an events.k8s.io/v1 Event to the core v1 Event that is stored."""
     return {_STORED_NAMES.get(name, name): value for name, value in event.items()}
 
 
 def from_stored(event: Object) -> Object:
-    """Return the Event of events.k8s.io."""
+    """Convert a stored core v1 Event to events.k8s.io/v1."""
     return {_NAMES.get(name, name): value for name, value in event.items()}
 
 

@@ -1,4 +1,4 @@
-"""FlowSchema and PriorityLevelConfiguration: flowcontrol's validation."""
+"""Defaults, validation and columns of FlowSchema and PriorityLevelConfiguration."""
 
 import math
 from collections.abc import Mapping
@@ -53,10 +53,11 @@ def _method(path: str, method: Object) -> list[Cause]:
 
 
 class _FlowStrategy(Strategy):
-    """Base for FlowSchema and PriorityLevelConfiguration, whose `exempt` and `catch-all` are fixed.
+    """Base strategy that protects the `exempt` and `catch-all` objects of priority and fairness.
 
-    Without them a wrong configuration could lock the administrators out, or leave a request
-    without a level.
+    The FlowSchemas and PriorityLevelConfigurations with these names have a fixed spec. Without
+    them, a wrong configuration could lock administrators out or leave a request without a priority
+    level.
     """
 
     generation = True
@@ -80,7 +81,10 @@ class _FlowStrategy(Strategy):
         return [fields.invalid("spec", spec, f"spec of '{name}'{but} must equal the fixed value")]
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Check the mandatory spec only if it changes: an earlier release may have stored another."""
+        """Check the fixed spec of `exempt` and `catch-all` only if the update changes it.
+
+        An earlier release may have stored a different spec.
+        """
         return self.validate_create(new) if self.is_change(new, old) else []
 
 

@@ -1,4 +1,7 @@
-"""The rules of a FlowSchema: flowcontrol `ValidateFlowSchemaPolicyRulesWithSubjects`."""
+"""Validates the `rules` of a FlowSchema: subjects, resource and non-resource rules.
+
+Source: kubernetes flowcontrol `ValidateFlowSchemaPolicyRulesWithSubjects`.
+"""
 
 from typing import Final
 

@@ -1,4 +1,7 @@
-"""A Job's failure and success policy: batch `validatePodFailurePolicy`, `validateSuccessPolicy`."""
+"""Validates a Job's `podFailurePolicy` and `successPolicy`.
+
+Source: kubernetes batch `validatePodFailurePolicy` and `validateSuccessPolicy`.
+"""
 
 from collections.abc import Collection
 from typing import Any
@@ -135,10 +138,10 @@ def _success_rule(path: str, rule: Object, completions: int) -> list[Cause]:
 
 
 def parse_indexes(text: str, completions: int) -> list[tuple[int, int]]:
-    """Return the intervals, ends included, of a text such as `1,3-5`; "" has none.
+    """Parse a Job's completion indexes, such as `1,3-5`, into inclusive (first, last) pairs.
 
     Raises:
-        IndexesError: it is none, or not in order, or names an index that there is not.
+        IndexesError: `text` is malformed, out of order, or has an index of `completions` or more.
     """
     found: list[tuple[int, int]] = []
     for part in text.split(",") if text else ():

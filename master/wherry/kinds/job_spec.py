@@ -1,4 +1,7 @@
-"""The spec of a Job, and of the template of one in a CronJob: batch `validateJobSpec`."""
+"""Validates a Job's spec, also in a CronJob's `jobTemplate`.
+
+Source: kubernetes batch `validateJobSpec`.
+"""
 
 from typing import Any, Final
 

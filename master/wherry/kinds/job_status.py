@@ -1,9 +1,10 @@
-"""What a Job's status may become: batch `ValidateJobUpdateStatus` with the options of 1.33 and later.
+"""Validates updates of a Job's status, as Kubernetes 1.33 and later do.
 
-Clients wait for a Job to be Complete or Failed and do not look again, and any controller may be
-the one that says so (`spec.managedBy`). So what was said stays said, and fits the rest of the
-status. Most of it is asked only where one of the fields changes that it is about: a status that
-does not fit may be mended bit by bit, and does not fit for a while when the spec has changed.
+Clients wait for a Job to be Complete or Failed and do not look again, and any controller may set
+those conditions (`spec.managedBy`). So a terminal condition cannot be taken back, and must agree
+with the rest of the status. Most checks run only if a field that they concern changes: an
+inconsistent status can then be repaired bit by bit, and may lag behind a change of the spec.
+Source: kubernetes batch `ValidateJobUpdateStatus`.
 """
 
 from typing import Any, Final
@@ -48,11 +49,11 @@ class _Step:
         self._differ = differ
 
     def changes(self, *what: str) -> bool:
-        """Tell whether the update changes any of these conditions or status fields."""
+        """Tell whether the update changes any condition type or status field named in `what`."""
         return not self._differ.isdisjoint(what)
 
     def count(self, field: str) -> int:
-        """Return a count of pods; one that is absent is 0."""
+        """Return the pod count `field`, such as `active`, of the Job's new status; 0 if absent."""
         found: int = self.status.get(field, 0)
         return found
 
@@ -80,7 +81,10 @@ def _true(status: Object) -> frozenset[str]:
 
 
 def _differing(status: Object, was: Object) -> set[str]:
-    """Return the Job status fields that differ; an empty value mostly equals an absent one."""
+    """Return the names of the Job status fields that differ between `status` and `was`.
+
+    An empty value equals an absent one, except in `ready`, `terminating` and `failedIndexes`.
+    """
     differ = {field for field in _OPTIONAL if status.get(field) != was.get(field)}
     differ |= {field for field in _PLAIN if (status.get(field) or None) != (was.get(field) or None)}
     return differ | ({_UNCOUNTED} if _uncounted(status) != _uncounted(was) else set())

@@ -1,4 +1,4 @@
-"""Namespace."""
+"""Defaults, validation and `kubectl get` columns of Namespace."""
 
 from wherry.api import kinds
 from wherry.api.errors import Cause
@@ -13,7 +13,10 @@ _OURS = "kubernetes"
 
 
 class NamespaceStrategy(Strategy):
-    """A new Namespace is Active and has the finalizer `kubernetes`, which its controller removes."""
+    """Defaults and validates a Namespace, which starts Active with the finalizer `kubernetes`.
+
+    The namespace controller removes that finalizer.
+    """
 
     check_name = staticmethod(names.dns1123_label)
 
@@ -30,7 +33,7 @@ class NamespaceStrategy(Strategy):
         obj["status"] = {"phase": "Active"}
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep a Namespace's spec and status; only the `finalize` subresource changes its finalizers."""
+        """Keep a Namespace's stored spec and status; only `finalize` changes `spec.finalizers`."""
         keep(new, old, "spec")
         keep(new, old, "status")
 

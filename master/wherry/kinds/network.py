@@ -1,4 +1,4 @@
-"""Ingress, IngressClass and NetworkPolicy: networking's validation."""
+"""Defaults, validation and `kubectl get` columns of Ingress, IngressClass and NetworkPolicy."""
 
 from collections.abc import Sequence
 from typing import ClassVar
@@ -118,7 +118,7 @@ class IngressStrategy(Strategy):
     )
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Refuse an Ingress whose old annotation names another class than its field."""
+        """Refuse a `kubernetes.io/ingress.class` annotation that contradicts `ingressClassName`."""
         said = obj["metadata"].get("annotations", {}).get(_CLASS_ANNOTATION)
         if said is None or obj["spec"].get("ingressClassName") in (None, said):
             return []
@@ -126,7 +126,7 @@ class IngressStrategy(Strategy):
         return [fields.invalid(f"annotations.{_CLASS_ANNOTATION}", said, detail)]
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of the deprecated annotation for the class."""
+        """Warn if an Ingress has `kubernetes.io/ingress.class` instead of `ingressClassName`."""
         annotated = _CLASS_ANNOTATION in obj["metadata"].get("annotations", {})
         old = annotated and "ingressClassName" not in obj.get("spec", {})
         return (_OLD_CLASS,) if old else ()
@@ -143,7 +143,7 @@ def _scope(path: str, parameters: Object) -> list[Cause]:
 
 
 class IngressClassStrategy(Strategy):
-    """Names the controller for the Ingresses of a class."""
+    """Defaults and validates an IngressClass, whose `spec.controller` is immutable."""
 
     generation = True
     defaults = Defaults(
@@ -227,7 +227,10 @@ _TRAFFIC = Defaults(within={"ports": Defaults(absent={"protocol": "TCP"})})
 
 
 class NetworkPolicyStrategy(Strategy):
-    """Which traffic of pods is allowed: ingress, and egress if the policy has egress rules."""
+    """Defaults and validates a NetworkPolicy.
+
+    `policyTypes` defaults to Ingress, and also Egress if the policy has egress rules.
+    """
 
     generation = True
     defaults = Defaults(

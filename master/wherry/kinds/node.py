@@ -1,4 +1,7 @@
-"""Node: core `ValidateNode` and `ValidateNodeUpdate`."""
+"""Defaults, validation and `kubectl get` columns of Node.
+
+Source: kubernetes core `ValidateNode` and `ValidateNodeUpdate`.
+"""
 
 from collections.abc import Sequence
 
@@ -16,7 +19,7 @@ _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
 class NodeStrategy(Strategy):
-    """An agent creates its Node with the status already in it."""
+    """Defaults and validates a Node. Unlike most kinds, a Node may be created with a status."""
 
     def prepare_create(self, obj: Object) -> None:
         """Drop the fields of the removed dynamic kubelet configuration; a new Node keeps its status."""
@@ -36,12 +39,15 @@ class NodeStrategy(Strategy):
         _allocatable(obj.get("status", {}))
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Fill allocatable from capacity."""
+        """Default `allocatable` to `capacity`; drop `config` unless the stored status has it."""
         drop_unused(new.get("status", {}), old.get("status", {}), "config")
         _allocatable(new.get("status", {}))
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check taints, resources and pod CIDRs. Upstream's path of a taint is in the metadata."""
+        """Check a Node's taints, resources and `podCIDRs`.
+
+        As in Kubernetes, errors in taints are reported under `metadata.taints`.
+        """
         wrong = _taints("metadata.taints", obj.get("spec", {}).get("taints", ()))
         wrong += _resources(obj.get("status", {}))
         return wrong + _cidrs("spec.podCIDRs", obj.get("spec", {}).get("podCIDRs", []))
@@ -68,7 +74,7 @@ class NodeStrategy(Strategy):
         return wrong
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
-        """Check addresses and resources."""
+        """Refuse duplicate `addresses`, and invalid amounts in `capacity` and `allocatable`."""
         status = new.get("status", {})
         wrong = _resources(status)
         seen: set[tuple[str, str]] = set()
@@ -86,7 +92,7 @@ def _allocatable(status: Object) -> None:
 
 
 def _pod_cidrs(spec: Object) -> list[str]:
-    """Return the pod CIDRs; where the two fields disagree, the older one wins."""
+    """Return a Node's `podCIDRs`; just `[podCIDR]` if that field differs from their first."""
     one, all_ = spec.get("podCIDR"), spec.get("podCIDRs", [])
     return [one] if one and [one] != all_[:1] else list(all_)
 

@@ -17,7 +17,7 @@ _DASHES: Final = b"-----"
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A PEM block."""
+    """A PEM block: its label, such as CERTIFICATE, and its decoded content."""
 
     label: str
     has_headers: bool
@@ -25,7 +25,7 @@ class Block:
 
 
 def blocks(data: bytes) -> Iterator[Block]:
-    """Yield the blocks of a text; what is no block, or not base64, is passed over as in Go."""
+    """Yield the PEM blocks in `data`, skipping other text and invalid base64, as Go does."""
     label: bytes | None = None
     lines: list[bytes] = []
     for line in map(bytes.strip, data.splitlines()):
@@ -65,10 +65,10 @@ def certificates_fault(data: bytes) -> str:
 
 
 def groups_of_request(pem: bytes) -> tuple[str, ...]:
-    """Return the organisations that a certificate request names.
+    """Return the subject's organisations (the user's groups) in a PEM certificate request.
 
     Raises:
-        ValueError: it is none.
+        ValueError: `pem` is not a valid certificate request.
     """
     from wherry.pki.request import parse_request
 

@@ -76,7 +76,7 @@ class PodCertificateRequestStrategy(Strategy):
         obj.setdefault("spec", {}).setdefault("maxExpirationSeconds", _DAY_S)
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Check the names, `maxExpirationSeconds`, and the proof that the requester has the key."""
+        """Check signer, pod, node, ServiceAccount, `maxExpirationSeconds` and proof of the key."""
         spec = obj["spec"]
         signer, seconds = spec.get("signerName", ""), spec["maxExpirationSeconds"]
         wrong = check_signer("spec.signerName", signer)

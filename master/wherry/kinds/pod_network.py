@@ -1,4 +1,4 @@
-"""SubnetLease and NetworkConfig: flannel's `LeaseAttrs` and net-conf.json.
+"""Wherry's kinds SubnetLease and NetworkConfig: flannel's `LeaseAttrs` and net-conf.json.
 
 Their fields stand at the top level and keep flannel's capital letters, so that a flanneld can read
 the store. An option of flannel's that the overlay does not implement is refused, with the reason.
@@ -34,7 +34,7 @@ _KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 
 
 def network_config(cluster_cidr: str) -> Object:
-    """Return the configuration of a new cluster.
+    """Return the NetworkConfig fields for a new cluster with the pod CIDRs `cluster_cidr`.
 
     Raises:
         ConfigError: the value of `--cluster-cidr` cannot be used.
@@ -140,7 +140,7 @@ def _by_families(_: str, config: Object) -> list[Cause]:
 
 
 class NetworkConfigStrategy(Strategy):
-    """flannel's net-conf.json. There is one: `config`."""
+    """Defaults and validates the cluster's one NetworkConfig, which is flannel's net-conf.json."""
 
     rules = Rules(
         ("", partial(_range, 4)),
@@ -165,7 +165,11 @@ class NetworkConfigStrategy(Strategy):
     fixed = ("IPv6Network", "IPv6SubnetLen")
 
     def default(self, obj: Object) -> None:
-        """Fill in flannel's defaults: a small network is divided into four subnets."""
+        """Default `Backend` to VXLAN, and `SubnetLen` and `IPv6SubnetLen` as flannel does.
+
+        Node subnets are /24 and /64, or smaller if the network would otherwise have fewer than
+        four.
+        """
         for version, prefix in _PREFIX.items():
             network = _network(obj.get(f"{prefix}Network", ""), version)
             if network is not None and not obj.get(f"{prefix}SubnetLen"):

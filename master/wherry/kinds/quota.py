@@ -1,4 +1,7 @@
-"""ResourceQuota and LimitRange: core `ValidateResourceQuota`, `ValidateLimitRange`."""
+"""Defaults, validation and `kubectl get` columns of ResourceQuota and LimitRange.
+
+Source: kubernetes core `ValidateResourceQuota` and `ValidateLimitRange`.
+"""
 
 from fractions import Fraction
 from typing import Any, Final
@@ -50,7 +53,7 @@ _KINDS = ("max", "min", "default", "defaultRequest", "maxLimitRequestRatio")
 
 
 class ResourceQuotaStrategy(Strategy):
-    """Limits for the resources and objects of a namespace."""
+    """Validates a ResourceQuota, which limits the resources and objects of a namespace."""
 
     def prepare_create(self, obj: Object) -> None:
         obj["status"] = {}
@@ -59,7 +62,7 @@ class ResourceQuotaStrategy(Strategy):
         obj.setdefault("spec", {})
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check resources and scopes."""
+        """Check a ResourceQuota's `hard` limits, `scopes` and `scopeSelector`."""
         spec = obj["spec"]
         wrong = _hard("spec.hard", spec.get("hard", {}))
         wrong += _scopes("spec.scopes", spec.get("scopes", []), spec.get("hard", {}))
@@ -168,7 +171,7 @@ def _scope_expression(path: str, each: Object, hard: Object, selector: Object) -
 
 
 class LimitRangeStrategy(Strategy):
-    """Limits and defaults for single containers, pods and claims."""
+    """Defaults and validates a LimitRange, which bounds single containers, pods and PVCs."""
 
     create_on_update = True
 

@@ -1,4 +1,7 @@
-"""Role, ClusterRole and their bindings: rbac `ValidateRole`, `ValidateRoleBinding`."""
+"""Defaults, validation and columns of Role, ClusterRole and their bindings.
+
+Source: kubernetes rbac `ValidateRole` and `ValidateRoleBinding`.
+"""
 
 from wherry.api import kinds
 from wherry.api.errors import Cause
@@ -50,7 +53,7 @@ def _selector(path: str, selector: Object) -> list[Cause]:
 
 
 class RoleStrategy(Strategy):
-    """Permissions in a namespace."""
+    """Validates an RBAC Role, whose rules may not name `nonResourceURLs`."""
 
     create_on_update = True
     check_name = staticmethod(names.path_segment)
@@ -58,7 +61,7 @@ class RoleStrategy(Strategy):
 
 
 class ClusterRoleStrategy(RoleStrategy):
-    """Permissions in all namespaces, for cluster-scoped kinds and for paths."""
+    """Validates an RBAC ClusterRole, which may have `nonResourceURLs` and `aggregationRule`."""
 
     rules = Rules(
         _VERBS,
@@ -109,7 +112,7 @@ def _placed(path: str, subject: Object) -> list[Cause]:
 
 
 class RoleBindingStrategy(Strategy):
-    """Binds a role to subjects. `roleRef` is immutable."""
+    """Defaults and validates a RoleBinding, whose `roleRef` is immutable."""
 
     create_on_update = True
     check_name = staticmethod(names.path_segment)
@@ -126,7 +129,7 @@ class RoleBindingStrategy(Strategy):
 
 
 class ClusterRoleBindingStrategy(RoleBindingStrategy):
-    """Binds a ClusterRole to subjects in the whole cluster."""
+    """Defaults and validates a ClusterRoleBinding, whose `roleRef` must be a ClusterRole."""
 
     rules = Rules(
         *_bound_to("ClusterRole"),

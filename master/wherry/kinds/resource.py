@@ -1,4 +1,7 @@
-"""`Resource`: a kind's row in the catalogue, written in the kind's own file. Pure."""
+"""`Resource`: the API server's description of one kind, an entry of the catalogue. Pure.
+
+Each kind's module lists its entries in `ROWS`.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -27,7 +30,7 @@ _PLAIN: Final = Strategy()
 
 @dataclass(frozen=True, slots=True)
 class Subresource:
-    """`pods/eviction`: the kind of its body and the verbs it serves."""
+    """An API subresource such as `pods/eviction`: its name, verbs and the kind of its body."""
 
     name: str
     verbs: tuple[str, ...] = ("get", "patch", "update")
@@ -45,7 +48,7 @@ ALL: Final = ("all",)
 
 @dataclass(frozen=True, slots=True)
 class Conversion:
-    """Converts between a served kind and the kind that it is stored as, without changing the input."""
+    """Converts objects between a served kind and its stored kind, without changing the input."""
 
     kind: Kind
     stored: Kind
@@ -58,19 +61,19 @@ class Conversion:
     (None for a creation). Both are in the stored version."""
 
     def stored_object(self, obj: Object) -> Object:
-        """Return the object as it is stored."""
+        """Convert `obj` from the served kind to the stored kind, with `apiVersion` and `kind`."""
         return self.to_stored(obj) | _address(self.stored)
 
     def shown_object(self, obj: Object) -> Object:
-        """Return the stored object as this kind."""
+        """Convert `obj` from the stored kind to the served kind, with `apiVersion` and `kind`."""
         return self.from_stored(obj) | _address(self.kind)
 
     def shown(self, raw: bytes) -> bytes:
-        """Return a stored object's bytes as this kind's."""
+        """Convert the JSON of a stored object to the JSON of the served kind."""
         return orjson.dumps(self.shown_object(orjson.loads(raw)))
 
     def stored_fields(self, selector: str) -> str:
-        """Return a field selector in the stored object's terms."""
+        """Rewrite a field selector on the served kind to the field names of the stored kind."""
         return ",".join(self._stored_field(term) for term in selector.split(","))
 
     def _stored_field(self, term: str) -> str:
@@ -87,7 +90,10 @@ def _address(kind: Kind) -> Object:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Resource:
-    """All that the API server knows about one kind. Rows are compared and hashed by identity."""
+    """The API server's description of one kind: strategy, columns, storage, verbs and names.
+
+    Instances are compared and hashed by identity.
+    """
 
     kind: Kind
     strategy: Strategy = _PLAIN
@@ -130,22 +136,22 @@ class Resource:
 
     @property
     def singular(self) -> str:
-        """Return the name in the singular; metrics-server gives none."""
+        """Return discovery's `singularName`; "" for metrics, as metrics-server gives none."""
         if self.custom is not None:
             return str(self.custom.names["singular"])
         return "" if self.answered_by == "metrics" else self.kind.kind.lower()
 
     @property
     def list_kind(self) -> str:
-        """Return the kind of its lists."""
+        """Return the `kind` of a list of these objects, such as `PodList`."""
         return str(self.custom.names["listKind"]) if self.custom else f"{self.kind.kind}List"
 
     def subresource(self, name: str) -> Subresource | None:
-        """Return the subresource of that name, if there is one."""
+        """Return this kind's subresource `name`, such as `status`, or None if it has none."""
         return next((s for s in self.subresources if s.name == name), None)
 
     def key(self, namespace: str, name: str) -> bytes:
-        """Return the storage key of one object."""
+        """Return an object's key in the store, such as `/registry/pods/default/web`."""
         return self.prefix(namespace) + name.encode()
 
     def prefix(self, namespace: str = "") -> bytes:
@@ -164,9 +170,9 @@ class Resource:
         return path == "metadata.name" or path in self.field_selectors
 
     def unknown_field(self, path: str) -> str:
-        """Return the message for an unsupported field selector.
+        """Return the error message for a field selector on the unsupported field `path`.
 
-        Kinds that serve no more than name and namespace have words in common.
+        Built-in kinds that can be selected only by name and namespace share one wording.
         """
         if not self.field_selectors and self.custom is None:
             return f'"{path}" is not a known field selector: only "metadata.name", "metadata.namespace"'

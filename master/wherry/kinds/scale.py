@@ -1,4 +1,4 @@
-"""Scale, the form in which `scale` subresources show a workload. It is never stored. Pure."""
+"""The kind Scale, which `scale` subresources return and which is never stored. Pure."""
 
 from wherry.api.kinds import Kind
 from wherry.kinds.columns import columns

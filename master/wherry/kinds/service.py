@@ -1,4 +1,7 @@
-"""Service: core `ValidateService` and `SetDefaults_Service`. IPv4, single stack."""
+"""Defaults, validation, warnings and `kubectl get` columns of Service.
+
+Source: kubernetes core `ValidateService` and `SetDefaults_Service`.
+"""
 
 from wherry.api import kinds
 from wherry.api.errors import Cause
@@ -179,9 +182,10 @@ class ServiceStrategy(Strategy):
 
 
 def _ends_validation(of_addresses: list[Cause]) -> bool:
-    """Tell whether errors in cluster IPs end the validation, as Kubernetes' allocator does.
+    """Tell whether a Service's cluster IP errors, `of_addresses`, cut its validation short.
 
-    The ratchet may let a stored IPv4-mapped address pass, so that one must hide no other fault.
+    Kubernetes' allocator stops there too. An IPv4-mapped address does not count: ratcheting may let
+    a stored one pass, and then it must not hide other errors.
     """
     return any(not cause.message.endswith(MAPPED_IP) for cause in of_addresses)
 
@@ -192,7 +196,7 @@ def is_checked(spec: Object) -> bool:
 
 
 def _drop_same(spec: Object, was: Object, *names_: str) -> None:
-    """Drop these fields from a Service's spec where the update left them unchanged."""
+    """Drop from a Service's `spec` each field of `names_` that equals the stored spec `was`."""
     for field in names_:
         if field in spec and spec[field] == was.get(field):
             del spec[field]
@@ -269,7 +273,7 @@ def _port(at: str, port: Object, taken: set[str], *, named: bool) -> list[Cause]
 
 
 def _unique_ports(spec: Object) -> list[Cause]:
-    """Check that a Service's ports and node ports are unique, and that a ClusterIP has no node port."""
+    """Check that a Service's ports and node ports are unique; ClusterIP may have no `nodePort`."""
     ports = list(enumerate(spec.get("ports", ())))
     wrong: list[Cause] = []
     if spec["type"] == "ClusterIP":
@@ -292,7 +296,7 @@ def _unique_ports(spec: Object) -> list[Cause]:
 
 
 def repeated_node_ports(spec: Object) -> list[Cause]:
-    """Return a cause for each port whose node port is another's of its protocol."""
+    """Return an error for each Service port that repeats an earlier `nodePort` and protocol."""
     wrong: list[Cause] = []
     seen: set[tuple[str, int]] = set()
     for index, port in enumerate(spec.get("ports", ())):

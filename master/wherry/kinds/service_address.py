@@ -23,7 +23,7 @@ _ONCE = "may not change once set"
 
 
 def is_headless(spec: Object) -> bool:
-    """Tell whether the Service has no address of its own."""
+    """Tell whether a Service is headless: its `clusterIPs` is `["None"]`."""
     found: bool = spec.get("clusterIPs") == ["None"]
     return found
 
@@ -38,7 +38,10 @@ def _canonical(text: str) -> str:
 
 
 def _respell(spec: Object) -> None:
-    """Write IPv6 addresses in their canonical form: the allocator and the nodes compare texts."""
+    """Rewrite a Service's IPv6 cluster IPs in canonical form, since others compare strings.
+
+    Those are the allocator and the nodes.
+    """
     if "clusterIP" in spec:
         spec["clusterIP"] = _canonical(spec["clusterIP"])
     if "clusterIPs" in spec:
@@ -89,7 +92,10 @@ def default_addresses(spec: Object) -> None:
 
 
 def validate_addresses(spec: Object) -> list[Cause]:
-    """Return what is wrong with addresses and families, in any cluster."""
+    """Return the errors in a Service's `clusterIPs`, `ipFamilies` and `ipFamilyPolicy`.
+
+    These checks do not depend on which IP families the cluster has.
+    """
     if spec["type"] == "ExternalName":
         return []
     wrong = _pair(spec) + _families(spec)
@@ -165,7 +171,10 @@ def _single_stack(spec: Object) -> list[Cause]:
 
 
 def fit_families(spec: Object, configured: Collection[str]) -> list[Cause]:
-    """Add a second IP family if `ipFamilyPolicy` asks; return errors for families the cluster lacks.
+    """Fit a Service's `ipFamilies` to the cluster's `configured` families; return the errors.
+
+    A second family is added if `ipFamilyPolicy` asks for it; one that the cluster lacks is an
+    error.
 
     A headless Service without selector may have any families: its owner writes the endpoints.
     """

@@ -1,4 +1,4 @@
-"""ServiceCIDR and IPAddress: networking's validation."""
+"""Validation and `kubectl get` columns of ServiceCIDR and IPAddress."""
 
 from typing import ClassVar
 
@@ -15,7 +15,7 @@ from wherry.kinds.strategy import Object, Strategy
 
 
 def _ranges(path: str, spec: Object) -> list[Cause]:
-    """Check that there are one or two ranges, of different families."""
+    """Check that a ServiceCIDR has one or two canonical CIDRs, of different IP families."""
     cidrs, at = spec.get("cidrs", []), f"{path}.cidrs"
     if not cidrs:
         return [fields.required(at, "at least one CIDR required")]
@@ -33,7 +33,7 @@ def _ranges(path: str, spec: Object) -> list[Cause]:
 
 
 class ServiceCIDRStrategy(Strategy):
-    """A range of cluster addresses."""
+    """Validates a ServiceCIDR, a range from which Services get their cluster IPs."""
 
     first_status: ClassVar[Object] = {}
     status_metadata = ()
@@ -69,7 +69,7 @@ class ServiceCIDRStrategy(Strategy):
 
 
 class IPAddressStrategy(Strategy):
-    """An address in use, with its owner; the address is the object's name."""
+    """Validates an IPAddress, whose name is the address and whose `parentRef` is immutable."""
 
     check_name = staticmethod(canonical_ip)
     rules = Rules(

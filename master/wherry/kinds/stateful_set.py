@@ -1,4 +1,4 @@
-"""StatefulSet and ControllerRevision."""
+"""Defaults, validation and `kubectl get` columns of StatefulSet and ControllerRevision."""
 
 from collections.abc import Sequence
 from typing import ClassVar
@@ -89,7 +89,11 @@ def _template(path: str, spec: Object) -> list[Cause]:
 
 
 def _as_in_pods(template: Object, claims: Sequence[Object]) -> Object:
-    """Return a StatefulSet's template as its pods get it: with claims as volumes, without `hostname`."""
+    """Return a StatefulSet's pod template in the form in which it is validated.
+
+    The `volumeClaimTemplates` become volumes, and `hostname` and `subdomain` are left out, since
+    the controller sets them.
+    """
     pod = {k: v for k, v in template["spec"].items() if k not in ("hostname", "subdomain")}
     claimed = dict.fromkeys(claim.get("metadata", {}).get("name", "") for claim in claims)
     made = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in claimed]

@@ -1,4 +1,7 @@
-"""CSI's kinds: storage `ValidateCSIDriver`, `ValidateCSINode`, `ValidateVolumeAttachment` and others."""
+"""Defaults, validation and `kubectl get` columns of the CSI kinds in storage.k8s.io.
+
+They are CSIDriver, CSINode, CSIStorageCapacity, VolumeAttachment and VolumeAttributesClass.
+"""
 
 from collections.abc import Sequence
 from typing import ClassVar
@@ -108,7 +111,10 @@ class CSIDriverStrategy(Strategy):
     fixed = ("spec.volumeLifecycleModes",)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Refuse changes of immutable fields; Kubernetes' error says `attachedRequired`."""
+        """Refuse changes of a CSIDriver's `attachRequired` and `volumeLifecycleModes`.
+
+        As in Kubernetes, the error spells the first `attachedRequired`.
+        """
         attached, wrong = new["spec"]["attachRequired"], super().validate_update(new, old)
         if attached == old.get("spec", {}).get("attachRequired"):
             return wrong
@@ -211,7 +217,10 @@ def _notes(path: str, notes: dict[str, str]) -> list[Cause]:
 
 
 def _message(path: str, text: str) -> list[Cause]:
-    """Check the length of an attach or detach error; Kubernetes' message names another limit."""
+    """Limit the message of a VolumeAttachment's attach or detach error to 1024 bytes.
+
+    As in Kubernetes, the error names a different limit, 256 KiB.
+    """
     return [fields.too_long(path, _MAX_NOTES)] if len(text.encode()) > _MAX_MESSAGE else []
 
 
@@ -220,7 +229,7 @@ def _code(path: str, code: int) -> list[Cause]:
 
 
 class VolumeAttachmentStrategy(Strategy):
-    """A volume that is to be attached to a node."""
+    """Validates a VolumeAttachment, whose spec is immutable."""
 
     unconditional_update = False
     status_metadata = ()

@@ -18,7 +18,7 @@ Object = dict[str, Any]
 
 
 class Strategy:
-    """Defaults, validation, and what clients may not choose."""
+    """Base class for a kind's defaulting, validation and protection of server-owned fields."""
 
     generation: ClassVar[bool] = False
     """`metadata.generation` counts changes; `is_change` says which."""
@@ -54,39 +54,42 @@ class Strategy:
     """The checks that an object must pass when its status is updated."""
 
     def is_change(self, new: Object, old: Object) -> bool:
-        """Tell whether an update counts as a generation. The base looks at the spec."""
+        """Tell whether an update raises `metadata.generation`; by default a spec change does."""
         return new.get("spec") != old.get("spec")
 
     def default(self, obj: Object) -> None:
-        """Fill in what the client left out; also applied to every update."""
+        """Apply the kind's default values to `obj` in place, at creation and at every update."""
         self.defaults.apply(obj)
 
     def prepare_create(self, obj: Object) -> None:
-        """Drop what a client may not choose. The base drops the status."""
+        """Reset the fields that a client may not set in a new object; by default, `status`."""
         obj.pop("status", None)
         if self.first_status is not None:
             obj["status"] = dict(self.first_status)
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Carry over what a client may not change. The base keeps the status."""
+        """Copy the fields that a client may not change from `old`; by default, `status`."""
         keep(new, old, "status")
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Adjust a status update, after everything but the status was carried over."""
+        """Adjust an update of the status subresource; the rest is already copied from `old`."""
 
     def date(self, new: Object, old: Object | None, now: str) -> None:
-        """Write the times that the server sets; called for a creation, an update and a status."""
+        """Set the kind's server-written timestamps to `now`, in any create or update."""
 
     def work_ahead(self, new: Object, old: Object | None) -> Iterable[object]:  # noqa: ARG002
-        """Do a validation's long work ahead, in steps between which the server answers other requests."""
+        """Return steps that do slow validation work in advance; by default there are none.
+
+        The API server answers other requests between the steps.
+        """
         return ()
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Return everything that is wrong with the object."""
+        """Return the field errors of `obj`; called at creation and at every update."""
         return self.rules("", obj)
 
     def validate_create(self, obj: Object) -> list[Cause]:  # noqa: ARG002
-        """Return what is wrong with a new object only; `validate(obj)` is called as well."""
+        """Return the field errors that apply only at creation; `validate` is called as well."""
         return []
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
@@ -94,7 +97,7 @@ class Strategy:
         return [cause for path in self.fixed for cause in _changed(path, new, old)]
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
-        """Return what is wrong with a status update."""
+        """Return the field errors in an update of the status subresource."""
         return self.status_rules("", new)
 
     def warnings(self, obj: Object) -> Sequence[str]:  # noqa: ARG002

@@ -19,14 +19,14 @@ _PATH: Final = "spec.trustBundle"
 
 
 class ClusterTrustBundleStrategy(Strategy):
-    """The name of a signer's bundle begins with the signer: `example.com:signer:NAME`."""
+    """Validates a ClusterTrustBundle, whose name begins with its signer: `example.com:x:NAME`."""
 
     check_name = staticmethod(names.path_segment)
     unconditional_update = False
     fixed = ("spec.signerName",)
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check name, signer and certificates."""
+        """Check a ClusterTrustBundle's name, `signerName` and CA certificates."""
         spec, name = obj.get("spec", {}), obj["metadata"].get("name", "")
         signer = spec.get("signerName", "")
         wrong = [fields.invalid("metadata.name", name, why) for why in name_faults(name, signer)]
@@ -35,7 +35,7 @@ class ClusterTrustBundleStrategy(Strategy):
 
 
 def name_faults(name: str, signer: str) -> list[str]:
-    """Return what is wrong with the name of a bundle of this signer, "" for none."""
+    """Return the errors in the name of a ClusterTrustBundle; `signer` is "" if it has none."""
     prefix = f"{signer.replace('/', ':')}:" if signer else ""
     if not signer and ":" in name:
         return ['ClusterTrustBundle without signer name must not have ":" in its name']

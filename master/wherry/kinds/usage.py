@@ -1,7 +1,7 @@
-"""What an object takes of its namespace's ResourceQuotas. Pure.
+"""Computes how much of its namespace's ResourceQuotas an object uses. Pure.
 
 The API server charges an object when it is created, and the controller counts all again when
-something went; both by this module. Names and amounts are as in a quota's `hard` and `used`:
+something is deleted; both use this module. Names and amounts are as in a quota's `hard` and `used`:
 `{"pods": "1", "count/pods": "1", "requests.cpu": "100m", ...}`.
 Source: kubernetes `pkg/quota/v1/evaluator/core`.
 """
@@ -44,7 +44,10 @@ _NAMED_ALONE: Final = (
 
 
 def tracked(kind: Kind, names: Iterable[str]) -> list[str]:
-    """Return the resource names of a quota that objects of this kind use; Events use none."""
+    """Return those ResourceQuota resource `names` that objects of `kind` count towards.
+
+    Events count towards none.
+    """
     return [] if kind == kinds.EVENT else sorted(name for name in names if _tracks(kind, name))
 
 
@@ -89,7 +92,7 @@ def pod_total(spec: Object, field: str) -> Usage:
     """Return the `requests` or `limits` of a whole pod: the most that it has at any one time.
 
     Containers and sidecars run together; before them each init container runs with the sidecars
-    that were started before it. What the pod itself has replaces the sum.
+    that were started before it. Pod-level `resources` override the sum.
     """
     running: Usage = {}
     sidecars: Usage = {}
@@ -150,7 +153,7 @@ def _claim(claim: Object) -> Usage:
 
 
 def _devices(spec: Object) -> Usage:
-    """Count the most that a ResourceClaim may get of each DeviceClass."""
+    """Return a ResourceClaim's quota usage: the most devices it may get of each DeviceClass."""
     used: Usage = {}
     for request in spec.get("devices", {}).get("requests", ()):
         most: Usage = {}
@@ -162,9 +165,10 @@ def _devices(spec: Object) -> Usage:
 
 
 def missing(obj: Object, names: Iterable[str]) -> str:
-    """Say which resources a pod's containers must name, since a quota counts them; "" if none.
+    """Return the quota error for a pod whose containers omit CPU or memory that `names` limit.
 
-    A pod that has resources of its own need not name its containers'.
+    `names` are the resources in a ResourceQuota. The result is "" if nothing is missing, or if the
+    pod has pod-level `resources`.
     """
     spec = obj["spec"]
     if spec.get("resources", {}).get("requests") or spec.get("resources", {}).get("limits"):
@@ -183,7 +187,7 @@ def missing(obj: Object, names: Iterable[str]) -> str:
 
 
 def in_scope(kind: Kind, obj: Object, quota: Object) -> bool:
-    """Tell whether an object has all scopes of a quota; a quota without any is for all."""
+    """Tell whether `obj` matches all scopes of a ResourceQuota; no scopes match everything."""
     spec = quota["spec"]
     wanted = [{"scopeName": scope, "operator": "Exists"} for scope in spec.get("scopes", ())]
     wanted += spec.get("scopeSelector", {}).get("matchExpressions", [])

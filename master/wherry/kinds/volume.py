@@ -1,4 +1,4 @@
-"""PersistentVolumeClaim, PersistentVolume and StorageClass."""
+"""Defaults, validation and columns of PersistentVolumeClaim, PersistentVolume, StorageClass."""
 
 from collections.abc import Mapping
 from fractions import Fraction
@@ -344,7 +344,11 @@ class PersistentVolumeStrategy(Strategy):
             status["lastPhaseTransitionTime"] = since
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Refuse changes of source, mode and node affinity, except in a local-path volume's move."""
+        """Refuse changes of a PersistentVolume's source, `volumeMode` and `nodeAffinity`.
+
+        A local-path volume that is being moved may change `local` and `nodeAffinity`.
+        `volumeAttributesClassName` may not be removed.
+        """
         was, is_ = old.get("spec", {}), new["spec"]
         notes = old["metadata"].get("annotations", {})
         if NEXT in notes and local_path.owner(notes) and "local" in was and "local" in is_:
@@ -365,7 +369,11 @@ class PersistentVolumeStrategy(Strategy):
 
 
 def _expandable(new: Object, old: Object) -> Object:
-    """Return the new source without a newly added `controllerExpandSecretRef`, an allowed change."""
+    """Return a PersistentVolume's `new` source, adjusted for comparison with the `old` one.
+
+    The CSI `controllerExpandSecretRef` is left out if `old` has none, since only that field may be
+    added later.
+    """
     field = "controllerExpandSecretRef"
     if "csi" not in new or "csi" not in old or field in old["csi"]:
         return new

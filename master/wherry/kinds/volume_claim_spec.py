@@ -1,4 +1,7 @@
-"""PersistentVolumeClaim specs, also in templates: core `ValidatePersistentVolumeClaimSpec`."""
+"""Validates the spec of a PersistentVolumeClaim, also in `volumeClaimTemplates`.
+
+Source: kubernetes core `ValidatePersistentVolumeClaimSpec`.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -16,7 +19,7 @@ VOLUME_MODE: Final[Row] = ("volumeMode", one_of("Block", "Filesystem"))
 
 
 def check_access_modes(path: str, modes: Sequence[str]) -> list[Cause]:
-    """Check the access modes."""
+    """Check a volume's `accessModes`: known values, and ReadWriteOncePod only on its own."""
     wrong = [fields.unsupported(path, mode, _MODES) for mode in modes if mode not in _MODES]
     if "ReadWriteOncePod" in modes and len(set(modes) & set(_MODES)) > 1:
         detail = "may not use ReadWriteOncePod with other access modes"
@@ -50,10 +53,11 @@ def _source(path: str, source: Object) -> list[Cause]:
 
 
 def ignored_data_source(spec: Object, was: Object) -> dict[str, str]:
-    """Return the data sources that are dropped from a claim, each with the reason.
+    """Return the data source fields to drop from a PVC's `spec`, each with the reason.
 
-    `dataSource` alone has always ignored what it does not know. A source in another namespace is
-    behind a gate that is off. `was` is the stored spec, whose sources stay.
+    A `dataSource` without `dataSourceRef` is dropped unless it names a PVC or a VolumeSnapshot. A
+    `dataSourceRef` to another namespace is dropped because its feature gate is off. Sources that
+    the stored spec `was` already has are kept.
     """
     ignored: dict[str, str] = {}
     if spec.get("dataSourceRef", {}).get("namespace") and "dataSourceRef" not in was:
@@ -70,7 +74,10 @@ def ignored_data_source(spec: Object, was: Object) -> dict[str, str]:
 
 
 def mirrored(spec: Object) -> Object:
-    """Return the spec with its data source in both fields; a provisioner may read only one."""
+    """Return a PVC's `spec` with `dataSource` and `dataSourceRef` filled in from each other.
+
+    A provisioner may read only one of the two. A source in another namespace is not copied.
+    """
     source = spec.get("dataSourceRef", spec.get("dataSource"))
     if source is None or source.get("namespace"):
         return spec
@@ -79,7 +86,10 @@ def mirrored(spec: Object) -> Object:
 
 
 def _same_source(path: str, spec: Object) -> list[Cause]:
-    """Check that `dataSource` and `dataSourceRef` agree; upstream shows a path as the value."""
+    """Check that a PVC's `dataSource` and `dataSourceRef` name the same object.
+
+    As in Kubernetes, the error quotes a field path in place of the value.
+    """
     old, new = spec.get("dataSource"), spec.get("dataSourceRef")
     if old is None or new is None:
         return []

@@ -1,4 +1,4 @@
-"""ValidatingWebhookConfiguration, MutatingWebhookConfiguration and APIService."""
+"""Defaults, validation and columns of admission webhook configurations and APIService."""
 
 from typing import ClassVar
 from urllib.parse import urlsplit

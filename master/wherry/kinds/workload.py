@@ -1,4 +1,7 @@
-"""ReplicationController, ReplicaSet, Deployment, DaemonSet, and what all workloads share."""
+"""Defaults and validation of Deployment, ReplicaSet, DaemonSet and ReplicationController.
+
+PodTemplate and the base classes of all workloads' strategies are here too.
+"""
 
 import re
 from collections.abc import Sequence
@@ -27,7 +30,7 @@ _QUARTERS = Defaults(absent={"maxUnavailable": "25%", "maxSurge": "25%"})
 
 
 class Templated(Strategy):
-    """A kind with a pod template."""
+    """The base strategy of kinds with a pod template; it drops feature-gated pod fields."""
 
     pod_spec: ClassVar[str] = "spec.template.spec"
 
@@ -37,7 +40,7 @@ class Templated(Strategy):
         drop_gated_below(self.pod_spec, obj, {})
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep the stored status; drop feature-gated pod fields unless the stored template has them."""
+        """Keep the stored status; drop feature-gated pod fields that the old template lacks."""
         super().prepare_update(new, old)
         drop_gated_below(self.pod_spec, new, old)
 
@@ -88,15 +91,15 @@ class Workload(Templated):
 
 
 def validate_owned(spec: Object, word: str, unread: str) -> tuple[list[Cause], bool]:
-    """Check the selector of a workload, and whether it selects its template's pods.
+    """Check a workload's `selector`, and that it matches the labels of its pod template.
 
     Args:
-        spec: The workload's.
-        word: What upstream calls the kind.
-        unread: What upstream adds about a selector that cannot be read, and then looks no further.
+        spec: The workload's spec.
+        word: The kind's name in Kubernetes' error for an empty selector.
+        unread: Kubernetes' extra message for a malformed selector, which ends validation.
 
     Returns:
-        What is wrong, and whether the template is to be looked at.
+        The field errors, and whether the caller should go on to validate the template.
     """
     selector = spec.get("selector")
     if selector is None:  # which selects nothing
@@ -110,7 +113,7 @@ def validate_owned(spec: Object, word: str, unread: str) -> tuple[list[Cause], b
 
 
 def is_empty_selector(selector: Object) -> bool:
-    """Tell whether a selector asks for nothing, so that it selects everything."""
+    """Tell whether a label selector has no requirements, and so selects everything."""
     return not selector.get("matchLabels") and not selector.get("matchExpressions")
 
 
@@ -137,7 +140,10 @@ def _owned_by(owner: str) -> Check:
 
 
 def _selected(_: str, spec: Object) -> list[Cause]:
-    """Check selector and template of a Deployment or ReplicaSet; errors say "deployment" for both."""
+    """Check the `selector` and pod `template` of a Deployment or ReplicaSet.
+
+    As in Kubernetes, the errors say "deployment" for both kinds.
+    """
     wrong, readable = validate_owned(spec, "deployment", "invalid label selector")
     return wrong + _FOR_EVER("spec", spec) if readable else wrong
 
@@ -160,9 +166,10 @@ class ReplicaSetStrategy(Workload):
     )
 
     def prepare_create(self, obj: Object) -> None:
-        """Prepare a ReplicaSet; one that a Deployment owns keeps the feature-gated fields of its template.
+        """Reset a new ReplicaSet's status; drop feature-gated pod fields unless it is owned.
 
-        Its controller would not recognise another template, and create ReplicaSets without end.
+        A Deployment's ReplicaSet keeps them: the Deployment controller would not recognise a
+        changed template, and would create ReplicaSets without end.
         """
         if any(o.get("kind") == "Deployment" for o in obj["metadata"].get("ownerReferences", ())):
             obj["status"] = dict(self.first_status)
@@ -177,7 +184,7 @@ def _plain_selector(_: str, spec: Object) -> list[Cause]:
 
 
 class ReplicationControllerStrategy(Workload):
-    """The predecessor of ReplicaSet: its selector is a plain map, and may change."""
+    """Defaults and validates a ReplicationController, whose selector is a mutable label map."""
 
     first_status: ClassVar[Object] = {"replicas": 0}
     counts = _REPLICAS
@@ -287,7 +294,7 @@ class DeploymentStrategy(Workload):
     )
 
     def is_change(self, new: Object, old: Object) -> bool:
-        """Count a change of the annotations too: ReplicaSets have copies of them."""
+        """Raise a Deployment's generation for changed annotations too: ReplicaSets copy them."""
         noted = [obj["metadata"].get("annotations") for obj in (new, old)]
         return noted[0] != noted[1] or super().is_change(new, old)
 
@@ -300,7 +307,7 @@ def _rolling_daemons(spec: Object) -> None:
 
 
 def _daemon_selector(path: str, spec: Object) -> list[Cause]:
-    """Check a DaemonSet's selector; a missing one selects nothing, so the labels' check fails."""
+    """Check a DaemonSet's selector; a missing one is reported as not matching the template."""
     selector, at = spec.get("selector"), f"{path}.selector"
     wrong = [] if selector is None else validate_label_selector(at, selector)
     wrong = wrong or check_labels_selected(spec, selector)
@@ -364,7 +371,10 @@ class DaemonSetStrategy(Workload):
     )
 
     def default(self, obj: Object) -> None:
-        """Apply the defaults and the template generation annotation, which the creator then owns."""
+        """Default a DaemonSet, including `deprecated.daemonset.template.generation`.
+
+        Setting that annotation here makes the creating client its field manager.
+        """
         super().default(obj)
         meta = obj.setdefault("metadata", {})
         meta["annotations"] = {_TEMPLATES: "0"} | meta.get("annotations", {})
@@ -399,7 +409,7 @@ def _note_templates(obj: Object, count: int) -> None:
 
 
 class PodTemplateStrategy(Templated):
-    """A pod template as an object of its own."""
+    """Defaults and validates an object of the kind PodTemplate."""
 
     pod_spec = "template.spec"
     generation = True
@@ -414,7 +424,7 @@ class PodTemplateStrategy(Templated):
 
 
 def ready_of_wanted(obj: Obj, _: float) -> str:
-    """Return the cell `1/3` of a workload."""
+    """Return a workload's READY cell for `kubectl get`: ready and desired replicas, as `1/3`."""
     ready = obj.get("status", {}).get("readyReplicas", 0)
     return f"{ready}/{obj.get('spec', {}).get('replicas', 0)}"
 

@@ -1,4 +1,6 @@
-"""Certificates by lego, behind cert-manager's annotation and ClusterIssuer (ADR 150, docs/https.md).
+"""The add-on `acme`: gets TLS certificates with the ACME client lego (ADR 150, docs/https.md).
+
+Users configure it as they would cert-manager, by its Ingress annotation and its ClusterIssuer.
 
 master.py      the process on each master: problems for `wherry status`, and the election
 controller.py  watches, writes records and challenges, and starts orders

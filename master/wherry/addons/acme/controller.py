@@ -1,7 +1,8 @@
-"""The control loop: each pass decides about all certificates, and starts the orders that are due.
+"""The ACME control loop: each pass checks all certificates and starts the orders that are due.
 
-An order takes minutes, so it is a task beside the passes. The records are read live: a stale one
-would have an order made twice.
+An order takes minutes, so it runs as a task beside the passes. The ManagedCertificates, which
+record the orders, are read from the API server and not from a cache: a stale one would cause a
+duplicate order.
 """
 
 import asyncio
@@ -76,7 +77,11 @@ def _deployment(raw: bytes) -> _Deployment:
 
 
 class Controller:
-    """The first order for a host waits `settle_s`, in which the nodes get its challenge rule."""
+    """Orders and renews the TLS certificates that Ingresses and Gateways ask for.
+
+    The first order for a host waits `settle_s` seconds, so that every node's HAProxy has received
+    the host's HTTP-01 challenge rule.
+    """
 
     def __init__(self, api: Api, clock: Clock, rng: Random, *, settle_s: float = 10.0) -> None:
         self._api, self._clock, self._settle_s = api, clock, settle_s
@@ -111,7 +116,7 @@ class Controller:
         watch(MANAGED_CERTIFICATE, Meta)
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run the informers and the certificate control loop until cancelled."""
         async with self._tasks:
             self._tasks.create_task(self._events.run())
             for informer in self._informers:
@@ -127,7 +132,7 @@ class Controller:
                         await self._changed.wait()
 
     async def _pass(self) -> bool:
-        """Decide about all certificates; return whether to look again without waiting for a watch."""
+        """Reconcile all certificates; return True if another pass is due within a second."""
         if not await self._is_synced():
             return True
         running, now_s = frozenset(self._running), self._clock.now()
@@ -172,7 +177,10 @@ class Controller:
         return any(each.is_cert_manager for each in self._deployments.values())
 
     async def _is_synced(self) -> bool:
-        """Tell whether all is listed; the cluster may lack the kinds of Gateway API."""
+        """Tell whether all informers have synced, ignoring kinds that the cluster lacks.
+
+        Gateway API may be missing. The ClusterIssuer CRD is installed here if needed.
+        """
         await self._deployments.synced.wait()
         if self._stands_back():
             self._defined = False  # its removal may take the definition along
@@ -187,7 +195,10 @@ class Controller:
         return self._issuers.synced.is_set()
 
     async def _define(self) -> None:
-        """Install the ClusterIssuer definition; a manifest would overwrite cert-manager's own."""
+        """Install the ClusterIssuer CRD, unless cert-manager's own is installed.
+
+        It is not among the add-on's manifests, because those would overwrite cert-manager's.
+        """
         document, _ = decode((files(__package__) / "definition.yaml").read_bytes())
         kind, name = kinds.CUSTOM_RESOURCE_DEFINITION, document["metadata"]["name"]
         with suppress(NotFoundError):
@@ -197,7 +208,11 @@ class Controller:
         await self._api.apply(kind, name, msgspec.json.encode(document), manager=NAME)
 
     async def _read_issuers(self) -> dict[str, issuer.Issuer | str]:
-        """Return each issuer or why it cannot be used, and say so in its status."""
+        """Parse all ClusterIssuers, and write each one's Ready condition.
+
+        The result maps each name to the parsed issuer, or to a text that says why it cannot be
+        used.
+        """
         secrets = {each.metadata.name: each.data for each in self._credentials.values()}
         found: dict[str, issuer.Issuer | str] = {}
         for each in self._issuers.values():
@@ -251,7 +266,11 @@ class Controller:
     async def _answer_challenges(
         self, decisions: Mapping[str, Decision], running: frozenset[str]
     ) -> None:
-        """Tell the ingress each host's account for HTTP-01; a running or due order wins a shared host."""
+        """Write the Secret from which the ingress answers ACME HTTP-01 challenges.
+
+        It lists the ACME account's thumbprint for each host. If certificates share a host, a
+        running or due order wins.
+        """
         ranked = sorted(decisions, key=lambda key: (key in running, decisions[key].due, key))
         accounts = {
             host: order.issuer.account.thumbprint
@@ -268,7 +287,10 @@ class Controller:
         self._answered_since = {each: since.get(each, now_s) for each in accounts.items()}
 
     async def _owned(self) -> Json:
-        """Return metadata by which the garbage collector deletes an object with the add-on."""
+        """Return metadata with an ownerReference to the add-on's ClusterRole `wherry:acme`.
+
+        The garbage collector then deletes the object when the add-on is removed.
+        """
         kind = kinds.CLUSTER_ROLE
         role = msgspec.json.decode(await self._api.get(kind, "wherry:acme"), type=Meta).metadata
         owner = {"apiVersion": kind.api_version, "kind": kind.kind, "name": role.name}
@@ -320,7 +342,10 @@ class Controller:
         self._changed.set()
 
     async def _save(self, namespace: str, name: str, order: Order, data: dict[str, bytes]) -> None:
-        """Write the issued certificate's Secret, with retries: a new order counts against rate limits."""
+        """Write an issued certificate to its TLS Secret, retrying for about two minutes.
+
+        Losing it would need a new order, which counts against the authority's rate limits.
+        """
         notes = {
             ISSUER_NAME: order.wish.issuer,
             "cert-manager.io/issuer-kind": CLUSTER_ISSUER.kind,
@@ -346,7 +371,10 @@ def _body(kind: Kind, name: str, metadata: Json, **fields: Any) -> bytes:
 
 @contextmanager
 def _logged(what: str) -> Iterator[None]:
-    """Keep one refused write from stopping the others; the next pass repeats it."""
+    """Log and suppress a `WherryError` in the block, with `what` as the log line's subject.
+
+    One refused write then does not stop the others; the next pass repeats it.
+    """
     try:
         yield
     except WherryError as error:

@@ -1,4 +1,4 @@
-"""Decides whether a certificate is ordered now, and what its record says. Pure.
+"""Decides whether to order a certificate now, and its ManagedCertificate's status. Pure.
 
 Authorities limit failed orders and duplicate certificates, so every order is counted in the record
 before lego starts, and the next one with the same inputs waits: 2, 4, 8 minutes, up to 8 hours. That
@@ -29,7 +29,7 @@ _INTERRUPTED: Final = "the order was interrupted"
 
 
 class Secret(Object, frozen=True, kw_only=True):
-    """A Secret, decoded."""
+    """A Kubernetes Secret with its `data` decoded from base64."""
 
     type: str = ""
     data: dict[str, bytes] = {}
@@ -37,13 +37,13 @@ class Secret(Object, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class World:
-    """What all decisions of one pass share.
+    """The snapshot of the cluster from which one pass decides about all ACME certificates.
 
     Attributes:
-        issuers: By name; a text says why one cannot be used.
-        secrets: Those of type kubernetes.io/tls.
-        entrance: Whether the ingress has an address.
-        running: The keys for which lego runs.
+        issuers: The ClusterIssuers by name; a string says why one cannot be used.
+        secrets: The Secrets of type kubernetes.io/tls, by `namespace/name`.
+        entrance: Whether the ingress controller's Service has a load balancer address.
+        running: The `namespace/name` of each Secret whose order is in progress.
     """
 
     now_s: float
@@ -56,7 +56,7 @@ class World:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """The inputs of one run of lego."""
+    """An ACME order for one certificate: its hosts, issuer and challenge solver."""
 
     wish: Wish
     issuer: Issuer
@@ -64,13 +64,20 @@ class Order:
 
     @property
     def digest(self) -> str:
-        """A hash of hosts and issuer; the account's key in it keeps credentials from being guessed."""
+        """A hash of the order's hosts and issuer, which tells whether a retry is the same.
+
+        The account's private key is hashed too, so DNS credentials cannot be guessed from the
+        result.
+        """
         return hashlib.sha256(repr((self.wish.hosts, self.issuer)).encode()).hexdigest()[:16]
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """A certificate's new status, its order unless that is refused, and whether the order is due."""
+    """A ManagedCertificate's new status, its ACME order, and whether to start that now.
+
+    `order` is None if no order can be made.
+    """
 
     status: Json
     order: Order | None = None
@@ -78,7 +85,10 @@ class Decision:
 
 
 def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decision:
-    """Decide about the Secret `key`."""
+    """Decide whether to order a certificate for the TLS Secret `key` (`namespace/name`).
+
+    `wish` is the wanted certificate, and `old` the current status of its ManagedCertificate.
+    """
     now_s, secret = world.now_s, world.secrets.get(key, Secret())
     leaf = parse_leaf(secret.data.get("tls.crt", b""), secret.data.get("tls.key", b""))
     if leaf and not leaf.hosts.issuperset(wish.hosts):
@@ -131,7 +141,7 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
 
 
 def _order(key: str, wish: Wish, old: CertificateStatus, world: World) -> Order | tuple[str, str]:
-    """Return the order for a certificate, or reason and message why it cannot be made."""
+    """Return the ACME order for a certificate, or (reason, message) if none can be made."""
     issuer = world.issuers.get(wish.issuer, "it does not exist; create it")
     if isinstance(issuer, str):
         return "IssuerNotReady", f"ClusterIssuer {wish.issuer} cannot be used: {issuer}"
@@ -158,7 +168,10 @@ def _order(key: str, wish: Wish, old: CertificateStatus, world: World) -> Order 
 
 
 def _is_current(leaf: Leaf | None, secret: Secret, order: Order, now_s: float) -> bool:
-    """Tell whether a Secret's certificate needs no new order, also if cert-manager obtained it."""
+    """Tell whether a Secret's certificate `leaf` fits `order` and needs no renewal yet.
+
+    A certificate that cert-manager obtained from the same issuer counts too.
+    """
     notes, server = secret.metadata.annotations, order.issuer.acme.server
     return (
         leaf is not None
@@ -169,12 +182,15 @@ def _is_current(leaf: Leaf | None, secret: Secret, order: Order, now_s: float) -
 
 
 def next_order_s(last: LastOrder) -> float:
-    """Return when the same order may be made again."""
+    """Return the earliest time (epoch seconds) to repeat an ACME order, after its back-off."""
     return parse_time(last.time) + min(_FIRST_S * 2.0 ** min(last.attempts - 1, 16), _LONGEST_S)
 
 
 def begun(last: LastOrder, order: Order, now_s: float) -> LastOrder:
-    """Return the record of an order that is about to start."""
+    """Return the `status.lastOrder` to store before `order` starts, counting the attempt.
+
+    Its error says "interrupted" until the outcome overwrites it.
+    """
     again = last.digest == order.digest and now_s < parse_time(last.time) + _FORGOTTEN_S
     return LastOrder(
         digest=order.digest,
@@ -185,9 +201,10 @@ def begun(last: LastOrder, order: Order, now_s: float) -> LastOrder:
 
 
 def problem(records: Mapping[str, ManagedCertificate], now_s: float) -> str | None:
-    """Return the sentence for `wherry status`, about the certificate that ends first.
+    """Return a line for `wherry status` on the failing certificate that expires first, or None.
 
-    The dates count too, because the conditions stay as they are while no controller leads.
+    An overdue renewal counts as failing even without a Failed condition, because conditions are not
+    updated while no controller leads.
     """
     found = []
     for key, record in records.items():

@@ -88,12 +88,12 @@ class _Spec(_Strict, frozen=True, kw_only=True):
 
 
 class NoAccountKeyError(ValueError):
-    """The controller is to create the account's key; `args` are the Secret's name and key."""
+    """An issuer's ACME account key must be generated; `args` are the Secret's name and key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Solver:
-    """One way to prove control of hosts; without a DNS `provider` it is HTTP-01."""
+    """An ACME challenge solver: DNS-01 with lego's `provider`, or HTTP-01 if that is empty."""
 
     selector: _Selector
     provider: str = ""
@@ -102,7 +102,10 @@ class Solver:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Issuer:
-    """A usable ClusterIssuer; `trusted` namespaces get certificates for the hosts of others too."""
+    """A parsed, usable ClusterIssuer.
+
+    The `trusted` namespaces may get certificates for hosts that other namespaces also serve.
+    """
 
     acme: _Acme
     account: Account
@@ -111,7 +114,10 @@ class Issuer:
     trusted: Sequence[str]
 
     def solver(self, hosts: Sequence[str], labels: Mapping[str, str]) -> Solver | None:
-        """Return the most specific solver that is for all hosts: lego uses one for an order."""
+        """Return the most specific challenge solver that covers all `hosts`, or None.
+
+        lego uses a single solver for an order. `labels` are those of the Ingress or Gateway.
+        """
         wildcard = any(host.startswith("*") for host in hosts)
         usable = [
             each
@@ -139,10 +145,10 @@ def _specificity(selector: _Selector, host: str) -> int:
 
 
 def parse(issuer: ClusterIssuer, secrets: Secrets) -> Issuer:
-    """Read an issuer; `secrets` are those of `NAMESPACE`, by name.
+    """Parse a ClusterIssuer; `secrets` has the data of the Secrets in `cert-manager`, by name.
 
     Raises:
-        ValueError: it cannot be used.
+        ValueError: the ClusterIssuer cannot be used; the message says why.
     """
     acme, notes = _convert(issuer.spec, _Spec).acme, issuer.metadata.annotations
     if not re.fullmatch(r"https://[-\w.:\[\]]+(/[!-~]*)?", acme.server):
@@ -214,7 +220,10 @@ def _refuse_others(where: str, fields: Json, served: Sequence[str]) -> None:
 
 
 def _value(ref: _SecretKey, secrets: Secrets) -> str:
-    """Return a key's text, without the line end or byte order mark that an editor has added."""
+    """Return the text of the Secret key `ref`, without white space or a byte order mark.
+
+    Editors add both. Raises `ValueError` if the Secret or key is missing.
+    """
     if ref.key not in secrets.get(ref.name, {}):
         raise ValueError(f"there is no Secret {NAMESPACE}/{ref.name} with the key {ref.key}")
     return secrets[ref.name][ref.key].decode("utf-8-sig", "replace").strip()

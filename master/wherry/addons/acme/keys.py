@@ -1,4 +1,4 @@
-"""Reads account keys and certificates. Pure."""
+"""Parses ACME account keys and TLS certificates. Pure."""
 
 import base64
 import functools
@@ -33,7 +33,10 @@ _UNREADABLE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """The key in the form that lego reads, and its thumbprint by RFC 7638."""
+    """An ACME account's private key in the PEM form that lego reads, and its JWK thumbprint.
+
+    The thumbprint follows RFC 7638.
+    """
 
     pem: bytes
     thumbprint: str
@@ -41,7 +44,7 @@ class Account:
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """The names of a certificate, and when it is valid."""
+    """The DNS names of a TLS certificate, and its validity period in epoch seconds."""
 
     hosts: frozenset[str]
     not_before_s: float
@@ -55,7 +58,10 @@ class Leaf:
 
 @functools.lru_cache(maxsize=64)
 def parse_account(pem: bytes) -> Account | None:
-    """Return None unless it is an RSA key, as cert-manager makes them, or one of P-256 or P-384."""
+    """Parse an ACME account's private key; None unless it is RSA, P-256 or P-384.
+
+    cert-manager generates RSA keys.
+    """
     try:
         key = load_pem_private_key(pem, None)
     except (ValueError, TypeError, UnsupportedAlgorithm):

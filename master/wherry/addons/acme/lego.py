@@ -1,4 +1,4 @@
-"""Runs the program `lego` for one order, in a root directory that holds only its inputs.
+"""Runs the ACME client `lego` for one order, in a root directory that holds only its inputs.
 
 lego keeps nothing between two runs. It finds its account again by the key, and each certificate gets
 a new private key.
@@ -25,18 +25,20 @@ _STAMP: Final = re.compile(r"^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", re.MULTILINE)
 
 
 class OrderError(WherryError):
-    """An order has failed; the message is for the owner of the certificate."""
+    """An ACME order has failed; the message is meant for the certificate's owner."""
 
 
 def missing() -> str:
-    """Say what to do if this master has no lego."""
+    """Return advice to install `lego` if it is not on this master's PATH, else ""."""
     if shutil.which("lego"):
         return ""
     return f"{os.uname().nodename} has no program lego; 'apt install lego' on every master"
 
 
 async def obtain(order: Order) -> dict[str, bytes]:
-    """Return `tls.crt` and `tls.key`. Cancelling kills lego.
+    """Run lego for an ACME order, and return the Secret data `tls.crt` and `tls.key`.
+
+    Cancelling the call kills lego.
 
     Raises:
         OrderError: lego has failed, or could not be started.
@@ -81,7 +83,10 @@ def _arguments(order: Order) -> Iterator[str]:
 
 
 def _error(log: str, order: Order) -> str:
-    """Return lego's last entry. Users of the namespace read it, and a provider may quote a token."""
+    """Return the last entry of lego's `log` as an error message, with credentials removed.
+
+    The namespace's users can read the message, and a DNS provider may quote a token in it.
+    """
     text = _STAMP.split(log)[-1]
     for name, value in order.solver.variables.items():
         if len(value) >= 6:

@@ -1,4 +1,4 @@
-"""The process on each master. Every master reports problems; the leading one orders."""
+"""The add-on `acme` on each master: all report problems, and the leader orders certificates."""
 
 import asyncio
 from random import Random
@@ -15,7 +15,7 @@ from wherry.system.jail import remove_leftovers
 
 
 async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
-    """Run until cancelled."""
+    """Report certificate problems, and run the ACME controller while leader, until cancelled."""
     remove_leftovers("lego")
     records = Informer(api, MANAGED_CERTIFICATE, ManagedCertificate, rng=rng)
     master.health.add_problem("lego", lego.missing)

@@ -38,14 +38,17 @@ class _IngressSpec(View, frozen=True, kw_only=True):
 
 
 class Ingress(Object, frozen=True, kw_only=True):
-    """The hosts of an Ingress."""
+    """The fields of an Ingress that name hosts and TLS Secrets."""
 
     spec: _IngressSpec = _IngressSpec()
 
 
 @dataclass(slots=True)
 class Wish:
-    """The certificate that a Secret should hold, with the hosts of all objects that name it."""
+    """The certificate that a TLS Secret should hold: its ClusterIssuer and hosts.
+
+    `hosts` is the union over all Ingresses and Gateways that name the Secret.
+    """
 
     issuer: str
     labels: Mapping[str, str]
@@ -54,7 +57,10 @@ class Wish:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A host that is served for `namespaces`: an object's own, and that of a route's Gateway."""
+    """Records that an Ingress, Gateway or HTTPRoute serves `host` on behalf of `namespaces`.
+
+    Those are the object's own namespace and, for an HTTPRoute, that of its Gateway.
+    """
 
     host: str
     namespaces: tuple[str, ...]
@@ -63,7 +69,11 @@ class Claim:
 def wishes(
     ingresses: Sequence[Ingress], gateways: Sequence[Gateway]
 ) -> tuple[dict[str, Wish], list[Emit]]:
-    """Return the wishes by the key of their Secret, and warnings about what is left out."""
+    """Return the certificates that Ingresses and Gateways ask for, and warning Events.
+
+    The certificates are keyed by their Secret's `namespace/name`. The Events report requests that
+    are left out.
+    """
     found: dict[str, Wish] = {}
     warnings, counts = [], Counter[str]()
     owners: list[tuple[Kind, Ingress | Gateway]] = [(INGRESS, each) for each in ingresses]
@@ -100,7 +110,10 @@ def wishes(
 
 
 def _entries(owner: Ingress | Gateway) -> Iterator[tuple[str, str, list[str]]]:
-    """Yield the field, the Secret's name ("" if it is elsewhere) and the hosts."""
+    """Yield (field, Secret name, hosts) for each TLS entry of an Ingress or Gateway.
+
+    The name is "" if the reference is not to a Secret of the same namespace.
+    """
     if isinstance(owner, Ingress):
         for index, tls in enumerate(owner.spec.tls):
             yield f"spec.tls[{index}]", tls.secret_name, tls.hosts
@@ -114,7 +127,10 @@ def _entries(owner: Ingress | Gateway) -> Iterator[tuple[str, str, list[str]]]:
 def claims(
     ingresses: Sequence[Ingress], gateways: Sequence[Gateway], routes: Sequence[HttpRoute]
 ) -> set[Claim]:
-    """Return who serves which host. Rules without a host claim none."""
+    """Return each host that Ingresses, Gateways and HTTPRoutes serve, with its namespaces.
+
+    A rule without a host claims no name.
+    """
     found: set[Claim] = set()
     for ingress in ingresses:
         hosts = [rule.host for rule in ingress.spec.rules]
@@ -132,7 +148,7 @@ def claims(
 
 
 def rival(namespace: str, host: str, served: set[Claim]) -> str:
-    """Return another namespace that serves a name of `host`, or ""."""
+    """Return a namespace besides `namespace` that serves `host` (wildcards count), or ""."""
     others = (
         claim.namespaces[0]
         for claim in served

@@ -1,4 +1,4 @@
-"""Sends a message for each cause that lasts, and one when it is gone (docs/alerts.md).
+"""The add-on `alerts`: sends a message when a problem lasts, and when it ends (docs/alerts.md).
 
 objects.py   what `wherry why -A` finds  --+
 +-> decide.py -> message.py -> destinations.py

@@ -1,4 +1,4 @@
-"""Words a problem of `wherry why -A` for a message, without the values of Secrets. Pure.
+"""Turns a problem of `wherry why -A` into an alert's text, hiding Secret values. Pure.
 
 A program may print its password, and a failed probe may quote it. So whatever the Secrets of the
 object's namespace hold is hidden, wherever it stands in the text.
@@ -35,7 +35,10 @@ class _Values(msgspec.Struct):
 
 
 def cause_of(problem: Problem, reader: CachedReader, *, logs: bool) -> Cause:
-    """Return the cause with its evidence; with `logs`, also with the container's last lines."""
+    """Turn a `wherry why` problem into the cause of an alert, with Secret values hidden.
+
+    With `logs`, the text includes the container's last log lines.
+    """
     answer = with_evidence(problem.answer, reader)
     ref = answer.culprit or answer.about
     workload = [ref, *owners(ref, reader)][-1]
@@ -53,7 +56,7 @@ def cause_of(problem: Problem, reader: CachedReader, *, logs: bool) -> Cause:
 
 
 def title_of(ref: Ref) -> str:
-    """Return the title of the messages about an object."""
+    """Return the alert title for the object `ref`: its namespace, kind and name."""
     return plain(f"{ref.namespace}: {ref}" if ref.namespace else str(ref))
 
 
@@ -86,7 +89,10 @@ def _secret_words_in(namespace: str, reader: CachedReader) -> list[str]:
 
 
 def secret_words(values: Iterable[bytes]) -> list[str]:
-    """Return what to hide, the longest first: each line, its setting, and the password of a URL."""
+    """Return the strings from Secret `values` to hide in alert messages, longest first.
+
+    They are each line, the value of a `key=value` or `key: value` line, and the password in a URL.
+    """
     found = set()
     for value in values:
         for line in value.decode(errors="replace").splitlines():

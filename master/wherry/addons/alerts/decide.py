@@ -1,4 +1,4 @@
-"""Decides when a cause becomes an alert, when it has ended, and who is told next. Pure.
+"""Decides when a problem becomes an alert, when it ends, and which messages are due. Pure.
 
     first seen --(still there after `for`)--> firing --(absent for a minute)--> ended
         +--(absent for a minute)--> forgotten             (every destination told) --> forgotten
@@ -29,9 +29,9 @@ OVERFLOW: Final = "overflow"
 
 
 class Cause(msgspec.Struct, frozen=True):
-    """Something that is wrong; `key` stays the same for as long as it is.
+    """A problem that can become an alert; `key` identifies it for as long as it lasts.
 
-    `namespace`, `subject` and `reason` are the labels of its metric.
+    `namespace`, `subject` and `reason` are the labels of its Prometheus metric.
     """
 
     source: str
@@ -44,7 +44,7 @@ class Cause(msgspec.Struct, frozen=True):
 
 
 class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One occurrence of a cause; `told` has the last message that each destination got."""
+    """One occurrence of a problem; `told` maps each destination to the last phase sent to it."""
 
     cause: Cause
     since_s: float
@@ -54,7 +54,7 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Due(msgspec.Struct, frozen=True):
-    """An alert, and which of its two messages a destination lacks."""
+    """An unsent notification: an alert, and whether to report it as "firing" or "ended"."""
 
     alert: Alert
     phase: Literal["firing", "ended"]
@@ -68,9 +68,10 @@ def observe(
     now_s: float,
     for_s: float,
 ) -> list[Alert]:
-    """Update the alerts with the causes that were just found.
+    """Return the `alerts` advanced by the problems that were just found, `causes`.
 
-    `unread` has the sources that could not be read, and the titles of what a lost node hides.
+    A problem fires after `for_s` seconds. An alert stays unchanged if `unread` has its source,
+    which could not be read, or its title, for an object whose state a lost node hides.
     """
     new = {cause.key: cause for cause in causes}
     known = {alert.cause.key for alert in alerts if alert.phase != "ended"}
@@ -103,7 +104,7 @@ def _step(alert: Alert, cause: Cause | None, now_s: float, for_s: float) -> Aler
 
 
 def due(alerts: Iterable[Alert], destination: str) -> list[Due]:
-    """Return the messages that a destination lacks, those of the oldest alert first."""
+    """Return the alert notifications that `destination` has not received, oldest alert first."""
     found = []
     for alert in alerts:
         told = alert.told.get(destination)
@@ -115,7 +116,11 @@ def due(alerts: Iterable[Alert], destination: str) -> list[Due]:
 
 
 def next_message(waiting: Sequence[Due], sent_s: Sequence[float], now_s: float) -> Sequence[Due]:
-    """Choose what the next message covers: one alert, or all if the rate limit allows no more."""
+    """Choose which `waiting` notifications go into a destination's next message.
+
+    Normally it is the first alone. The last message that the rate limit allows takes all, and after
+    that the result is empty. `sent_s` has the times of earlier messages.
+    """
     left = MAX_MESSAGES - len(recent(sent_s, now_s))
     if left <= 0:
         return ()
@@ -123,12 +128,15 @@ def next_message(waiting: Sequence[Due], sent_s: Sequence[float], now_s: float) 
 
 
 def recent(sent_s: Iterable[float], now_s: float) -> list[float]:
-    """Return the times that count against the rate; a clock that was set back frees them."""
+    """Return the send times in `sent_s` that lie within the rate limit's 10-minute window.
+
+    Times far in the future, left by a clock that was set back, do not count.
+    """
     return [at_s for at_s in sent_s if abs(now_s - at_s) < WINDOW_S]
 
 
 def record(alerts: Iterable[Alert], destination: str, sent: Iterable[Due]) -> list[Alert]:
-    """Return the alerts after a destination has accepted a message."""
+    """Return the `alerts` with the `sent` notifications marked as delivered to `destination`."""
     phases = {(each.alert.cause.key, each.alert.since_s): each.phase for each in sent}
     return [
         replace(alert, told={**alert.told, destination: phase})
@@ -139,7 +147,7 @@ def record(alerts: Iterable[Alert], destination: str, sent: Iterable[Due]) -> li
 
 
 def forget(alerts: Iterable[Alert], destinations: Collection[str], now_s: float) -> list[Alert]:
-    """Drop the alerts whose end every destination knows, or has not accepted for a week."""
+    """Return `alerts` without ended ones that all destinations know of, or that are a week old."""
 
     def waits(alert: Alert) -> bool:
         untold = any(alert.told.get(each) != "ended" for each in destinations)

@@ -1,4 +1,4 @@
-"""Sends messages through Apprise, and calls the heartbeat's URL. Both block.
+"""Sends alert messages through Apprise, and calls the heartbeat URL. Both calls block.
 
 No error here quotes a URL, which may hold a password or be one.
 """
@@ -22,7 +22,7 @@ _SHOW_TEXT: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """One of the `urls`, counted from 1."""
+    """An Apprise URL that receives alerts; `number` is its position in `urls`, from 1."""
 
     number: int
     url: str
@@ -47,7 +47,10 @@ def check(destination: Destination) -> str:
 
 
 def send(destination: Destination, message: Message | None) -> str:
-    """Return why the message was not accepted; "" if it was."""
+    """Send an alert `message` through Apprise; return the failure's reason, or "" on success.
+
+    If `message` is None, the destination's URL is only checked.
+    """
     try:
         import apprise  # 30 MB, which only the leader needs
     except ImportError:
@@ -77,7 +80,7 @@ def send(destination: Destination, message: Message | None) -> str:
 
 
 def call_heartbeat(url: str) -> str:
-    """GET the URL; return why that failed, "" if it did not."""
+    """GET the heartbeat `url`; return the reason for a failure, or "" on success."""
     try:
         with urllib.request.urlopen(url, timeout=TIMEOUT_S):  # noqa: S310  # `settings` allows only HTTP
             return ""

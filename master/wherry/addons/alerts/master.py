@@ -1,4 +1,4 @@
-"""The process on each master: all report their own status, and the leader sends the messages."""
+"""The add-on `alerts` on each master: all report their status, and the leader sends messages."""
 
 import asyncio
 import logging
@@ -31,7 +31,7 @@ HEARTBEAT_S: Final = 60.0
 
 
 async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
-    """Run until cancelled."""
+    """Run this master's process of the add-on `alerts` until cancelled."""
     await _Process(api, clock, rng, master).run()
 
 
@@ -127,7 +127,11 @@ class _Process:
             self._elected = False
 
     async def _lead_while_entitled(self) -> None:
-        """Send alerts while holding the Lease; a lone master goes on without it, as on a full disk."""
+        """Track and send alerts whenever this master holds the leader Lease.
+
+        A cluster's only master goes on after it loses the Lease, which happens when its disk is
+        full.
+        """
         while True:
             while not self._elected:  # noqa: ASYNC110
                 await asyncio.sleep(STEP_S)
@@ -160,7 +164,10 @@ class _Process:
         return self._look()[0]
 
     def _look(self) -> tuple[list[Cause], set[str]]:
-        """Return the causes as last found, and the sources that could not be read."""
+        """Return the latest problems of masters and objects, and the sources that are unread.
+
+        The second value is the `unread` argument of `decide.observe`.
+        """
         name, reports = self._master.name, self._read_reports()
         if self._status is None:
             causes, unread = [], {masters.CLUSTER, *map(masters.source_of, (name, *reports))}

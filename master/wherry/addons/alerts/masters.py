@@ -1,4 +1,4 @@
-"""Turns the masters' `wherry status` into causes. Pure.
+"""Turns the failing checks of the masters' `wherry status` into causes of alerts. Pure.
 
 Every master says that m3 is missing, so the rows about the whole cluster count only as the leader
 sees them. A row about one machine, such as its disk, is known there alone: each master writes
@@ -31,14 +31,14 @@ _KNOWN_TO_WHY: Final = frozenset({"backup-claims", "https"})
 
 
 class Report(msgspec.Struct, frozen=True):
-    """What was wrong on one master at some time."""
+    """The problems that one master found on its own machine at `at_s` (epoch seconds)."""
 
     at_s: float
     causes: Sequence[Cause]
 
 
 def source_of(master: str) -> str:
-    """Return the source of the rows about one machine."""
+    """Return the alert source, `master/NAME`, for problems of one master's machine."""
     return f"master/{master}"
 
 
@@ -62,9 +62,10 @@ def causes_of(status: Mapping[str, Any], master: str) -> list[Cause]:
 def from_others(
     reports: Mapping[str, Report], status: Mapping[str, Any], now_s: float
 ) -> tuple[list[Cause], set[str]]:
-    """Return the causes that masters have reported, and the sources that are silent.
+    """Return the problems in the masters' recent `reports`, and the sources with stale ones.
 
-    The alerts of a silent master stay as they are, until it is removed from the store.
+    The alerts of a master that has stopped reporting stay unchanged until it is removed from the
+    store's members.
     """
     members = {master["name"] for master in status["masters"]}
     causes: list[Cause] = []

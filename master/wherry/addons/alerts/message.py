@@ -1,4 +1,4 @@
-"""The text of messages. Pure."""
+"""Formats the titles and bodies of alert messages. Pure."""
 
 import re
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ _EMPHASIS: Final = re.compile(r"(?<![^\W_])_|_(?![^\W_])")
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """Plain text; `good` is an all-clear or a test."""
+    """An alert message in plain text; `good` marks a resolved alert or a test."""
 
     title: str
     body: str
@@ -33,7 +33,7 @@ TEST: Final = Message(
 
 
 def format_message(told: Sequence[Due]) -> Message:
-    """Return the message about one alert, or a list of several."""
+    """Return the message for `told`: one alert in full, or a list of titles for several."""
     good = all(each.phase == "ended" for each in told)
     if len(told) > 1:
         lines = [_title(each) for each in told[:_LISTED]]
@@ -54,13 +54,13 @@ def _title(due: Due) -> str:
 
 
 def shortened(text: str) -> str:
-    """Return text of at most `MAX_BODY` bytes."""
+    """Truncate an alert's `text` to `MAX_BODY` bytes of UTF-8, ending with "..." if cut."""
     raw = text.encode(errors="replace")
     return text if len(raw) <= MAX_BODY else raw[: MAX_BODY - 3].decode(errors="ignore") + "..."
 
 
 def without_markup(text: str) -> str:
-    """Return text that a chat service shows as it is, with look-alikes for Markdown's characters.
+    """Replace Markdown characters in `text` by look-alikes, so that chats show it literally.
 
     A zero-width space after `@` ends mentions such as `@everyone`.
     """

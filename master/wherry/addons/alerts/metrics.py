@@ -1,4 +1,4 @@
-"""The causes as Prometheus metrics, on the leader."""
+"""Exports the cluster's current problems as Prometheus metrics, on the alerts leader."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -30,7 +30,7 @@ class _Causes(Collector):
 
 @contextmanager
 def exported(causes: Callable[[], Sequence[Cause]]) -> Iterator[None]:
-    """Serve the causes at `/metrics` for a while."""
+    """Serve `causes()` as the gauge `wherry_broken` at `/metrics` during the `with` block."""
     collector = _Causes(causes)
     REGISTRY.register(collector)
     try:

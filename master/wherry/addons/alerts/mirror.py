@@ -1,4 +1,4 @@
-"""A reader for `wherry why` that keeps the cluster's lists, and knows when they have changed.
+"""Informer caches for `wherry why`, which also signal when the cluster has changed.
 
 To list 10,000 pods costs the API server and this process a second or two, and on most days nothing
 has changed. So each list of a whole kind is read once and then watched. All other reads go to an
@@ -46,7 +46,10 @@ def _keep(raw: bytes) -> _Kept:
 
 
 class Mirror:
-    """The watched lists; `changed` is set by each change that may alter an answer."""
+    """Informer caches of whole kinds for `wherry why`, each started at its first use.
+
+    The event `changed` is set by every change that may alter a diagnosis.
+    """
 
     def __init__(self, api: Api, tasks: asyncio.TaskGroup, rng: Random) -> None:
         self.changed = asyncio.Event()
@@ -56,7 +59,10 @@ class Mirror:
         self._informers: dict[Kind, Informer[_Kept]] = {}
 
     async def list(self, kind: Kind) -> Sequence[bytes]:
-        """Return all objects of a kind. Raises as `Api.list` does, and `TimeoutError`."""
+        """Return the JSON of all objects of `kind` from the cache, sorted by key.
+
+        Raises the errors of `Api.list`, or `TimeoutError` if the cache does not sync in time.
+        """
         if kind not in self._informers:
             await self._api.list(kind, limit=1)  # an informer would wait for a kind to be served
             informer = Informer(self._api, kind, _Kept, rng=self._rng, decode=_keep)
@@ -78,7 +84,10 @@ class Mirror:
 
 
 class MirrorReader(RestReader):
-    """A reader for `wherry why` that lists from the mirror; use it from outside the mirror's thread."""
+    """A reader for `wherry why` that answers cluster-wide lists from informer caches.
+
+    It blocks on the event loop of `mirror`, so it must be used from another thread.
+    """
 
     def __init__(
         self, config: ClientConfig, clock: Clock, mirror: Mirror, loop: asyncio.AbstractEventLoop

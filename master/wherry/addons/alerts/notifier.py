@@ -27,7 +27,10 @@ RETRY_S: Final = 30.0
 
 
 class Test(msgspec.Struct, frozen=True):
-    """The last test message: its request, and for each destination why it failed, or ""."""
+    """The result of the last test message: for each destination, why it failed or "".
+
+    `request` is the value of the annotation that asked for the test.
+    """
 
     request: str = ""
     failures: Mapping[str, str] = {}
@@ -35,7 +38,10 @@ class Test(msgspec.Struct, frozen=True):
 
 
 class State(msgspec.Struct, frozen=True):
-    """What a new leader needs; `sent_s` has the times of recent messages by destination."""
+    """The stored state that a new alerts leader resumes from.
+
+    `sent_s` has the times of recent messages by destination, for the rate limit.
+    """
 
     alerts: list[Alert] = []
     sent_s: Mapping[str, list[float]] = {}
@@ -43,7 +49,10 @@ class State(msgspec.Struct, frozen=True):
 
 
 def parse_state(secret: secrets.Secret) -> State:
-    """Return the recorded state; an empty one if it cannot be read, which repeats the messages."""
+    """Decode the alert state from its Secret; if it is unreadable, return an empty state.
+
+    Messages that were already sent are then sent again.
+    """
     try:
         return msgspec.json.decode(secret.data.get(KEY, b"{}"), type=State)
     except msgspec.DecodeError as error:
@@ -55,9 +64,9 @@ class Notifier:
     """Tracks the alerts and sends their messages, for one term of a leader.
 
     Args:
-        api: Where the state is recorded.
-        clock: The date.
-        recorded: The Secret, as just read.
+        api: The client that writes the state's Secret.
+        clock: The source of the current time.
+        recorded: The Secret `wherry-alerts-state`, as just read.
         alone: Whether this is the only master. It then also sends what it cannot record, because
             its full disk is what the owner must hear of.
 
@@ -80,7 +89,9 @@ class Notifier:
     async def step(
         self, settings: Settings, causes: Sequence[Cause], unread: Collection[str], test: str
     ) -> None:
-        """Update the alerts with these causes, and send what is due; `test` asks for a test message.
+        """Update the alerts with the current problems, `causes`, and send the due messages.
+
+        A new value of `test` asks for a test message. `unread` is as in `decide.observe`.
 
         Raises:
             ConflictError: another leader has written; this object is of no more use.

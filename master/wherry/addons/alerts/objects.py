@@ -1,7 +1,8 @@
-"""Looks at the cluster as `wherry why -A` does, as often as that is cheap.
+"""Scans the cluster for broken objects as `wherry why -A` does, pausing to limit CPU use.
 
-A look takes 20 ms in a small cluster and a second with 10,000 pods, so its pauses are multiples of
-its CPU time. While nothing has changed and nothing is wrong, only the date can alter an answer.
+A scan takes 20 ms in a small cluster and a second with 10,000 pods, so the pauses are multiples of
+its CPU time. While nothing has changed and nothing is wrong, only the passing of time can alter a
+diagnosis, so scans are rarer.
 """
 
 import asyncio
@@ -40,10 +41,10 @@ MAX_PAUSE_S: Final = 900.0
 
 
 class Objects:
-    """The causes among the cluster's objects.
+    """Repeatedly scans the cluster's objects for problems that should raise alerts.
 
     Attributes:
-        causes: As last found; None while the cluster cannot be read.
+        causes: The problems of the last scan; None while the cluster cannot be read.
         hidden: The titles of the objects whose state a lost node hides.
         trouble: Why the cluster cannot be read.
     """
@@ -59,7 +60,7 @@ class Objects:
         self._worded: dict[tuple[str, bool], tuple[float, Cause]] = {}
 
     async def run(self, settings: Callable[[], Settings]) -> None:
-        """Keep `causes` current until cancelled."""
+        """Scan the cluster repeatedly, storing its problems in `causes`, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             mirror = Mirror(self._api, tasks, self._rng)
             for look in count():
@@ -82,7 +83,7 @@ class Objects:
                         await asyncio.wait_for(mirror.changed.wait(), idle_s - busy_s)
 
     async def _change_server(self, turn: int) -> None:
-        """Take the API servers in turn: the leader's own may be the one that is dead."""
+        """Switch to the next API server, round robin by `turn`: the local one may be down."""
         with suppress(WherryError):
             labels = "kubernetes.io/service-name=kubernetes"
             slices = await self._api.list(ENDPOINT_SLICE, "default", labels=labels)
@@ -95,7 +96,10 @@ class Objects:
     def _look(
         self, mirror: Mirror, loop: asyncio.AbstractEventLoop, settings: Settings
     ) -> tuple[list[Cause], bool, float]:
-        """Return the causes, whether all is as specified, and the CPU time that this took."""
+        """Scan the cluster once; return (problems, all is settled, CPU seconds used).
+
+        Settled means that `wherry why` found nothing more serious than hints.
+        """
         began_s = time.thread_time()
         settled = self._survey(mirror, loop, settings)
         gc.collect()  # the decoded objects hang in cycles, and an idle process collects too late
@@ -123,7 +127,10 @@ class Objects:
     def _word(
         self, problem: Problem, reader: CachedReader, settings: Settings
     ) -> tuple[float, Cause]:
-        """Return a cause and its date. Evidence costs requests to nodes, so it is reused."""
+        """Return (monotonic time of wording, alert cause) for a `wherry why` problem.
+
+        Evidence costs requests to nodes, so a result is reused for half of the `for` duration.
+        """
         now_s = self._clock.monotonic()
         known = self._worded.get((problem.key, settings.logs))
         if known and now_s - known[0] < settings.for_s / 2:

@@ -1,4 +1,7 @@
-"""The add-on's Secrets in `kube-system`; the history records no Secret's values."""
+"""Reads and writes the Secrets of the add-on `alerts` in `kube-system`.
+
+Secrets hold the state because the cluster's history does not record their values.
+"""
 
 import base64
 from collections.abc import Mapping
@@ -21,7 +24,7 @@ class Secret(msgspec.Struct, frozen=True):
 
 
 async def read(api: Api, name: str) -> Secret:
-    """Return a Secret; an empty one if there is none."""
+    """Return the Secret `name` of `kube-system`; an empty Secret if it does not exist."""
     try:
         return msgspec.json.decode(await api.get(SECRET, name, NAMESPACE), type=Secret)
     except NotFoundError:
@@ -29,7 +32,9 @@ async def read(api: Api, name: str) -> Secret:
 
 
 async def write(api: Api, name: str, key: str, value: bytes | None, revision: str = "") -> str:
-    """Set or remove one key, and return the new resourceVersion. A missing Secret is created.
+    """Set `key` in a Secret of `kube-system`, and return the Secret's new resourceVersion.
+
+    A `value` of None removes the key. A missing Secret is created.
 
     Raises:
         ConflictError: the Secret is no longer at `revision`.

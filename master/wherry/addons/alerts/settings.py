@@ -1,4 +1,4 @@
-"""Reads the owner's Secret `kube-system/wherry-alerts`. Pure."""
+"""Parses the alert settings in the user's Secret `kube-system/wherry-alerts`. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -17,7 +17,10 @@ _KEYS: Final = ("urls", "heartbeat", "for", "logs", "cluster", "ignore-namespace
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What the owner asks for. `mistakes` quote no URL, since one may hold a password."""
+    """The user's alert settings; `mistakes` describes invalid ones.
+
+    A mistake never quotes a URL, since that may hold a password.
+    """
 
     urls: tuple[str, ...] = ()
     heartbeat: str = ""
@@ -29,7 +32,10 @@ class Settings:
 
 
 def parse_settings(data: Mapping[str, bytes]) -> Settings:
-    """Return the settings; a value that cannot be read has its default, and is a mistake."""
+    """Parse the data of the Secret `wherry-alerts`.
+
+    An invalid value is replaced by its default, and is reported in `mistakes`.
+    """
     text = {key: _decode(value).strip() for key, value in data.items()}
     mistakes = [
         f"the key {key!r} is unknown, the keys are {', '.join(_KEYS)}"
@@ -65,6 +71,6 @@ def parse_settings(data: Mapping[str, bytes]) -> Settings:
 
 
 def _decode(value: bytes) -> str:
-    """Decode a file as an editor or PowerShell has saved it."""
+    """Decode text as UTF-16 if it has that byte order mark (PowerShell), else as UTF-8."""
     wide = value.startswith((b"\xff\xfe", b"\xfe\xff"))
     return value.decode("utf-16" if wide else "utf-8-sig", errors="replace")

@@ -7,9 +7,9 @@ from wherry.process.addon import Master
 
 
 async def save_archive(restic: Restic, master: Master) -> None:
-    """Save the archive.
+    """Write this master's backup archive, and save it in the restic repository.
 
-    It passes through a file: of its standard input, restic would save the half that a killed
+    The archive passes through a file: from standard input, restic would save the half that a killed
     process has written, and that would be the newest archive.
 
     Raises:

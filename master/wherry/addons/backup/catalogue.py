@@ -1,4 +1,4 @@
-"""The snapshots of the volumes' repository, as runs, and which of them retention keeps. Pure.
+"""Groups the restic snapshots of volumes into backup runs, and applies retention. Pure.
 
 One try to save a claim is a run. Its snapshots share the tag `run=ID`:
 
@@ -48,7 +48,11 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """The snapshots of one backup of one claim; its time is the record's, from a master's clock."""
+    """The restic snapshots of one backup of one PersistentVolumeClaim.
+
+    `record` holds the claim's manifest, and is None if the backup is incomplete. `at` (epoch
+    seconds) is the record's time, which comes from a master's clock.
+    """
 
     files: Snapshot | None
     dumps: tuple[Snapshot, ...]
@@ -58,13 +62,13 @@ class Run:
 
     @property
     def data(self) -> tuple[Snapshot, ...]:
-        """The snapshots that can be restored."""
+        """The backup's restorable snapshots: its dumps, and its files if it has any."""
         return self.dumps if self.files is None else (*self.dumps, self.files)
 
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """Of how many days, weeks and months the last run is kept."""
+    """For how many days, weeks and months the last backup of each period is kept."""
 
     daily: int = 7
     weekly: int = 4
@@ -72,7 +76,10 @@ class Retention:
 
 
 def runs(snapshots: Iterable[Snapshot]) -> list[Run]:
-    """Group snapshots into runs, the oldest first. Those that a user has added belong to none."""
+    """Group restic snapshots into backup runs by their tags, the oldest run first.
+
+    Snapshots without a `run` tag, which a user has added, are left out.
+    """
     groups = defaultdict(list)
     for snapshot in sorted(snapshots, key=lambda each: each.at):
         if snapshot.tag("run"):
@@ -88,7 +95,7 @@ def runs(snapshots: Iterable[Snapshot]) -> list[Run]:
 
 
 def listed(snapshots: Iterable[Snapshot]) -> list[Listed]:
-    """Return what can be restored, the oldest first."""
+    """Return the restorable snapshots as entries for a BackupTask's status, oldest first."""
     return [
         Listed(
             id=each.id[:8],
@@ -105,7 +112,7 @@ def listed(snapshots: Iterable[Snapshot]) -> list[Listed]:
 
 
 def expired(snapshots: Sequence[Snapshot], retention: Retention, now: float) -> list[str]:
-    """Return the ids to forget.
+    """Return the ids of the restic snapshots that `retention` no longer keeps.
 
     Only days with a run count, so a claim that is no longer saved keeps its backups. Complete runs
     with files are counted apart from all others, and none of those can push one out. An incomplete

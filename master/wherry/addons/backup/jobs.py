@@ -1,4 +1,4 @@
-"""The controller's own jobs: the masters' archive, retention with pruning, and the check."""
+"""The backup controller's periodic jobs: the masters' archive, pruning, and `restic check`."""
 
 from collections.abc import Mapping
 from typing import Final, Literal
@@ -28,7 +28,10 @@ _JOB_S: Final = 12 * 3600.0
 def due(
     world: World, state: Mapping[str, str], night: float, now: float, *, busy: bool
 ) -> list[Job]:
-    """Return the jobs that are due, the most urgent first; `busy` says that claims are being copied.
+    """Return the periodic backup jobs that are due, the most urgent first.
+
+    `state` has each job's last success, and `night` is when the latest nightly run was due. `busy`
+    says that claims are being copied.
 
     The archive follows every backup of a claim, so that it knows which volumes have one.
     """
@@ -41,7 +44,7 @@ def due(
 
 
 def problem(job: Job, state: Mapping[str, str], now: float) -> str:
-    """Say what is wrong with a job; "" if nothing is."""
+    """Return a line for `wherry status` if the backup `job` failed or is overdue, else ""."""
     if failure := state.get(f"{job}-problem"):
         return f"{JOBS[job]}: {failure}"
     if job == "archive" and job in state and now - time_of(state[job]) > RECENT_S:
@@ -50,7 +53,7 @@ def problem(job: Job, state: Mapping[str, str], now: float) -> str:
 
 
 async def prune(volumes: Restic, masters: Restic, retention: Retention, now: float) -> None:
-    """Forget what retention does not keep, and free its space."""
+    """Remove expired snapshots from both restic repositories, and free their space."""
     await volumes.run("unlock", deadline_s=LIST_S)
     ids = expired(await volumes.snapshots(), retention, now)
     for start in range(0, len(ids), _IDS_AT_ONCE):
@@ -68,7 +71,10 @@ async def prune(volumes: Restic, masters: Restic, retention: Retention, now: flo
 
 
 async def check(volumes: Restic, masters: Restic, now: float) -> None:
-    """Check the structure, and read the week's share of the data: all of it in half a year."""
+    """Run `restic check` on the repositories of the volumes and of the masters.
+
+    The masters' data is read in full, and of the volumes' a different 1/26 each week.
+    """
     share = f"--read-data-subset={int(now // (7 * DAY_S)) % 26 + 1}/26"
     for restic, flag in ((volumes, share), (masters, "--read-data")):
         await restic.run("unlock", deadline_s=LIST_S)

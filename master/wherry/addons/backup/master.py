@@ -1,4 +1,4 @@
-"""The add-on's process: every master reports problems, and the leading one does the work.
+"""The add-on `backup` on each master: all report problems, and the leader does the work.
 
 A task waits for hours, so the controller does not fit the shared driver. One loop reads the caches,
 writes what `schedule.py` decides, and starts or cancels a coroutine for each task.
@@ -60,7 +60,7 @@ _NO_REPOSITORY: Final = "there is no backup location: run 'wherry recovery setup
 
 
 async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
-    """Run until cancelled."""
+    """Report backup problems, and run the backup controller while leader, until cancelled."""
     controller = Controller(api, clock, rng, master)
     master.health.add_problem("backup-location", controller.location_problem)
     master.health.add_problem("backup-claims", controller.claims_problem)
@@ -73,7 +73,7 @@ async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
 
 
 class Controller:
-    """Makes, starts and ends BackupTasks, and runs the jobs between them."""
+    """Creates and runs BackupTasks, and runs the archive, prune and check jobs between them."""
 
     def __init__(self, api: Api, clock: Clock, rng: Random, master: Master) -> None:
         self._api = api
@@ -139,7 +139,10 @@ class Controller:
         return None
 
     def claims_problem(self) -> str | None:
-        """Name each claim without a recent backup, and each dump that belongs to no claim."""
+        """Return a line for `wherry status` on claims without a recent backup, or None.
+
+        It also names pods that have `k8up.io/backupcommand` but no claim to attach the dump to.
+        """
         now, claims = self._clock.now(), sorted(self._claims.items.items())
         said = [f"claim {key} {why}" for key, one in claims if (why := backup.concern(one, now))]
         said += [
@@ -150,11 +153,11 @@ class Controller:
         return ". ".join(said) or None
 
     def job_problem(self, job: jobs.Job) -> str | None:
-        """Say what is wrong with one of the controller's jobs."""
+        """Return a line for `wherry status` if the backup `job` failed or is overdue, or None."""
         return jobs.problem(job, self._recorded(), self._clock.now()) or None
 
     async def lead(self) -> None:
-        """Work until cancelled."""
+        """Run the backup control loop as the elected leader, until cancelled."""
         informers: list[Informer[Any]] = [self._volumes, self._nodes, self._all_pods, self._tasks]
         self._running, self._job = {}, None
         try:
@@ -205,7 +208,10 @@ class Controller:
                 log.debug("%s: %s", action, error)
 
     def _blocked(self, *, restoring: bool) -> tuple[str, ...]:
-        """Return the actions that wait for the running job; for a restore, that job is ended."""
+        """Return the BackupTask actions that must wait for the running prune or check job.
+
+        If `restoring` says that a restore is waiting, a job that blocks it is cancelled.
+        """
         if self._job is None or self._job.done():
             self._job = None
             return ()
@@ -228,7 +234,7 @@ class Controller:
                 await self._api.delete(action.kind, action.name, action.namespace, uid=action.uid)
 
     async def _do(self, task: BackupTask) -> None:
-        """Bring a task to its end; while no API server answers, begin it again and again."""
+        """Run a BackupTask and write its final status; retry while no API server answers."""
         while True:
             status: dict[str, Any] = {"phase": "Failed"}
             try:
@@ -297,7 +303,10 @@ class Controller:
         return f"saved {len(keys)} claim(s) and the masters' archive"
 
     async def _run_job(self, job: jobs.Job) -> str:
-        """Run a job and record its outcome; return why it has failed."""
+        """Run the archive, prune or check `job`; return its error, or "" on success.
+
+        The outcome is also recorded in the add-on's ConfigMap.
+        """
         async with self._job_lock:
             begun, failure = self._clock.now(), ""
             try:

@@ -1,4 +1,4 @@
-"""Runs the pods that copy a directory, from the PodTemplate in `manifests/pod.yaml`.
+"""Runs the pods that back up or restore a volume's directory, from `manifests/pod.yaml`.
 
 A pod lives as long as a call of `run` waits for it. `sweep` deletes all others, so that those of a
 dead leader or of a cancelled task end in the same way as those that are done.
@@ -35,7 +35,7 @@ _FILES_AT: Final = "/etc/backup"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """One pod; `variables` are those of its script, and `path` becomes its /data."""
+    """The inputs of one backup pod: its script's `variables`, and the `path` mounted at /data."""
 
     claim_uid: str
     node: str
@@ -52,7 +52,7 @@ class Outcome:
 
 
 def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -> dict[str, Any]:
-    """Return the pod of a step.
+    """Build the manifest of the backup or restore pod for `step` from the pod `template`.
 
     The volume's user can replace a directory by a link while the pod works in it. So the step that
     moves files gets nothing of the repository, and only the step that saves may write to a share.
@@ -89,7 +89,7 @@ def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -
 
 
 class Pods:
-    """The add-on's pods, among all that `pods` holds."""
+    """Runs and cleans up the backup pods; `pods` is an informer of all the cluster's pods."""
 
     def __init__(self, api: Api, clock: Clock, pods: Informer[Pod], nodes: Informer[Node]) -> None:
         self._api = api
@@ -99,7 +99,7 @@ class Pods:
         self._awaited: set[str] = set()
 
     def ours(self) -> list[Pod]:
-        """Return the add-on's pods that may still run."""
+        """Return the backup pods that have not finished."""
         return [pod for pod in self._all() if not pod.finished]
 
     def _all(self) -> list[Pod]:
@@ -118,7 +118,7 @@ class Pods:
     async def run(
         self, name: str, step: Step, restic: Restic, meanwhile: Callable[[], Awaitable[None]]
     ) -> Outcome:
-        """Run a pod to its end, and call `meanwhile` every few seconds.
+        """Run a backup pod until it ends, and call `meanwhile` every few seconds.
 
         Raises:
             TaskError: the pod does not start, or is lost.

@@ -32,11 +32,14 @@ _MESSAGE_CHARACTERS: Final = 600
 
 
 class ResticError(WherryError):
-    """restic is missing or has failed; the message is its own."""
+    """restic is missing or has failed; the message quotes restic's error output."""
 
 
 def options(repository: str, keys: Collection[str], path: Callable[[str], str]) -> list[str]:
-    """Return restic's flags for those of `FILES` that a Secret has; `path` says where one is."""
+    """Return restic's flags for a CA certificate and SSH files, if the Secret has those `keys`.
+
+    `path` maps a key of the Secret to the file that holds its value.
+    """
     flags = [f"--cacert={path('ca.crt')}"] if "ca.crt" in keys else []
     if repository.startswith("sftp:") and "ssh-key" in keys:
         if repository.startswith("sftp://"):
@@ -53,14 +56,20 @@ def options(repository: str, keys: Collection[str], path: Callable[[str], str]) 
 
 
 def brief(output: str) -> str:
-    """Return the end of what restic has written, as one line; a namespace's users read it."""
+    """Return the end of restic's `output` as one line, without the credentials in URLs.
+
+    The users of a namespace can read the result.
+    """
     output = re.sub(r"://[^/@\s]*@", "://", output)
     lines = dict.fromkeys(line.strip() for line in output.splitlines() if line.strip())
     return "; ".join(lines)[-_MESSAGE_CHARACTERS:]
 
 
 class Restic:
-    """One repository. Without `cache`, restic reads all metadata from the repository each time."""
+    """Runs restic on the repository that a Secret's `data` describes.
+
+    Without a `cache` directory, restic reads all metadata from the repository each time.
+    """
 
     def __init__(self, data: Mapping[str, bytes], cache: Path | None = None) -> None:
         self.data = data
@@ -142,7 +151,10 @@ async def _feed(pipe: IO[bytes], pieces: AsyncIterable[bytes]) -> None:
 
 
 async def _end(process: subprocess.Popen[bytes]) -> None:
-    """Let restic remove its lock. Its input stays open, or it would save what it has got."""
+    """Stop restic with SIGINT, so that it removes its repository lock, and then kill it.
+
+    Its standard input is closed only afterwards, or restic would save the partial data.
+    """
     try:
         if process.poll() is None:
             process.send_signal(signal.SIGINT)

@@ -1,4 +1,4 @@
-"""One restore of one claim. Nothing is deleted, and a try may end at any line.
+"""Restores one PersistentVolumeClaim. It deletes nothing, and may be interrupted anywhere.
 
     volume                            the files go                     what was there
     local-path                        to a new directory, and then     stays in its directory
@@ -36,7 +36,10 @@ _decode = Decoder(PersistentVolume)
 
 
 def choose_node(world: World, volume: PersistentVolume | None, asked: str) -> str:
-    """Return the node for the files: the one asked for, the volume's own, or any that works."""
+    """Choose the node to restore a volume on: `asked`, else the volume's own, else any.
+
+    The node must be Ready and able to mount the volume, or `TaskError` is raised.
+    """
     home = world.node(volume) if volume else ""
     if volume is None or local_path.owner(volume.metadata.annotations):
         able = [n for n, v in world.nodes.items() if local_path.DIRECTORY in v.metadata.annotations]
@@ -55,7 +58,7 @@ def choose_node(world: World, volume: PersistentVolume | None, asked: str) -> st
 
 
 async def restore(work: Work) -> str:
-    """Restore the task's claim, and return the task's last message."""
+    """Restore the PVC of a BackupTask, and return the task's final status message."""
     spec = work.task.spec
     await work.tell("reading the repository")
     claim = None
@@ -90,7 +93,11 @@ async def restore(work: Work) -> str:
 
 
 async def _choose(work: Work, claim: PersistentVolumeClaim | None) -> tuple[Run, Snapshot]:
-    """Without an id, a claim gets only a backup of its own uid; a deleted one any of its name."""
+    """Return the backup run and the snapshot to restore, or raise `TaskError`.
+
+    Without `spec.snapshot` it is the newest complete backup with the claim's uid, or with its name
+    if the claim has been deleted.
+    """
     spec = work.task.spec
     tag = f"uid={claim.metadata.uid}" if claim else f"claim={spec.claim}"
     for run in reversed(runs(await (work.snapshots() if spec.snapshot else work.snapshots(tag)))):
@@ -128,7 +135,8 @@ async def _bind(work: Work, node: str) -> PersistentVolumeClaim:
 class _Copy:
     """Copies a snapshot's files into a claim's volume.
 
-    Both ways of copying return where the replaced files are: "" for none, None if nothing changed.
+    `switching` and `in_place` return where the replaced files are kept: "" if there were none, None
+    if nothing changed.
     """
 
     def __init__(
@@ -176,7 +184,11 @@ class _Copy:
         return {"present": None, "empty": ""}.get(said, f"{path}/{backup.WORK}/{name}")
 
     async def _replace(self, path: str, name: str) -> str:
-        """Fetch and then swap the files in two pods, so that a pod that outlives the hold cannot swap."""
+        """Restore into the directory `path` with two pods: one fetches, the other swaps.
+
+        The hold on the claim is renewed in between, so a pod that outlives it cannot swap the
+        files. Return the last pod's result, such as "present" or "empty".
+        """
         if await self._step(path, "fetch", name) == "present":
             return "present"
         await self._work.renew()

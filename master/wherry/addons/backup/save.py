@@ -1,4 +1,4 @@
-"""One backup of one claim: dumps, files, and last the record that makes the run complete."""
+"""Backs up one PVC: dumps, then files, and last its manifest, which marks the run complete."""
 
 import asyncio
 import re
@@ -53,7 +53,10 @@ def manifest(claim: dict[str, Any]) -> dict[str, Any]:
 
 
 async def save(work: Work) -> str:
-    """Save the task's claim, note the outcome on it, and return the task's last message."""
+    """Back up the PVC of a BackupTask, and return the task's final status message.
+
+    The outcome is also noted in the claim's annotations.
+    """
     raw = await work.api.get(PERSISTENT_VOLUME_CLAIM, work.task.spec.claim, work.namespace)
     claim = msgspec.json.decode(raw, type=PersistentVolumeClaim)
     meta, world = claim.metadata, work.world()
@@ -80,7 +83,10 @@ async def save(work: Work) -> str:
 async def _run(
     work: Work, claim: ObjectMeta, volume: PersistentVolume | None, pods: list[Pod], record: bytes
 ) -> str:
-    """Write the snapshots of one run; a dump that fails does not keep the files from being saved."""
+    """Save a PVC's dumps, files and manifest; return "live", "stopped" or "dump" (no files).
+
+    If a dump fails, the files are still saved before `TaskError` is raised.
+    """
     await work.tell("opening the repository")
     await work.restic.run("unlock", deadline_s=LIST_S)
     tags = [*await work.namespace_tags(), f"claim={claim.name}", f"uid={claim.uid}"]
@@ -139,7 +145,7 @@ async def _dump(work: Work, claim: ObjectMeta, pod: Pod, tags: Sequence[str]) ->
 async def _files(
     work: Work, claim: ObjectMeta, volume: PersistentVolume, tags: Sequence[str]
 ) -> str:
-    """Copy the directory, and return `live` or `stopped`."""
+    """Back up a volume's directory; return "stopped" if its pods were stopped, else "live"."""
     source, node = volume.spec.local or volume.spec.host_path, work.world().node(volume)
     if source is None or not node:
         raise TaskError("no pod has run with its volume, so its node is not known")

@@ -28,18 +28,24 @@ _LAST_RETRY_S: Final = 4 * 3600.0
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The keys in lower case of the volumes' Secret; `time_s` is counted from midnight UTC."""
+    """The backup schedule and retention, from the lower-case keys of the volumes' Secret.
+
+    `time_s` is the start of the nightly backup, in seconds after midnight UTC.
+    """
 
     time_s: int = 3 * 3600
     retention: Retention = Retention()  # noqa: RUF009 - it is frozen
 
     def night(self, now: float) -> float:
-        """Return when the latest nightly run was due."""
+        """Return when the latest nightly backup was due, in epoch seconds."""
         return now - (now - self.time_s) % DAY_S
 
 
 def parse_settings(data: Mapping[str, bytes]) -> Settings:
-    """Read the settings; raise `TaskError` for a bad one, since a guess might forget backups."""
+    """Parse the backup time and retention from a Secret's `data`.
+
+    An invalid value raises `TaskError`, since guessing might delete backups.
+    """
 
     def read(key: str, default: str, pattern: str, expected: str) -> list[int]:
         text = data.get(key, default.encode()).decode("utf-8-sig", "replace").strip()
@@ -57,12 +63,12 @@ def parse_settings(data: Mapping[str, bytes]) -> Settings:
 
 
 def retry_s(failures: int) -> float:
-    """Return the pause after so many failures in a row: 1, 4, 16, 64 minutes, then four hours."""
+    """Return the back-off in seconds after `failures`: 1, 4, 16, 64 minutes, then four hours."""
     return min(_FIRST_RETRY_S * 4.0 ** min(failures - 1, 5), _LAST_RETRY_S)
 
 
 def named_task(claim: PersistentVolumeClaim, name: str, body: Json) -> Create:
-    """Create a task of the controller's own."""
+    """Return the action that creates the BackupTask `name` in the namespace of `claim`."""
     named = body | {"metadata": {"name": name}}
     return Create(BACKUP_TASK, claim.metadata.namespace, named, exists_ok=True)
 
@@ -80,7 +86,7 @@ def _next_try(
 
 
 def nightly(world: World, night: float, now: float) -> Iterator[Create]:
-    """Make a task for each claim that existed at `night` and was not saved since."""
+    """Yield a BackupTask for each claim that existed at `night` and has no backup since."""
     for claim in world.to_save():
         meta = claim.metadata
         last = last_of(meta, now) or time_of(meta.creation_timestamp)
@@ -90,14 +96,20 @@ def nightly(world: World, night: float, now: float) -> Iterator[Create]:
 
 
 def last_of(meta: ObjectMeta, now: float) -> float:
-    """Return the time of a claim's last backup; one in the future comes from a wrong clock."""
+    """Return the time of a PVC's last backup in epoch seconds, or 0 if it has none.
+
+    A time in the future, from a wrong clock, and one noted for another uid also give 0.
+    """
     ours = meta.annotations.get(backup.UID) == meta.uid
     last = time_of(meta.annotations.get(backup.LAST))
     return last if ours and last <= now else 0.0
 
 
 def refills(world: World, now: float) -> Iterator[Create | Patch]:
-    """Make a task for each directory that its own node misses; drop any other such request."""
+    """Yield a restore task for each local-path volume whose node reports its files missing.
+
+    Nodes report that by an annotation. One that does not call for a restore is removed.
+    """
     for name, node in world.nodes.items():
         for key, uid in node.metadata.annotations.items():
             if not key.startswith(backup.MISSING):
@@ -117,13 +129,16 @@ def refills(world: World, now: float) -> Iterator[Create | Patch]:
 
 
 def annotate(kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | None]) -> Patch:
-    """Set annotations of the object with this uid; None removes one."""
+    """Return a patch that sets the annotations `notes` on an object; None removes a key.
+
+    The patch applies only to the object with the uid in `meta`.
+    """
     body = {"metadata": {"annotations": dict(notes)}}
     return Patch(kind, meta.namespace, meta.name, body, uid=meta.uid)
 
 
 def upkeep(world: World, now: float) -> Iterator[Patch | Delete]:
-    """Bring the annotations of claims and volumes up to date, and delete old tasks."""
+    """Yield updates of PVCs' and PVs' backup annotations, and deletions of old BackupTasks."""
     for claim in world.claims.values():
         meta, volume = claim.metadata, world.volume(claim)
         if volume is None:
@@ -149,7 +164,9 @@ def upkeep(world: World, now: float) -> Iterator[Patch | Delete]:
 
 
 def startable(world: World, running: Collection[str], blocked: Collection[str]) -> list[BackupTask]:
-    """Return the tasks to start beside those with the uids `running`, but none of `blocked` actions.
+    """Return the BackupTasks to start now, within the concurrency limit of each action.
+
+    `running` has the uids of the running tasks, and `blocked` the actions that may not start.
 
     Of one claim's backups and restores one runs at a time, and a restore goes first. The task that
     saves everything only waits for others, so it takes no place.

@@ -1,4 +1,4 @@
-"""What the controller knows of the cluster, and where a claim's files are. Pure."""
+"""The backup controller's view of the cluster, and which node has a claim's files. Pure."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -17,25 +17,28 @@ _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 
 
 class TaskError(WherryError):
-    """A task fails; the message goes into its status."""
+    """A BackupTask has failed; the message goes into its status."""
 
 
 class Data(View, frozen=True, kw_only=True):
-    """A ConfigMap or a Secret."""
+    """The `metadata` and `data` of a ConfigMap or Secret; Secret values stay in base64."""
 
     metadata: ObjectMeta = ObjectMeta()
     data: dict[str, str] = {}
 
 
 def is_ready(node: Node | None) -> bool:
-    """Tell whether a node exists and runs pods."""
+    """Tell whether `node` exists, is Ready, and has no `out-of-service` taint."""
     if node is None or any(taint.key == _OUT_OF_SERVICE for taint in node.spec.taints):
         return False
     return any(each.type == "Ready" and each.status == "True" for each in node.status.conditions)
 
 
 def uncovered(volume: PersistentVolume) -> str:
-    """Say why no directory of a node holds a volume's files; "" if one does."""
+    """Return why a PersistentVolume's files cannot be backed up, or "" if they can.
+
+    Only a `local` or `hostPath` directory on a node can.
+    """
     spec = volume.spec
     if spec.volume_mode == "Block":
         what = "a block device"
@@ -53,7 +56,7 @@ def uncovered(volume: PersistentVolume) -> str:
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """The controller's caches, by key; `users` are the pods by the key of each of their claims."""
+    """The backup controller's cached objects by key; `users` maps a PVC's key to its pods."""
 
     claims: Mapping[str, PersistentVolumeClaim]
     volumes: Mapping[str, PersistentVolume]
@@ -62,17 +65,17 @@ class World:
     tasks: Mapping[str, BackupTask]
 
     def volume(self, claim: PersistentVolumeClaim) -> PersistentVolume | None:
-        """Return the volume to which a claim is bound."""
+        """Return the PersistentVolume to which `claim` is bound, or None."""
         volume = self.volumes.get(claim.spec.volume_name)
         return volume if volume and claim.bound and volume.names(claim.metadata) else None
 
     def reaching(self, volume: PersistentVolume) -> list[str]:
-        """Return the nodes that may mount a volume."""
+        """Return the names of the nodes that match a PersistentVolume's `nodeAffinity`."""
         wanted = volume.spec.node_affinity.required
         return sorted(n for n, v in self.nodes.items() if not wanted or wanted.matches(v.metadata))
 
     def node(self, volume: PersistentVolume) -> str:
-        """Return the node that has a volume's files, "" if that is not known."""
+        """Return the name of the node that has a volume's files; "" if it is not known."""
         if owner := local_path.owner(volume.metadata.annotations):
             return owner
         ran = [pod for pod in self.users.get(volume.claim_key, ()) if pod.status.phase != "Pending"]
@@ -85,14 +88,17 @@ class World:
         return reaching[0] if len(reaching) == 1 else ""
 
     def has_files(self, claim: PersistentVolumeClaim) -> bool:
-        """Tell whether a run saves the claim's directory."""
+        """Tell whether backups of `claim` include its files: a node directory, not opted out."""
         volume = self.volume(claim)
         return not (
             volume is None or uncovered(volume) or backup.left_out(claim.metadata.annotations)
         )
 
     def dumping(self, claim: PersistentVolumeClaim) -> list[Pod]:
-        """Return the pods whose dumps belong to a claim: it is their first, one pod of each owner."""
+        """Return the pods whose `k8up.io/backupcommand` output is saved with `claim`.
+
+        A pod's dump belongs to its first claim, and only one pod of each controller is chosen.
+        """
         found = {}
         for pod in sorted(self.users.get(claim.metadata.key, ()), key=lambda each: each.ready):
             meta = pod.metadata
@@ -105,7 +111,10 @@ class World:
         return list(found.values())
 
     def to_save(self) -> list[PersistentVolumeClaim]:
-        """Return the claims of the nightly run. One that a pod owns ends with that pod."""
+        """Return the PVCs that the nightly backup saves, which excludes ephemeral ones.
+
+        An ephemeral claim is deleted with the pod that owns it.
+        """
         return [
             claim
             for _, claim in sorted(self.claims.items())

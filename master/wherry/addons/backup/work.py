@@ -1,4 +1,4 @@
-"""What a backup and a restore of one claim share: the hold on it, its pods, and the task's status."""
+"""What backup and restore share: the hold that keeps pods off a PVC, and the task's status."""
 
 import asyncio
 import contextlib
@@ -30,7 +30,7 @@ _decode = Decoder(Meta)
 
 
 async def set_status(api: Api, task: BackupTask, **status: Any) -> None:
-    """Change the status of this very task."""
+    """Patch the status of a BackupTask; its uid guards against a namesake being changed."""
     meta = task.metadata
     patch = orjson.dumps({"metadata": {"uid": meta.uid}, "status": status})
     await api.patch(BACKUP_TASK, meta.name, patch, meta.namespace, subresource="status")
@@ -41,7 +41,7 @@ class Work:
     """One attempt at a BackupTask. A new leader starts the task again with another `id`.
 
     Attributes:
-        id: Begins like the task's uid; names the run, the hold, the pods and new directories.
+        id: Starts like the task's uid; names the run, the hold, the pods and new directories.
         world: Returns the caches as they are now.
     """
 
@@ -63,15 +63,15 @@ class Work:
 
     @property
     def holds(self) -> bool:
-        """Whether this attempt currently holds the claim."""
+        """Whether this attempt has the hold that keeps pods from starting on the PVC."""
         return self._hold is not None
 
     def hold_annotation(self, reason: str) -> dict[str, str]:
-        """Return the annotation with which a new claim is held from its first moment."""
+        """Return the hold annotation for a new PVC, so that no pod starts on it too early."""
         return {HOLD: msgspec.json.encode(Record(self.id, reason)).decode()}
 
     def is_of_this_task(self, run_id: str) -> bool:
-        """Tell whether an id is that of this try or of an earlier one."""
+        """Tell whether `run_id` belongs to this attempt or an earlier one of the same task."""
         return run_id[:8] == self.id[:8]
 
     async def tell(self, message: str) -> None:
@@ -79,41 +79,51 @@ class Work:
         await set_status(self.api, self.task, phase="Running", message=message)
 
     async def annotate(self, kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | None]) -> None:
-        """Set annotations of the object with this uid; None removes one."""
+        """Set the annotations `notes` on the object with `meta`'s uid; None removes a key."""
         patch = orjson.dumps({"metadata": {"uid": meta.uid, "annotations": notes}})
         await self.api.patch(kind, meta.name, patch, meta.namespace)
 
     async def namespace_tags(self, *, reading: bool = False) -> list[str]:
-        """Return the tags of this namespace's snapshots; an earlier one of its name has others."""
+        """Return the restic tags, name and uid, of the snapshots of the task's namespace.
+
+        The uid hides the snapshots of an earlier namespace with the same name. It is left out when
+        `reading` if the namespace is annotated to inherit those.
+        """
         meta = _decode(await self.api.get(NAMESPACE, self.namespace)).metadata
         if reading and backup.is_true(meta.annotations, backup.INHERIT):
             return [f"namespace={meta.name}"]
         return [f"namespace={meta.name}", f"namespace-uid={meta.uid}"]
 
     async def snapshots(self, *tags: str) -> list[Snapshot]:
-        """List snapshots; never any that the task's namespace may not have."""
+        """List the restic snapshots with all `tags`, among those of the task's namespace only."""
         return await self.restic.snapshots(*await self.namespace_tags(reading=True), *tags)
 
     async def copy(self, claim: ObjectMeta, node: str, path: str, **variables: str) -> Outcome:
-        """Run the script of `manifests/pod.yaml` on a directory."""
+        """Run a backup pod on the directory `path` of `node`; `variables` go to its script."""
         self._steps += 1
         step = Step(claim_uid=claim.uid, node=node, path=path, variables=variables)
         name = f"wherry-backup-{self.id}-{self._steps}"
         return await self.pods.run(name, step, self.restic, self.renew)
 
     async def renew(self) -> None:
-        """Renew the hold on the claim, if there is one."""
+        """Renew the hold that keeps pods off the PVC, if this attempt has one."""
         if self._hold is not None:
             await self._hold.renew()
 
     async def release_earlier(self, claim: ObjectMeta) -> None:
-        """Let the pods start that an earlier try has stopped, rather than wait for the expiry."""
+        """Release a hold that an earlier attempt of this task left on `claim`.
+
+        The claim's pods can then start without waiting for the hold to expire.
+        """
         if (record := record_of(claim)) is not None and self.is_of_this_task(record.id):
             await Hold(self.api, claim.namespace, claim.name, record.id, "").release()
 
     @contextlib.asynccontextmanager
     async def holding(self, reason: str) -> AsyncIterator[Hold]:
-        """Keep new pods off the claim; inside another such block, go on with its hold."""
+        """Keep new pods from starting on the task's PVC during the `async with` block.
+
+        A nested block shares the hold of the outer one.
+        """
         if self._hold is not None:
             yield self._hold
             return
@@ -128,7 +138,7 @@ class Work:
                 await hold.release()
 
     async def patiently(self, step: Callable[[], Any]) -> None:
-        """Retry a step while the claim is held by another, until a dead holder's hold has expired."""
+        """Call `step`; retry on `HoldBusyError` long enough for an abandoned hold to expire."""
         until = self.clock.monotonic() + 1.5 * EXPIRES_S
         while self.clock.monotonic() < until:
             with contextlib.suppress(HoldBusyError):
@@ -138,9 +148,9 @@ class Work:
         await step()
 
     async def stop_pods(self, hold: Hold, *, written_off: bool = False) -> None:
-        """Wait until the claim's pods have ended.
+        """Stop the pods that use the task's PVC, and wait until they have ended.
 
-        With `written_off`, pods on nodes that are not Ready are removed without their node's word.
+        With `written_off`, pods on nodes that are not Ready are force-deleted.
         They may still run, so this is only for files that are no longer the claim's afterwards.
         """
         await self.tell("stopping the claim's pods")

@@ -33,7 +33,7 @@ _decode = Decoder(Stored)
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Account:
-    """A client with the account's token, for one pass over one HelmChart."""
+    """An API client with the token of the ServiceAccount `wherry-helm`, for one HelmChart."""
 
     api: RestApi
     chart: HelmChart
@@ -42,7 +42,7 @@ class Account:
     kubeconfig: bytes
 
     async def data(self, kind: Kind, name: str) -> dict[str, bytes] | None:
-        """Return the data of a Secret or ConfigMap beside the HelmChart; None if there is none."""
+        """Return the data of a Secret or ConfigMap in the HelmChart's namespace, or None."""
         try:
             data = _decode(await self.api.get(kind, name, self.chart.metadata.namespace)).data
         except NotFoundError:
@@ -51,7 +51,7 @@ class Account:
         return {key: convert(value) for key, value in data.items()}
 
     async def find(self, kind: Kind, namespace: str, name: str) -> dict[str, Any] | None:
-        """Return an object; None if there is none."""
+        """Get an object with the ServiceAccount's rights; return None if it does not exist."""
         try:
             raw = await self.api.get(kind, name, namespace if kind.namespaced else "")
         except NotFoundError:
@@ -59,13 +59,16 @@ class Account:
         return dict(orjson.loads(raw))
 
     async def required(self, kind: Kind, name: str, field: str) -> dict[str, bytes]:
-        """Return the data of the object that `spec.FIELD` names; empty if it names none."""
+        """Return the data of the Secret or ConfigMap `name`; {} if `name` is empty.
+
+        If it does not exist, raise `BlockedError`, naming the HelmChart's spec `field`.
+        """
         if (data := await self.data(kind, name) if name else {}) is None:
             raise BlockedError("MissingInput", f"{field}: {kind.kind} {name!r} does not exist")
         return data
 
     async def records(self) -> list[Record]:
-        """Return the release's records, the oldest first."""
+        """Return the Secrets or ConfigMaps with the Helm release's revisions, oldest first."""
         kind = kinds.CONFIG_MAP if self.chart.spec.driver == "configmap" else kinds.SECRET
         labels, token = f"owner=helm,name={self.chart.metadata.name}", ""
         found: list[Stored] = []
@@ -80,24 +83,30 @@ class Account:
         return sorted((Record(kind, s) for s in numbered), key=lambda r: r.revision.number)
 
     async def change(self, record: Record, patch: Mapping[str, Any]) -> None:
-        """Patch a record."""
+        """Apply a merge patch to the Secret or ConfigMap that stores a Helm revision."""
         meta = record.stored.metadata
         await self.api.patch(record.kind, meta.name, orjson.dumps(patch), meta.namespace)
 
     async def forget(self, record: Record) -> None:
-        """Delete a record; the revision's objects stay."""
+        """Delete the Secret or ConfigMap of a Helm revision; the deployed objects stay."""
         meta = record.stored.metadata
         await self.api.delete(record.kind, meta.name, meta.namespace, uid=meta.uid)
 
     async def protect(self, record: Record) -> None:
-        """Keep an upgrade or a rollback from deleting the revision's claims."""
+        """Set `helm.sh/resource-policy: keep` on a revision's PVCs, PVs and Namespaces.
+
+        An upgrade or a rollback then does not delete them.
+        """
         patch = orjson.dumps({"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}})
         for kind, namespace, name in record.kept():
             with contextlib.suppress(NotFoundError):
                 await self.api.patch(kind, name, patch, namespace)
 
     async def keep_sizes(self, record: Record) -> None:
-        """Keep a rollback to the revision from shrinking a claim, which the API server refuses."""
+        """Raise the PVC sizes in a Helm revision's stored manifest to their current values.
+
+        A rollback to it would otherwise try to shrink a claim, which the API server refuses.
+        """
         sizes = {}
         for kind, namespace, name in record.kept():
             is_claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
@@ -126,7 +135,7 @@ class Account:
 
 @contextlib.asynccontextmanager
 async def sign_in(api: Api, chart: HelmChart, *, for_s: float) -> AsyncIterator[Account]:
-    """Get a token that lasts `for_s`.
+    """Yield a client of the chart's ServiceAccount, with a token valid for `for_s` seconds.
 
     Raises:
         BlockedError: the namespace has no such ServiceAccount, or no API server is ready.

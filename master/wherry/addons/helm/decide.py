@@ -1,4 +1,4 @@
-"""Chooses the next step from a release's history and the HelmChart's status. Pure.
+"""Chooses the next Helm operation from a release's history and the HelmChart's status. Pure.
 
     the last revision                          step
     none, or none was ever deployed            Install, over what earlier attempts have left
@@ -49,7 +49,7 @@ class Step(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """What the HelmChart asks for."""
+    """What a HelmChart asks for: the digest of its inputs, and how failures are handled."""
 
     digest: str
     failure_policy: str
@@ -58,7 +58,11 @@ class Wanted:
 
 
 def decide(wanted: Wanted, history: Sequence[Revision], status: Status, now: float) -> Step:
-    """Return the next step; `history` is ordered by number, and `status` counts for this digest."""
+    """Return the next step for a Helm release, such as install, upgrade or rollback.
+
+    `history` is ordered by revision number. The counts in `status` must be those of attempts with
+    `wanted.digest`.
+    """
     last = history[-1] if history else Revision(0, "uninstalled")
     ours = last.number == status.attempted_revision
     if last.status not in _SETTLED:
@@ -75,7 +79,7 @@ def decide(wanted: Wanted, history: Sequence[Revision], status: Status, now: flo
 def _after_failure(
     wanted: Wanted, history: Sequence[Revision], status: Status, now: float
 ) -> Step | None:
-    """Return None if the next attempt is due."""
+    """Return ROLLBACK, GIVE_UP or BACK_OFF after a failed helm run; None to try again now."""
     good = last_good(history)
     to_undo = good is not None and good != history[-1] and wanted.failure_policy == "reinstall"
     # An attempt begins by clearing `retry_after`, and only its failure sets that again.
@@ -94,7 +98,7 @@ def _after_failure(
 
 
 def policy_after(chosen: str, error: str, *, waits: bool, hooks_ran: bool) -> str:
-    """Return the `failurePolicy` that holds after helm's `error`; `chosen` is the owner's, or "".
+    """Return the `failurePolicy` to apply after helm's `error`; `chosen` is the user's, or "".
 
     A rollback restores objects and no data. Example: version 2 migrates the database in a hook, and
     then the API server refuses its Service. Version 1 would start on data that it cannot read. So
@@ -108,15 +112,15 @@ def policy_after(chosen: str, error: str, *, waits: bool, hooks_ran: bool) -> st
 
 
 def timed_out(error: str) -> bool:
-    """Tell whether helm has given up waiting."""
+    """Tell whether helm's `error` message reports a timeout."""
     return any(text in error for text in _TIMED_OUT)
 
 
 def look_again_s(age_s: float, *, ready: bool) -> float:
-    """Return when to read the objects of a revision of this age again."""
+    """Return the seconds until the next readiness check of a Helm revision `age_s` old."""
     return _READY_PERIOD_S if ready else min(max(1, age_s / 10), _NOT_READY_PERIOD_S)
 
 
 def last_good(history: Sequence[Revision]) -> Revision | None:
-    """Return the newest revision that is deployed."""
+    """Return the newest Helm revision whose status is "deployed", or None."""
     return next((each for each in reversed(history) if each.status == "deployed"), None)

@@ -30,7 +30,7 @@ Data = Mapping[str, bytes]
 
 @dataclass(frozen=True, slots=True)
 class Inputs:
-    """All that an installation or upgrade is made from."""
+    """The files, flags and failure policy for one `helm install` or `helm upgrade`."""
 
     files: Data
     values: Sequence[str]
@@ -45,7 +45,7 @@ class Inputs:
 
 @dataclass(frozen=True, slots=True)
 class Download:
-    """How helm gets a chart that is not inline."""
+    """The files and helm arguments that download a chart that is not in `chartContent`."""
 
     files: Data
     add: Sequence[str]
@@ -56,13 +56,16 @@ class Download:
 
 
 def secret_names(chart: HelmChart, config: Settings) -> set[str]:
-    """Return the names of the Secrets that hold values."""
+    """Return the names of the Secrets in `valuesSecrets` of a HelmChart and its config."""
     entries = (*chart.spec.values_secrets, *config.values_secrets)
     return {entry.name for entry in entries if entry.name and entry.keys}
 
 
 def unused(spec: Spec) -> list[str]:
-    """Return the fields that are set, and describe the Job in which k3s runs helm."""
+    """Return the paths of the set HelmChart fields that only configure k3s' helm Job.
+
+    They have no effect here.
+    """
     fields = {
         "jobImage": spec.job_image,
         "podSecurityContext": spec.pod_security_context,
@@ -72,7 +75,7 @@ def unused(spec: Spec) -> list[str]:
 
 
 def timeout_s(spec: Spec) -> float:
-    """Return how long helm waits for a hook, or for the objects to be ready."""
+    """Return a HelmChart's `spec.timeout` in seconds (300 by default), helm's `--timeout`."""
     try:
         seconds = parse_duration(spec.timeout or "5m")
     except ValueError as error:
@@ -83,7 +86,9 @@ def timeout_s(spec: Spec) -> float:
 
 
 def wait_by_default(chart: HelmChart) -> str:
-    """Return `status.waitByDefault`, which goes into every write of the status.
+    """Return "true" or "false" for a HelmChart's `status.waitByDefault`: whether helm waits.
+
+    Every write of the status includes the value.
 
     A status without it was written by a version in which helm waited by default. Such a HelmChart
     keeps that default until its owner sets the annotation. The status holds the mark because
@@ -95,12 +100,15 @@ def wait_by_default(chart: HelmChart) -> str:
 
 
 def waits(chart: HelmChart) -> bool:
-    """Tell whether helm waits until the objects are ready."""
+    """Tell whether helm runs with `--wait` for this HelmChart."""
     return (_wait_annotation(chart) or wait_by_default(chart)) == "true"
 
 
 def only_workloads(chart: HelmChart) -> bool:
-    """Tell whether Ready leaves out claims and custom objects, which some charts never have ready."""
+    """Tell whether a HelmChart's Ready condition ignores PVCs and custom resources.
+
+    `wherry.io/helm-wait: "false"` asks for that, since in some charts those never become ready.
+    """
     return _wait_annotation(chart) == "false"
 
 
@@ -112,7 +120,9 @@ def _wait_annotation(chart: HelmChart) -> str | None:
 
 
 def gather(chart: HelmChart, config: Settings, secrets: Mapping[str, Data]) -> Inputs:
-    """Combine the settings; `secrets` has those of `secret_names` that exist.
+    """Combine a HelmChart, its HelmChartConfig and their Secrets into helm's files and flags.
+
+    `secrets` has the data of the `valuesSecrets` that exist, by name.
 
     Raises:
         BlockedError: a Secret or key is missing, or the spec cannot be used.
@@ -151,7 +161,7 @@ def gather(chart: HelmChart, config: Settings, secrets: Mapping[str, Data]) -> I
 
 
 def _values(settings: Settings, secrets: Mapping[str, Data]) -> Iterator[tuple[bytes, bool]]:
-    """Yield each file of values, and whether a change of it asks for an upgrade."""
+    """Yield the content of each Helm values file, and whether a change triggers an upgrade."""
     if settings.values_content:
         yield settings.values_content.encode(), True
     if settings.values:
@@ -174,10 +184,10 @@ def _set(key: str, value: int | str) -> str:
 
 
 def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -> Download:
-    """Say how to fetch `spec.chart`.
+    """Return the files and the helm arguments that download a HelmChart's `spec.chart`.
 
     Args:
-        spec: Of the HelmChart.
+        spec: The HelmChart's spec.
         auth: The data of `authSecret`.
         docker: The data of `dockerRegistrySecret`.
         authorities: The values of `repoCAConfigMap`.
@@ -215,7 +225,7 @@ def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -
 
 
 def _locate(spec: Spec) -> tuple[str, str]:
-    """Return a repository and the chart's name in it, or "" and a URL."""
+    """Return a HelmChart's (repository URL, chart name), or ("", chart URL)."""
     if "%{KUBERNETES_API}%" in spec.chart:
         raise _invalid("spec.chart: the API server serves no charts; use spec.chartContent")
     if re.match(r"(https?|oci)://", spec.chart):
@@ -232,7 +242,10 @@ def _locate(spec: Spec) -> tuple[str, str]:
 
 
 def _logins(docker: Data) -> dict[str, object]:
-    """Take only `auths` from Docker's file: `credsStore` and `credHelpers` name programs."""
+    """Return `auths` from a Secret's `.dockerconfigjson`, and nothing else of that file.
+
+    `credsStore` and `credHelpers` would name programs for helm to run.
+    """
     try:
         return dict(orjson.loads(docker[".dockerconfigjson"])["auths"])
     except (KeyError, TypeError, ValueError) as error:

@@ -1,4 +1,4 @@
-"""The controller on the masters: watches HelmCharts and what they depend on, and runs the passes.
+"""The Helm controller on the masters: watches HelmCharts and their inputs, and reconciles them.
 
 The caches only say when to look; a release's own objects are polled. A pass may wait minutes for
 helm, so it does not fit the shared driver, whose controllers return their actions at once.
@@ -35,7 +35,7 @@ WORKERS: Final = 6
 
 
 async def lead(api: Api, clock: Clock, rng: Random) -> None:
-    """Run the controller until cancelled."""
+    """Run the HelmChart controller until cancelled."""
     remove_leftovers("helm")
     await Controller(api, clock, rng).run()
 
@@ -61,7 +61,7 @@ class Controller:
             informer.add_listener(self._other_changed)
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Run the informers and the workers that reconcile HelmCharts, until cancelled."""
         async with asyncio.TaskGroup() as group:
             for part in (self._events, self._charts, self._configs, *self._others):
                 group.create_task(part.run())

@@ -1,4 +1,4 @@
-"""Reads a revision's objects live, with the rights of the HelmChart's ServiceAccount."""
+"""Checks the readiness of a Helm release's objects, read as the HelmChart's ServiceAccount."""
 
 import asyncio
 from urllib.parse import quote

@@ -1,4 +1,4 @@
-"""helm's operations on one release, with what has to happen before each."""
+"""Runs helm's install, upgrade, rollback and uninstall on a release, with their preparations."""
 
 import asyncio
 import contextlib
@@ -16,7 +16,10 @@ from wherry.api.kinds import CONFIG_MAP, SECRET
 
 
 def deadline_s(spec: Spec) -> float:
-    """Return when helm is killed. Its own timeout counts anew for each hook."""
+    """Return the seconds after which helm is killed: ten times `spec.timeout`, plus 300.
+
+    helm's own timeout starts anew for each hook.
+    """
     return 10 * inputs.timeout_s(spec) + 300
 
 
@@ -32,7 +35,7 @@ class Operations:
     records: Sequence[Record]
 
     async def prepare(self, given: Inputs) -> str:
-        """Fetch the chart and apply its definitions, which helm never upgrades; return its path."""
+        """Fetch the chart, apply its CRDs (helm never upgrades them), and return its path."""
         self.helm.give(given.files)
         try:
             archive = inputs.INLINE if inputs.INLINE in given.files else await self._download()
@@ -52,19 +55,22 @@ class Operations:
         return archive
 
     async def install(self, given: Inputs, archive: str) -> None:
-        """Install, and adopt the objects of earlier attempts. An upgrade would run other hooks."""
+        """Run `helm install --replace`, which adopts the objects of earlier failed attempts.
+
+        `helm upgrade` would run the upgrade hooks instead of the install hooks.
+        """
         for record in self.records[:-1]:  # `helm install` has no --history-max
             await self.account.forget(record)
         create = ["--create-namespace"] if self.account.chart.spec.create_namespace else []
         await self._deploy("install", given, archive, "--replace", *create)
 
     async def upgrade(self, given: Inputs, archive: str) -> None:
-        """Upgrade the release with these values only, after protecting its claims from deletion."""
+        """Run `helm upgrade --reset-values`, first protecting the release's PVCs from deletion."""
         await self._protect()
         await self._deploy("upgrade", given, archive, "--reset-values")
 
     async def rollback(self, given: Inputs, number: int) -> None:
-        """Return to a revision, without waiting for its pods."""
+        """Run `helm rollback` to revision `number`, without waiting for its pods."""
         await self._protect()
         for record in self.records:
             if record.revision.number == number:
@@ -72,7 +78,7 @@ class Operations:
         await self._run("rollback", str(number), *given.apply)
 
     async def uninstall(self) -> None:
-        """Delete the release, but for its claims, volumes and namespaces."""
+        """Run `helm uninstall`, but keep the release's PVCs, PersistentVolumes and Namespaces."""
         last = self.records[-1]
         if last.kept():
             await self.account.change(last, last.without_kept())
@@ -122,7 +128,7 @@ class Operations:
 
 @contextlib.asynccontextmanager
 async def operations(account: Account, records: Sequence[Record]) -> AsyncIterator[Operations]:
-    """Set helm up for the release of the account's HelmChart."""
+    """Yield `Operations` for the HelmChart's release, with a confined helm and a kubeconfig."""
     with confined(driver=account.chart.spec.driver, direct=account.address) as helm:
         await helm.check_version()
         helm.give({KUBECONFIG: account.kubeconfig, inputs.AUTHORITIES: b""})

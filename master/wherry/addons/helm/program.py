@@ -25,14 +25,14 @@ _MESSAGE_CHARACTERS: Final = 2000
 
 
 class HelmError(BlockedError):
-    """helm has run and failed; the message is its own."""
+    """helm has run and failed; the message is helm's error output."""
 
     def __init__(self, message: str) -> None:
         super().__init__("HelmFailed", message)
 
 
 class Helm:
-    """helm in one root directory; `confined` makes it."""
+    """Runs the program helm in an isolated root directory; `confined` creates instances."""
 
     def __init__(self, place: Jail, environment: Mapping[str, str]) -> None:
         self._jail = place
@@ -40,7 +40,7 @@ class Helm:
         self._environment = environment
 
     def give(self, files: Mapping[str, bytes]) -> None:
-        """Put files into helm's working directory; `AUTHORITIES` adds to those of the system."""
+        """Write `files` to helm's working directory; the CA bundle gets the system's CAs too."""
         for name, data in files.items():
             system = system_authorities() if name == AUTHORITIES else b""
             self._jail.give(name, system + data)
@@ -60,7 +60,7 @@ class Helm:
             raise BlockedError("HelmMissing", f"{self._program} is {version[:40]}; {_GET}")
 
     async def run(self, *arguments: str, stdin: bytes = b"", deadline_s: float = 300) -> str:
-        """Run helm and return what it has printed. Cancelling kills it.
+        """Run helm and return its standard output. Cancelling the call kills helm.
 
         Raises:
             HelmError: helm has failed.
@@ -88,10 +88,10 @@ class Helm:
 
 @contextlib.contextmanager
 def confined(*, driver: str = "secret", direct: str = "") -> Iterator[Helm]:
-    """Make a root directory for helm, and remove it in the end.
+    """Yield a `Helm` that runs in a temporary root directory, which is removed afterwards.
 
     Args:
-        driver: Where helm keeps its records.
+        driver: `HELM_DRIVER`: whether releases are stored in Secrets or ConfigMaps.
         direct: An address that is not reached through the master's HTTP proxy.
 
     Raises:
@@ -123,7 +123,10 @@ def _environment(driver: str, direct: str) -> dict[str, str]:
 
 
 def _error(path: Path) -> str:
-    """Return helm's error without the warnings before it; of a crash, the first lines."""
+    """Return helm's error from its stderr file `path`, without the warnings before it.
+
+    If there is no "Error:" line, as after a crash, return the start of the file.
+    """
     with path.open(errors="replace") as file:
         text = "\n" + file.read(1 << 20)
     _, found, error = text.partition("\nError: ")

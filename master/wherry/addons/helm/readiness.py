@@ -15,7 +15,10 @@ Object = Mapping[str, Any]
 
 
 def is_judged(api_version: str, kind: str, *, only_workloads: bool) -> bool:
-    """Tell whether objects of a kind can be anything but ready."""
+    """Tell whether objects of this kind count for the readiness of a Helm release.
+
+    Workloads, pods and Jobs always do; PVCs and custom resources unless `only_workloads` is set.
+    """
     if (known := built_in(api_version, kind)) is not None:
         return not only_workloads or known != kinds.PERSISTENT_VOLUME_CLAIM
     group = api_version.rpartition("/")[0]
@@ -23,12 +26,12 @@ def is_judged(api_version: str, kind: str, *, only_workloads: bool) -> bool:
 
 
 def built_in(api_version: str, kind: str) -> Kind | None:
-    """Return the kind if it has a rule of its own."""
+    """Return the built-in `Kind` if it has a readiness rule of its own, else None."""
     return next((k for k in _RULES if (k.api_version, k.kind) == (api_version, kind)), None)
 
 
 def problem(kind: Kind, obj: Object | None) -> str:
-    """Return why the object is not ready, as the predicate of a sentence; "" if it is ready."""
+    """Return why `obj` is not ready, such as "has 1 of 3 pods available"; "" if it is ready."""
     if obj is None:
         return "" if kind == kinds.JOB else "does not exist"  # ttlSecondsAfterFinished
     meta = obj["metadata"]

@@ -1,4 +1,4 @@
-"""One pass over one HelmChart: reads live, takes the step that `decide.py` chooses, and reports.
+"""Reconciles one HelmChart: reads live, takes the step that `decide.py` chooses, and reports.
 
 The condition Ready says where the release stands and what comes next; Failed has the last error.
 """
@@ -59,7 +59,7 @@ _decode_config = Decoder(HelmChartConfig)
 
 
 class Pass:
-    """A HelmChart as it was read, and its status as it was last written."""
+    """One reconciliation of one HelmChart; it tracks the status as it was last written."""
 
     def __init__(self, api: Api, clock: Clock, events: EventRecorder, chart: HelmChart) -> None:
         self._api = api
@@ -70,7 +70,9 @@ class Pass:
         self._status = chart.status
 
     async def run(self) -> float | None:
-        """Take one step; return the seconds until the next pass, or None if only a change needs one.
+        """Take the release's next step, such as an install, and update the HelmChart's status.
+
+        Return the seconds until the next pass, or None if only a change of the inputs needs one.
 
         Raises:
             BlockedError: the conditions say why.
@@ -142,7 +144,10 @@ class Pass:
             return 0
 
     def _unfinished(self, records: Sequence[Record], given: Inputs) -> Record | None:
-        """Return the last failed attempt with these inputs, whose hooks may still run; None with `--wait`."""
+        """Return the latest Helm revision if it failed with the inputs `given`, else None.
+
+        Its hooks may still be running. With `--wait` the result is always None.
+        """
         if records and not inputs.waits(self._chart):
             last = records[-1].revision
             if (last.status, last.digest) == ("failed", given.digest):
@@ -150,7 +155,10 @@ class Pass:
         return None
 
     async def _wait_for_hook(self, hook: str, record: Record, status: Status) -> float:
-        """Hold the next attempt back: it would delete the hook, perhaps in a migration."""
+        """Report that a Helm `hook` still runs, and return the seconds until the next check.
+
+        A new attempt would delete the hook, perhaps in the middle of a migration.
+        """
         message = (
             f"the hook {hook} of revision {record.revision.number} has not ended, and helm runs "
             "again when it has; to go on sooner, delete it or change the HelmChart"
@@ -159,7 +167,7 @@ class Pass:
         return _HOOK_PERIOD_S
 
     async def _observe(self, account: Account, record: Record) -> tuple[str, float]:
-        """Return what is not ready in a revision, "" if all is, and when to look again."""
+        """Return a text on a revision's unready objects ("" if none), and seconds to recheck."""
         only_workloads = inputs.only_workloads(self._chart)
         found = await observe.problems(account, record, only_workloads=only_workloads)
         if (more := len(found) - _NAMED_PROBLEMS) > 0:
@@ -182,7 +190,10 @@ class Pass:
     async def _rest(
         self, step: Step, account: Account, records: Sequence[Record], status: Status
     ) -> float | None:
-        """Report a step that changes nothing."""
+        """Write the status for a `step` that runs no helm: done, waiting, back-off or give-up.
+
+        Return the seconds until the next pass, or None if none is needed.
+        """
         if step is Step.DONE:
             return await self._deployed(account, records[-1], status)
         if step is Step.WAIT_FOR_OTHER:
@@ -290,7 +301,10 @@ class Pass:
         return inputs.gather(self._chart, config, secrets)
 
     async def _check_owner(self, namespace: str) -> None:
-        """Keep two HelmCharts from upgrading one release in turn."""
+        """Raise `BlockedError` if the release belongs to a HelmChart in another `namespace`.
+
+        Two HelmCharts would otherwise upgrade one release in turn.
+        """
         if namespace and namespace != self._meta.namespace:
             other = await read(self._api, namespace, self._meta.name)
             if other is not None and other.target == self._chart.target:
@@ -317,7 +331,10 @@ class Pass:
     async def _report(
         self, reason: str, message: str, status: Status | None = None, *, error: str | None = None
     ) -> None:
-        """Write the conditions; `error` is the status' last one by default."""
+        """Write the HelmChart's Ready and Failed conditions, with an Event if they change.
+
+        `error` is the message of Failed; it defaults to the last error in `status`.
+        """
         status, now = status or self._status, self._clock.now()
         error = status.last_error if error is None else error
         rows = (("Ready", reason == "Deployed", message), ("Failed", bool(error), error))
@@ -372,7 +389,7 @@ class Pass:
 
 
 async def read(api: Api, namespace: str, name: str) -> HelmChart | None:
-    """Read a HelmChart live."""
+    """Get a HelmChart from the API server, not a cache; return None if it does not exist."""
     try:
         return _decode_chart(await api.get(HELM_CHART, name, namespace))
     except NotFoundError:

@@ -42,7 +42,7 @@ _MAX_BYTES: Final = 128 << 20
 
 @dataclass(frozen=True, slots=True)
 class Revision:
-    """What the labels of a record say."""
+    """The number, status and origin of a Helm revision, from the labels of its stored record."""
 
     number: int
     status: str
@@ -61,7 +61,7 @@ class Summary:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An object of a manifest; `namespace` is the release's if the manifest names none."""
+    """The identity of one object in a Helm release; `namespace` defaults to the release's."""
 
     api_version: str
     kind: str
@@ -74,14 +74,17 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A Secret or ConfigMap with the labels `owner=helm` and `version=NUMBER`."""
+    """The Secret or ConfigMap in which helm stores one revision of a release.
+
+    It has the labels `owner=helm` and `version=NUMBER`.
+    """
 
     kind: Kind
     stored: Stored
 
     @property
     def revision(self) -> Revision:
-        """Return what the labels say."""
+        """Return the Helm revision's number, status and digest, read from the labels."""
         meta = self.stored.metadata
         labels, modified = meta.labels, meta.labels.get("modifiedAt", "")
         created_s = parse_time(meta.creation_timestamp) if meta.creation_timestamp else 0.0
@@ -94,7 +97,7 @@ class Record:
         )
 
     def summary(self) -> Summary:
-        """Return which chart the revision is of."""
+        """Return the revision's chart and app version, as `helm list` shows them."""
         try:
             chart = self._read()["chart"]["metadata"]
             return Summary(f"{chart['name']}-{chart['version']}", str(chart.get("appVersion", "")))
@@ -102,13 +105,16 @@ class Record:
             raise self._damaged(error) from error
 
     def as_failed(self) -> dict[str, Any]:
-        """Return the merge patch that ends an operation whose helm has died."""
+        """Return a merge patch that marks a pending revision as failed, after helm has died."""
         release = self._read()
         release["info"] |= {"status": "failed", "description": "Interrupted"}
         return self._patch(release, status="failed")
 
     def without_kept(self) -> dict[str, Any]:
-        """Return the merge patch after which `helm uninstall` leaves claims alone."""
+        """Return a merge patch that drops PVCs, PVs and Namespaces from the stored manifest.
+
+        `helm uninstall` then leaves those objects alone.
+        """
         release = self._read()
         parts = _SEPARATOR.split(release["manifest"])
         release["manifest"] = "---".join(part for part in parts if not any(_kept(part)))
@@ -123,7 +129,9 @@ class Record:
         ]
 
     def with_sizes(self, sizes: Mapping[tuple[str, str], str]) -> dict[str, Any] | None:
-        """Return the merge patch after which no claim is smaller than `sizes`; None if none is.
+        """Return a merge patch that grows the PVCs in the stored manifest to at least `sizes`.
+
+        The result is None if no claim is smaller.
 
         Args:
             sizes: The requested storage by a claim's namespace and name.
@@ -134,7 +142,7 @@ class Record:
         return None if grown == parts else self._patch(release | {"manifest": "---".join(grown)})
 
     def objects(self) -> list[Member]:
-        """Return the revision's objects, without hooks, ConfigMaps, Secrets and definitions."""
+        """Return the Helm revision's objects, except hooks, ConfigMaps, Secrets and CRDs."""
         parts = _SEPARATOR.split(self._read()["manifest"])
         return [
             self._member(o) for part in parts if not _BULKY.search(part) for o in _objects(part)
@@ -145,7 +153,10 @@ class Record:
         return bool(self._started())
 
     def started_hooks(self) -> list[Member]:
-        """Return the objects of those hooks; one with `generateName` cannot be found again."""
+        """Return the objects of the hooks that helm has started for this revision.
+
+        An object with only `generateName` is left out, since it cannot be found again.
+        """
         members = (self._member(obj) for text in self._started() for obj in _objects(text))
         return [each for each in members if each.name]
 
@@ -228,7 +239,7 @@ def _kept(document: str) -> Iterator[tuple[Kind, str, str]]:
 
 
 def _objects(document: str) -> list[dict[str, Any]]:
-    """Return the object of a document, or the items of a List."""
+    """Parse a YAML `document` into a list of its one object, or of the items of a List."""
     try:
         value, _ = yaml_text.decode(document.encode())
     except UnreadableError as error:

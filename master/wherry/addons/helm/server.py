@@ -35,7 +35,7 @@ _decode = Decoder(Stored)
 
 
 class ServerLostError(BlockedError):
-    """helm's API server has gone during a run."""
+    """The API server that helm was using became unavailable during the run."""
 
     def __init__(self, server: str, how: str) -> None:
         super().__init__("Interrupted", f"helm has lost the API server {server}: {how}")
@@ -54,10 +54,12 @@ async def listed(api: Api) -> list[str]:
 
 
 async def first_ready(configs: Sequence[ClientConfig]) -> ClientConfig:
-    """Return a server that is ready. One that only listens may still lack the custom kinds.
+    """Return the first of `configs` whose API server passes `/readyz`.
+
+    A server that merely accepts connections may not serve the custom resources yet.
 
     Raises:
-        BlockedError: there is none.
+        BlockedError: no API server is ready.
     """
     tried = []
     for config in configs:
@@ -95,7 +97,7 @@ async def while_ready(api: RestApi, run: Awaitable[object]) -> None:
 
 
 def blames_server(error: str, server: str) -> bool:
-    """Tell whether an error of helm comes from a server that was away, if only for a moment."""
+    """Tell whether helm's `error` shows that the API `server` or its store was unavailable."""
     broken = re.search(re.escape(server) + _BROKEN, error) is not None
     return broken or any(text in error for text in _WITHOUT_STORE)
 
@@ -110,7 +112,7 @@ async def _watch(api: RestApi) -> None:
 
 
 async def _probe(api: RestApi) -> str:
-    """Return why the server is not ready; "" if it is."""
+    """Probe an API server's `/readyz`; return why it is not ready, or "" if it is."""
     try:
         async with asyncio.timeout(_ANSWER_S):
             await api.request("GET", "/readyz")

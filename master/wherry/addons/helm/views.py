@@ -13,7 +13,7 @@ HELM_CHART_CONFIG: Final = Kind("helm.cattle.io", "v1", "HelmChartConfig", "helm
 
 
 class BlockedError(WherryError):
-    """A pass cannot go on; `reason` and the message go into the HelmChart's conditions."""
+    """A HelmChart cannot be reconciled now; `reason` and the message go into its conditions."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
@@ -27,7 +27,7 @@ class Reference(View, frozen=True, kw_only=True):
 
 
 class ValuesSecret(View, frozen=True, kw_only=True):
-    """Entry of `.spec.valuesSecrets`."""
+    """An entry of a HelmChart's `spec.valuesSecrets`: keys of a Secret that hold Helm values."""
 
     name: str = ""
     keys: list[str] = []
@@ -73,7 +73,10 @@ class Spec(Settings, frozen=True, kw_only=True):
 
 
 class Status(View, frozen=True, kw_only=True):
-    """What the next leader must know of earlier attempts; `manifests/` describes the fields."""
+    """A HelmChart's status, which tells the next leader about earlier attempts.
+
+    The CRD in `manifests/` describes the fields.
+    """
 
     conditions: list[Condition] = []
     revision: int = 0
@@ -87,7 +90,7 @@ class Status(View, frozen=True, kw_only=True):
 
 
 class HelmChart(View, frozen=True, kw_only=True):
-    """A release that is wanted; it has the name of this object."""
+    """A HelmChart object, which asks for a Helm release of the same name."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: Spec = Spec()
@@ -95,7 +98,7 @@ class HelmChart(View, frozen=True, kw_only=True):
 
     @property
     def target(self) -> str:
-        """Return the namespace of the release."""
+        """Return the Helm release's namespace: `targetNamespace`, else the HelmChart's own."""
         return self.spec.target_namespace or self.metadata.namespace
 
 
@@ -107,7 +110,7 @@ class HelmChartConfig(View, frozen=True, kw_only=True):
 
 
 class Stored(View, frozen=True, kw_only=True):
-    """A Secret or a ConfigMap."""
+    """The `metadata` and `data` of a Secret or ConfigMap; Secret values stay in base64."""
 
     metadata: ObjectMeta = ObjectMeta()
     data: dict[str, str] = {}

@@ -48,7 +48,11 @@ _LONGEST_S: Final = 999_999
 
 @dataclass(frozen=True, slots=True)
 class Canary:
-    """Which requests a canary takes over: those with the `always` header, and a share."""
+    """Which requests go to a canary Ingress: a share, and those that match a header.
+
+    `below` is the share, out of `ALL`. `always` and `never` are the header values that force or
+    prevent the canary.
+    """
 
     below: int
     always: Field | None
@@ -57,7 +61,7 @@ class Canary:
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The annotations of an Ingress, for one of its hosts; `warnings` are reason and message."""
+    """An Ingress's parsed annotations for one host; `warnings` are (reason, message) pairs."""
 
     action: Action
     foreign: Foreign
@@ -69,7 +73,11 @@ class Options:
 
 
 def parse_options(meta: ObjectMeta, host: str, cluster: Cluster) -> Options:
-    """Read the annotations. A closed Ingress answers 503, and a closed canary gets no requests."""
+    """Parse the ingress-nginx annotations of an Ingress, for its rules with `host`.
+
+    If an access restriction is invalid or unsupported, the Ingress answers 503, or gets no requests
+    if it is a canary.
+    """
     take, foreign = Reader(meta.annotations), parse_foreign(meta.annotations)
     regex = take.flag("use-regex") or bool(take.left.get("rewrite-target"))
     canary = _canary(take) if take.flag("canary") else None
@@ -146,7 +154,10 @@ def _tuned(take: Reader) -> Action:
 
 
 def _redirected(take: Reader, action: Action) -> Action:
-    """Read redirects and rewrites as protections: without them, other paths of a backend are open."""
+    """Return `action` with the `rewrite-target` and redirect annotations applied.
+
+    An invalid one raises `ValueError`, because ignoring it could expose other paths of the backend.
+    """
     rewrite, redirect = take.guard("rewrite-target", _rewrite, (None, None))
     for kind, usual in (("permanent", 301), ("temporal", 302)):
         if location := take.guard(f"{kind}-redirect", syntax.target, ""):
@@ -156,7 +167,10 @@ def _redirected(take: Reader, action: Action) -> Action:
 
 
 def _rewrite(text: str) -> tuple[Rewrite | None, Redirect | None]:
-    """Return a rewrite without its pattern. As in nginx, a target that is a URL redirects."""
+    """Parse `rewrite-target` into a rewrite, and a redirect if it is a URL, as in nginx.
+
+    The rewrite's pattern is left empty for the caller to fill in.
+    """
     spelled = variables.template(
         syntax.checked(text, r"[!\"$-\[\]-~]+", "a path or URL"), groups=True
     )
@@ -174,7 +188,10 @@ def _rewrite(text: str) -> tuple[Rewrite | None, Redirect | None]:
 
 
 def _cors(take: Reader) -> Cors | None:
-    """Without usable origins no CORS header is sent, and browsers let no other site read."""
+    """Parse the `cors-*` annotations; return None if `cors-allow-origin` is invalid.
+
+    No CORS header is sent then, so browsers let no other site read the responses.
+    """
     origins = take(
         "cors-allow-origin", _origins, None if take.left.get("cors-allow-origin") else ""
     )
@@ -215,7 +232,10 @@ def _authority(text: str) -> str:
 
 
 def _number(text: str) -> int:
-    """Parse as Go's Atoi. ingress-nginx takes a negative limit as none; HAProxy counts in 32 bits."""
+    """Parse an annotation's integer as Go's `Atoi` does, and clamp it to 0..10^8.
+
+    ingress-nginx takes a negative limit as no limit, and HAProxy counts in 32 bits.
+    """
     return max(0, min(int(syntax.checked(text, r"[+-]?\d{1,19}", "a number")), 10**8))
 
 

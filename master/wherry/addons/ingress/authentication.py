@@ -1,4 +1,4 @@
-"""The annotations `auth-*`: passwords in a Secret, or a server that is asked about each request. Pure."""
+"""Parses ingress-nginx's `auth-*` annotations: basic auth and external authentication. Pure."""
 
 import re
 from typing import Final
@@ -23,10 +23,10 @@ _SET_HEADER: Final = re.compile(r"""proxy_set_header\s+([\w-]+)\s+(["']?)([^;"'\
 
 
 def basic_auth(take: Reader, namespace: str, cluster: Cluster) -> BasicAuth | None:
-    """Read `auth-type` and what belongs to it.
+    """Parse `auth-type: basic` with `auth-secret` and `auth-realm`; None if it is not set.
 
     Raises:
-        ValueError: the protection cannot be given.
+        ValueError: an annotation or the Secret is invalid, so the Ingress must not be served.
     """
     if not take.guard("auth-type", one_of("basic"), "", needed=True):
         return None
@@ -38,10 +38,10 @@ def basic_auth(take: Reader, namespace: str, cluster: Cluster) -> BasicAuth | No
 
 
 def forward_auth(take: Reader, namespace: str, host: str, cluster: Cluster) -> ForwardAuth | None:
-    """Read `auth-url` and what belongs to it, for the rules of `host`.
+    """Parse `auth-url` and its related annotations for `host`; None if it is not set.
 
     Raises:
-        ValueError: the protection cannot be given.
+        ValueError: an annotation is invalid, so the Ingress must not be served.
     """
 
     def resolve(text: str) -> tuple[str, str, Action]:
@@ -67,7 +67,10 @@ def forward_auth(take: Reader, namespace: str, host: str, cluster: Cluster) -> F
 
 
 def _server(url: str, namespace: str, host: str, cluster: Cluster) -> tuple[str, str, Action]:
-    """Return the URL's authority and path, and the way there. No request may choose the server."""
+    """Split an `auth-url` into its authority, its path, and the action that reaches the server.
+
+    Raises `ValueError` if a variable would let a request choose the server.
+    """
     found = re.fullmatch(r"(https?)://((?:\$\{(?:http_)?host\}|[^/?#$@])+)([^#]*)(#.*)?", url)
     if found is None or not re.match(r"[/?]|$|\$\{request_uri\}", found[3]):
         raise ValueError("it needs a scheme and a host without variables other than $host")
@@ -81,7 +84,10 @@ def _server(url: str, namespace: str, host: str, cluster: Cluster) -> tuple[str,
 
 
 def _snippet(text: str) -> dict[str, str]:
-    """Accept what the manuals of authentication servers put here: headers for the request."""
+    """Parse an `auth-snippet` into request headers; only `proxy_set_header` is accepted.
+
+    That is what the manuals of authentication servers put there.
+    """
     code = re.sub(r"(?m)^\s*#.*", "", text)
     if _SET_HEADER.sub("", code).strip():
         raise ValueError("only proxy_set_header is supported")

@@ -16,7 +16,10 @@ from wherry.api.objects.acme import CHALLENGES
 
 
 def challenge_rules(cluster: Cluster) -> Iterator[Rule]:
-    """Yield the rules; also for HTTPS, to which a proxy in front may have redirected."""
+    """Yield the routing rules that answer ACME HTTP-01 challenges, on HTTP and HTTPS.
+
+    A proxy in front of the cluster may have redirected the challenge to HTTPS.
+    """
     key = f"{NAMESPACE}/{CHALLENGES}"
     text = base64.b64decode(cluster.secrets.get(key, Secret()).data.challenges or "")
     for host, thumbprint in re.findall(rb"(?m)^([-.a-z0-9]{1,253}) ([-\w]{43})$", text):

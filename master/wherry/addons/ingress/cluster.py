@@ -1,4 +1,4 @@
-"""The objects that the controller has seen, and how references between them resolve. Pure."""
+"""The ingress controller's cached objects, and how it resolves Services and Secrets. Pure."""
 
 import re
 from collections.abc import Callable, Iterable, Mapping
@@ -26,7 +26,10 @@ ObjectT = TypeVar("ObjectT", bound=Object)
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """Where requests go, in the fields of `Action`; `http2` follows from the port's `appProtocol`."""
+    """A resolved Service port: its endpoints, or the host `outside` the cluster.
+
+    The fields are named as in `Action`; `http2` follows from the port's `appProtocol`.
+    """
 
     endpoints: tuple[Endpoint, ...] = ()
     http2: bool = False
@@ -34,7 +37,7 @@ class Backend:
     server_name: str = ""
 
     def into(self, action: Action) -> Action:
-        """Return the action with this backend."""
+        """Return a copy of the routing `action` that sends its requests to this backend."""
         return replace(
             action,
             endpoints=self.endpoints,
@@ -46,7 +49,10 @@ class Backend:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
-    """Objects by `namespace/name`; `slices_of` takes the key of a Service."""
+    """The ingress controller's cached objects, each kind keyed by `namespace/name`.
+
+    `slices_of` returns the EndpointSlices for the key of a Service.
+    """
 
     settings: Settings
     ingress_classes: Mapping[str, Class]
@@ -101,7 +107,9 @@ class Cluster:
             raise ValueError(f"Service {meta.key!r}: {error}") from error
 
     def named_backend(self, namespace: str, host: str, port: int, aliases: int = 0) -> Backend:
-        """Resolve a name or an address as a pod of `namespace` would; HAProxy has no search domains.
+        """Resolve `host` to a Service or an external server, as a pod in `namespace` would.
+
+        HAProxy itself has no DNS search domains.
 
         Raises:
             ValueError: the host is forbidden, or is a Service that is missing or lacks the port.
@@ -133,7 +141,10 @@ class Cluster:
             raise ValueError(f"Secret {key!r}: {error}") from error
 
     def permits(self, source: Kind, namespace: str, target: Kind, ref: Reference) -> bool:
-        """Tell whether an object in `namespace` may use `ref`; another namespace must grant it."""
+        """Tell whether a `source` object in `namespace` may refer to the `target` object `ref`.
+
+        A reference into another namespace needs a ReferenceGrant there.
+        """
         return ref.namespace in ("", namespace) or any(
             grant.metadata.namespace == ref.namespace
             and any(of.is_a(source) and of.namespace == namespace for of in grant.spec.sources)
@@ -143,12 +154,15 @@ class Cluster:
 
 
 def oldest_first(objects: Iterable[ObjectT]) -> list[ObjectT]:
-    """Return objects in the order in which they win conflicts."""
+    """Sort objects by `creationTimestamp`, then key: the order in which they win conflicts."""
     return sorted(objects, key=lambda o: (o.metadata.creation_timestamp or "", o.metadata.key))
 
 
 def _endpoints(slices: Iterable[EndpointSlice], port_name: str) -> tuple[Endpoint, ...]:
-    """Return the ready endpoints, or else those that serve while they terminate; of one family."""
+    """Return (address, port) of a Service's ready endpoints, or else of its serving ones.
+
+    Serving but unready endpoints are terminating. All results are of one IP family, IPv4 first.
+    """
     found: dict[tuple[bool, int], set[Endpoint]] = {}
     for one in slices:
         if one.address_type == "FQDN":

@@ -67,7 +67,10 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
 
 async def serve(api: Api, haproxy: LocalHaproxy, identity: str, clock: Clock, rng: Random) -> None:
-    """Serve until cancelled; `identity` takes part in the election of who writes statuses."""
+    """Run the ingress controller and its local HAProxy until cancelled.
+
+    `identity` is this pod's name in the leader election; only the leader writes statuses.
+    """
     elector = LeaderElector(api, clock, rng=rng, name=NAME, identity=identity)
     controller = Controller(api, haproxy.deliver, clock=clock, rng=rng, elector=elector)
     async with asyncio.TaskGroup() as tasks:

@@ -1,4 +1,4 @@
-"""The control loop: at each change, translates all objects and has the table delivered to HAProxy.
+"""The ingress control loop: at each change, rebuilds the routing table for HAProxy.
 
 The `Publisher` has a driver of its own, so that a table never waits for a status.
 """
@@ -62,7 +62,11 @@ _VIEWS: Final[dict[kinds.Kind, type[View]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """The entries of a table that are left out, and why; and the writes that deliver the rest."""
+    """The result of delivering a routing table to HAProxy.
+
+    `refused` has the entries that were left out, each with the reason; `writes` are the API writes
+    that deliver the rest.
+    """
 
     refused: Mapping[Entry, str]
     writes: Sequence[Apply] = ()
@@ -76,7 +80,10 @@ def _service_of(one: EndpointSlice) -> list[str]:
 
 
 class Controller:
-    """Delivers the routing table; with an `elector`, only the elected one writes statuses."""
+    """Builds the ingress routing table and delivers it to HAProxy.
+
+    With an `elector`, only the elected instance writes the statuses of Ingresses and Gateways.
+    """
 
     name = "ingress-table"
     sources = tuple(Source(kind, lambda *_: (_KEY,)) for kind in _VIEWS)
@@ -110,7 +117,7 @@ class Controller:
         self._writing = driver(self._publisher, most_delay_s=10.0)
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Run the informers, table delivery and status updates until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for run in (self._caches.run, self._settings.run, self._events.run, self._serve):
                 tasks.create_task(run())
@@ -133,7 +140,7 @@ class Controller:
         await self._writing.run()
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Deliver the table of all objects."""
+        """Rebuild the routing table from all objects, deliver it, and queue status updates."""
         del key
         cluster = self._cluster()
         planned = plan(cluster)

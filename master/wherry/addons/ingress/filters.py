@@ -1,4 +1,4 @@
-"""The filters of an HTTPRoute. Pure."""
+"""Translates an HTTPRoute's filters: header changes, redirects and URL rewrites. Pure."""
 
 from collections.abc import Iterable
 
@@ -20,10 +20,10 @@ from wherry.api.gateway import Filter, HeaderModifier, PathModifier, UrlModifier
 
 
 def apply_filters(action: Action, filters: Iterable[Filter], match: Match, port: Port) -> Action:
-    """Return the action with these filters, for requests of `match` that come to `port`.
+    """Return `action` with an HTTPRoute's `filters`, for requests of `match` on `port`.
 
     Raises:
-        ValueError: one is invalid or not supported.
+        ValueError: a filter is invalid or not supported.
     """
     request, response = list(action.request_headers), list(action.response_headers)
     rewrite, redirect = action.rewrite, action.redirect

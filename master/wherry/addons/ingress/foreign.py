@@ -34,7 +34,11 @@ _MATCHERS: Final[dict[str, PathType]] = {"Path": "exact", "PathRegexp": "regex-p
 
 @dataclass(slots=True)
 class Foreign:
-    """What such annotations ask for; `refusals` name the protections that cannot be given."""
+    """The effect of an Ingress's annotations for other controllers, such as Traefik.
+
+    `refusals` names the access restrictions that are not supported; `ignored` has the other keys
+    without effect.
+    """
 
     https_only: bool = False
     http_only: bool = False
@@ -45,7 +49,7 @@ class Foreign:
 
 
 def parse_foreign(annotations: Mapping[str, str]) -> Foreign:
-    """Read the annotations of an Ingress that do not have `PREFIX`."""
+    """Parse an Ingress's annotations for controllers other than today's ingress-nginx."""
     found = Foreign()
     for key, text in sorted(annotations.items()):
         named, value = _FOREIGN.fullmatch(key), text.strip()
@@ -72,7 +76,10 @@ def parse_foreign(annotations: Mapping[str, str]) -> Foreign:
 
 
 def _entry_points(found: Foreign, key: str, names: set[str]) -> None:
-    """Apply Traefik's entry points; refuse if all are unknown, since they may be for the LAN only."""
+    """Set HTTP-only or HTTPS-only in `found` from Traefik's entry points, `names`.
+
+    If none of the names is known, the Ingress is refused: they may be meant for the LAN only.
+    """
     if names and not names & (_PLAIN | _SECURE):
         found.refusals.append(f"{key}: only web and websecure are known")
     elif names:

@@ -24,7 +24,7 @@ class Problem:
 
 @dataclass(slots=True)
 class ListenerState:
-    """A listener, its problems, and the keys of the routes that are attached."""
+    """A Gateway's listener with its problems, certificates and attached HTTPRoutes' keys."""
 
     spec: Listener
     unaccepted: Problem | None = None
@@ -34,7 +34,7 @@ class ListenerState:
 
     @property
     def port(self) -> Port:
-        """Return the port that the listener needs."""
+        """Return the Gateway listener's port number, and whether that port uses TLS."""
         return Port(self.spec.port, self.spec.protocol == "HTTPS")
 
     @property
@@ -46,13 +46,13 @@ class ListenerState:
 
     @property
     def serves(self) -> bool:
-        """Tell whether the listener goes into the table."""
+        """Tell whether the listener can serve: it is accepted, and has certificates if HTTPS."""
         return self.unaccepted is None and (bool(self.certificates) or not self.port.tls)
 
 
 @dataclass(frozen=True, slots=True)
 class GatewayState:
-    """A Gateway of one of this controller's classes."""
+    """A Gateway that this controller handles: why it is not accepted (or None), and listeners."""
 
     gateway: Gateway
     unaccepted: Problem | None
@@ -102,7 +102,7 @@ def _claim_port(listener: ListenerState, ports: dict[int, Port]) -> Problem | No
 def _add_certificates(
     listener: ListenerState, gateway: Gateway, cluster: Cluster
 ) -> Problem | None:
-    """Add all certificates of a listener, or none."""
+    """Load a listener's `certificateRefs` into it, all or none; return the problem, or None."""
     spec, meta = listener.spec, gateway.metadata
     if not listener.port.tls:
         return None

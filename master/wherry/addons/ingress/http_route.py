@@ -56,7 +56,7 @@ class RouteState:
     """The translation of one HTTPRoute.
 
     Attributes:
-        parents: Those that are this controller's, and why each did not accept it.
+        parents: The `parentRefs` of this controller's Gateways, each with its refusal or None.
         unresolved: What is wrong with the first backend that cannot be used.
         invalid: Why a rule is not served, by its index.
     """
@@ -70,7 +70,7 @@ class RouteState:
 
 
 def translate_routes(cluster: Cluster, gateways: Mapping[str, GatewayState]) -> list[RouteState]:
-    """Translate all routes, the oldest first, and note them in the listeners that they attach to."""
+    """Translate all HTTPRoutes, oldest first, and record each in the listeners it attaches to."""
     found = [RouteState(route) for route in oldest_first(cluster.routes.values())]
     for state in found:
         spec, namespace = state.route.spec, state.route.metadata.namespace
@@ -132,7 +132,10 @@ def _allows(
 
 
 def _hosts(route: HttpRoute, listener: ListenerState, gateway: GatewayState) -> Iterator[Match]:
-    """Yield the hosts of both route and listener, without those of more specific listeners."""
+    """Yield a host match for each hostname that both an HTTPRoute and `listener` cover.
+
+    Each match excludes the hostnames of more specific listeners on the same port.
+    """
     own = listener.spec.hostname
     others = (each.spec.hostname for each in gateway.listeners if each.port == listener.port)
     narrower = tuple(each for each in others if each != own and covers(own, each))

@@ -1,4 +1,4 @@
-"""Translates Ingresses into entries of the table. Pure.
+"""Translates Ingresses into the rules and certificates of the routing table. Pure.
 
 A path whose Service is missing, or whose Ingress asks for a protection that cannot be given, answers
 503. If it were left out, a rule with a shorter path would serve its requests, without the protection.
@@ -53,12 +53,12 @@ class Translated:
 
     @property
     def owner(self) -> str:
-        """Return the name of the Ingress in the table."""
+        """Return the Ingress's name in the routing table, `Ingress/NAMESPACE/NAME`."""
         return f"Ingress/{self.ingress.metadata.key}"
 
 
 def translate_ingresses(cluster: Cluster) -> list[Translated]:
-    """Translate those of this controller's classes, in the order in which they win conflicts."""
+    """Translate the Ingresses of this controller's IngressClasses, in order of precedence."""
     classes = {k: c for k, c in cluster.ingress_classes.items() if c.spec.controller == CONTROLLER}
     names = set(classes)
     if any(each.metadata.annotations.get(_IS_DEFAULT) == "true" for each in classes.values()):
@@ -110,12 +110,12 @@ def _close_hosts(result: Translated, *, protects: bool) -> None:
 
 
 def _all_below(host: str, path: str) -> Match:
-    """Return a match that comes before the prefix `path`."""
+    """Return a match for all paths that begin with `path`, which outranks that prefix's rule."""
     return Match(host=host, one_label=True, path_type="regex-prefix", path=f"{path}.*")
 
 
 def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
-    """Add the certificates that can be used, and return all hosts that ask for TLS."""
+    """Add an Ingress's usable `spec.tls` certificates to `result`; return all its TLS hosts."""
     spec, namespace = result.ingress.spec, result.ingress.metadata.namespace
     secured = []
     for tls in spec.tls:
@@ -136,7 +136,10 @@ def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
 
 
 def _paths(ingress: Ingress) -> Iterator[tuple[Match, str, IngressBackend]]:
-    """Yield host and path as they are written, the `pathType`, and the backend."""
+    """Yield (match of host and raw path, `pathType`, backend) for each path of an Ingress.
+
+    `defaultBackend` comes last, as a fallback match for each host.
+    """
     for rule in ingress.spec.rules:
         for each in rule.http.paths:
             place = Match(host=rule.host, one_label=True, path=each.path or "/")
@@ -230,7 +233,10 @@ def _warn_of_conflicts(found: Sequence[Translated]) -> None:
 
 
 def _canary_rules(result: Translated, canary: Canary, main: Sequence[Translated]) -> Iterator[Rule]:
-    """Yield the main Ingress' rules with the canary's endpoints, so that its annotations apply."""
+    """Yield a canary Ingress's rules: those of the `main` Ingress, with the canary's endpoints.
+
+    The main Ingress's annotations thus apply to the canary's requests too.
+    """
     originals = {
         _place(rule): rule
         for each in reversed(main)

@@ -1,4 +1,4 @@
-"""The controller on the masters. It gives the pods HAProxy's files in Secrets, which they mount.
+"""The ingress controller on the masters, which passes HAProxy's files to its pods in Secrets.
 
 A node may read the Secrets that its pods mount, and so only the keys and password hashes that are in
 these files. An object holds 1 MiB at most, so the archive is cut into parts. The DaemonSet owns them,
@@ -35,7 +35,7 @@ PART_BYTES: Final = 768 << 10
 
 
 async def lead(api: Api, clock: Clock, rng: Random) -> None:
-    """Run the controller until cancelled."""
+    """Run the ingress controller and the controller of its mesh sidecar until cancelled."""
     pods = Pods(api, Setup(default_pem=default_certificate(clock.now())))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(Controller(api, pods.deliver, clock=clock, rng=rng).run())
@@ -54,7 +54,7 @@ class Pods:
         self._refused: dict[Entry, str] = {}
 
     async def deliver(self, table: Table, secrets: Mapping[str, Secret]) -> Delivery:
-        """Return the writes for those of the Secrets that are not as the table needs them.
+        """Return the writes that update the Secrets with HAProxy's files to `table`.
 
         Raises:
             NotFoundError: there is no DaemonSet; the driver tries again.
@@ -69,7 +69,11 @@ class Pods:
         return Delivery(self._refused, [_write(*each, owner) for each in changed.items()])
 
     def _fit(self, table: Table) -> tuple[bytes, dict[Entry, str]]:
-        """Leave out the largest namespaces until the archive fits, so that the others get changes."""
+        """Pack `table` for HAProxy's Secrets; return the archive, and dropped entries with why.
+
+        The largest namespaces are dropped until the archive fits, so that the others still get
+        updates.
+        """
         refused: dict[Entry, str] = {}
         most = PARTS * self._part_bytes
         while len(data := pack(table, self._setup).data) > most:

@@ -1,4 +1,4 @@
-"""Which hosts an ExternalName or an `auth-url` may name. Pure.
+"""Checks the external hosts that an ExternalName Service or an `auth-url` names. Pure.
 
 HAProxy connects from its pod, so loopback has its own ports, and a link-local address may be the
 metadata service of a cloud. A name is checked again by its address, at each request (`haproxy/`).
@@ -15,10 +15,10 @@ FORBIDDEN: Final = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "::/127", "fe8
 
 
 def checked(host: str) -> str:
-    """Return a name or an address in its usual spelling.
+    """Validate an external backend's host name or IP address, and return it normalised.
 
     Raises:
-        ValueError: it is neither, or it is forbidden.
+        ValueError: `host` is malformed, or is loopback or link-local.
     """
     host = host.lower().removesuffix(".")
     try:
@@ -37,5 +37,5 @@ def checked(host: str) -> str:
 
 
 def is_address(host: str) -> bool:
-    """Tell whether a checked host is an address."""
+    """Tell whether `host`, already validated, is an IP address rather than a DNS name."""
     return ":" in host or host.rpartition(".")[2].isdigit()

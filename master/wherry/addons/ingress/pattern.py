@@ -38,7 +38,7 @@ _TOKEN: Final = re.compile(
 
 @functools.lru_cache(maxsize=4096)  # each change translates all objects again
 def checked(text: str) -> str:
-    """Accept a regular expression.
+    """Return the regex `text` if it is in the subset of PCRE2 that is safe for HAProxy.
 
     Raises:
         ValueError: it is invalid, too large, or outside the subset.
@@ -99,7 +99,7 @@ def _code(member: str) -> int:
 
 
 def for_decoded(text: str) -> str:
-    r"""Return a checked expression for decoded paths: `%20` becomes `\x20`, but not within `[]`."""
+    r"""Adapt a path regex to percent-decoded paths: `%20` becomes `\x20`, except within `[]`."""
 
     def spell(found: re.Match[str]) -> str:
         return f"\\x{found[1]}" if found[1] else found[0]
@@ -108,7 +108,7 @@ def for_decoded(text: str) -> str:
 
 
 def literal_start(text: str) -> str:
-    """Return a text that begins all paths which an expression, valid or not, is likely meant for."""
+    """Return the literal path prefix of the regex `text`, which may be invalid; at least "/"."""
     if "|" in text.partition("(")[0]:
         return "/"
     found = re.match(r"\^?(/(?:[\w/~-](?![*?{]))*)", text, re.ASCII)
@@ -116,7 +116,7 @@ def literal_start(text: str) -> str:
 
 
 def canonical(path: str) -> str:
-    """Return the one spelling of an exact path or a prefix.
+    """Normalise an exact or prefix `path`: merge slashes, and percent-escape it uniformly.
 
     Raises:
         ValueError: it has an escaped NUL, with which every request is refused.
@@ -128,5 +128,5 @@ def canonical(path: str) -> str:
 
 
 def escape(path: str) -> str:
-    """Return an expression for a canonical path, as a rewrite sees it: decoded but for `%?#`."""
+    """Escape a canonical `path` as a regex for rewrites, which see it decoded except `%?#`."""
     return re.sub("%(?!25|3F|23|[01])", r"\\x", re.escape(path))

@@ -1,4 +1,4 @@
-"""From all objects to the table. Pure."""
+"""Translates all Ingresses, Gateways and HTTPRoutes into one routing table. Pure."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -16,7 +16,7 @@ from wherry.api.objects import Service
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """The table, and the translated objects from which the statuses follow.
+    """The ingress routing table, and the translated objects from which statuses are written.
 
     `classless` are Ingresses whose class does not exist: no other controller will correct their status.
     """
@@ -33,7 +33,10 @@ class Plan:
 
 
 def plan(cluster: Cluster) -> Plan:
-    """Translate everything. Where an Ingress and an HTTPRoute match alike, the Ingress wins."""
+    """Build the routing table from all Ingresses, Gateways and HTTPRoutes.
+
+    Where an Ingress and an HTTPRoute have the same match, the Ingress wins.
+    """
     ingresses = translate_ingresses(cluster)
     gateways = translate_gateways(cluster)
     routes = translate_routes(cluster, gateways)
@@ -70,7 +73,7 @@ def plan(cluster: Cluster) -> Plan:
 
 
 def _settings(settings: Settings) -> tuple[TrustedProxies, list[str]]:
-    """Return what can be used of the ConfigMap, and what is wrong with the rest."""
+    """Parse the ingress ConfigMap; return its valid `trustedProxies` and error messages."""
     invalid = [f"unknown key {key!r}" for key in sorted(settings.data.keys() - {"trustedProxies"})]
     ranges: list[str] = []
     for each in syntax.items(settings.data.get("trustedProxies", "")):

@@ -1,4 +1,4 @@
-"""Writes statuses, Events and the definitions of Gateway API; only the leader runs this."""
+"""Writes the ingress controller's statuses, Events and Gateway API CRDs, on the leader only."""
 
 import logging
 from importlib.resources import files
@@ -21,7 +21,10 @@ _UPSTREAMS: Final = f"{GROUP}/bundle-version"
 
 
 class Publisher:
-    """Each object has its own key, so that a status that is refused delays no other."""
+    """The controller that writes Ingress and Gateway API statuses, Events and CRDs.
+
+    Each object has its own queue key, so that a refused status update delays no other.
+    """
 
     name = NAME
     sources = ()
@@ -33,7 +36,7 @@ class Publisher:
         self._warned_at: dict[tuple[str, str, str], float] = {}
 
     def take(self, outcome: Outcome) -> list[str]:
-        """Replace the writes of any earlier outcome; return the keys to reconcile."""
+        """Replace the pending status patches and Events by `outcome`'s; return the queue keys."""
         self._patches = {f"{p.kind.kind} {p.namespace}/{p.name}": p for p in outcome.patches()}
         self._warnings = {
             (e.ref.get("uid", ""), e.reason, e.message): e for e in outcome.warnings()
@@ -41,7 +44,7 @@ class Publisher:
         return [_WARNINGS, *self._patches]
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Return the writes for one object, the new warnings, or the definitions."""
+        """Return the writes for `key`: one object's status, the warning Events, or the CRDs."""
         if key == DEFINITIONS:
             return Result(await _definitions(env))
         if key == _WARNINGS:
@@ -57,7 +60,7 @@ class Publisher:
 
 
 async def _definitions(env: Environment) -> list[Apply]:
-    """Return Wherry's CustomResourceDefinitions, except where the cluster has upstream's."""
+    """Return actions that apply Wherry's Gateway API CRDs, except where upstream's exist."""
     document, _ = decode((files("wherry.api") / "gateway-api.yaml").read_bytes())
     found = []
     for definition in document["items"]:

@@ -1,4 +1,4 @@
-"""Reads the annotations of ingress-nginx, each either as a protection or as tuning. Pure."""
+"""Reads ingress-nginx annotations: strictly if they restrict access, else leniently. Pure."""
 
 from collections.abc import Callable, Mapping
 from typing import TypeVar
@@ -11,7 +11,7 @@ D = TypeVar("D")
 
 
 class Reader:
-    """Hands out each annotation once, so that the unused ones are `left`."""
+    """Parses an Ingress's ingress-nginx annotations; those not yet read remain in `left`."""
 
     def __init__(self, annotations: Mapping[str, str]) -> None:
         ours = (key for key in annotations if key.startswith(PREFIX))
@@ -20,7 +20,10 @@ class Reader:
         """What is wrong with each value for which the default was taken."""
 
     def __call__(self, name: str, parse: Callable[[str], T], default: T) -> T:
-        """Parse an annotation that only tunes; an invalid value is noted, and the default is used."""
+        """Parse the annotation `name`; if it is invalid, note that and return `default`.
+
+        This is for tuning annotations, which are safe to ignore.
+        """
         try:
             return self.guard(name, parse, default)
         except ValueError as error:
@@ -30,7 +33,9 @@ class Reader:
     def guard(
         self, name: str, parse: Callable[[str], T], default: D, *, needed: bool = False
     ) -> T | D:
-        """Parse an annotation that protects; an empty value counts as absent unless it is `needed`.
+        """Parse the access-restricting annotation `name`; return `default` if it is absent.
+
+        An empty value counts as absent, but is an error if `needed` is set.
 
         Templates leave a value empty when its variable is not set. An empty list of allowed addresses
         must not allow all of them.
@@ -47,10 +52,10 @@ class Reader:
             raise ValueError(f"{PREFIX}{name}: {error}") from error
 
     def flag(self, name: str, *, default: bool = False) -> bool:
-        """Read tuning that is true or false."""
+        """Parse the boolean annotation `name`; return `default` if it is absent or invalid."""
         return self(name, syntax.boolean, default)
 
 
 def one_of(*words: str) -> Callable[[str], str]:
-    """Return a parser that accepts these words in any case."""
+    """Return a parser of annotation values that accepts only `words`, ignoring case."""
     return lambda text: syntax.checked(text.lower(), "|".join(words), " or ".join(words))

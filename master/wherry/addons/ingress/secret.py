@@ -26,10 +26,12 @@ _CURVES: Final = ("secp256r1", "secp384r1", "secp521r1")
 
 @functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
 def key_and_chain(data: SecretData) -> str:
-    """Return chain and key as PEM, encoded anew so that nothing else of the Secret reaches HAProxy.
+    """Return a TLS Secret's certificate chain and key as one PEM text for HAProxy.
+
+    Both are encoded anew, so that nothing else in the Secret reaches HAProxy.
 
     Raises:
-        ValueError: one cannot be read, they do not belong together, or OpenSSL would refuse them.
+        ValueError: certificate or key is unreadable, too weak for OpenSSL, or they do not match.
     """
     try:
         chain = x509.load_pem_x509_certificates(_text(data.certificate).encode())
@@ -53,7 +55,10 @@ def key_and_chain(data: SecretData) -> str:
 
 
 def _weakness(certificate: x509.Certificate) -> str:
-    """Say what is below OpenSSL's security level 2, at which HAProxy does not start."""
+    """Describe a certificate's key or signature that is too weak for HAProxy, or return "".
+
+    HAProxy does not start with a certificate below OpenSSL's security level 2.
+    """
     key, digest = certificate.public_key(), certificate.signature_hash_algorithm
     if certificate.public_key_algorithm_oid == x509.PublicKeyAlgorithmOID.RSASSA_PSS or not (
         (isinstance(key, rsa.RSAPublicKey) and key.key_size >= 2048)
@@ -67,7 +72,7 @@ def _weakness(certificate: x509.Certificate) -> str:
 
 
 def users(data: SecretData) -> tuple[tuple[str, str], ...]:
-    """Return the users and hashes in the key `auth`, a file of htpasswd.
+    """Return (user, password hash) pairs from the htpasswd file in a Secret's key `auth`.
 
     Raises:
         ValueError: there are none, or a line is not usable.

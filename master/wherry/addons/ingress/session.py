@@ -15,7 +15,9 @@ _PLAIN_REGEX: Final = re.compile(r"(/[\w~-]+)*(?=/(?![?*{])|$)", re.ASCII)
 
 
 def session_of(route: ObjectMeta, rule: RouteRule, match: Match, ref: BackendRef) -> Session | None:
-    """Return the sessions of one backend of a rule; None if the rule keeps none.
+    """Return the `sessionPersistence` settings for the backend `ref` of an HTTPRoute's rule.
+
+    The result is None if the rule has none.
 
     Nothing in a token depends on weights or on the order of rules and backends, so these may change.
 
@@ -45,14 +47,20 @@ def session_of(route: ObjectMeta, rule: RouteRule, match: Match, ref: BackendRef
 
 
 def cookie_path(match: Match) -> str:
-    """Return the path elements that all requests of a match begin with, however clients escape them."""
+    """Return the session cookie's `Path`: the leading segments of all paths that `match` takes.
+
+    It ends before any segment that clients might percent-escape, and is at least "/".
+    """
     regex = match.path_type == "regex"
     found = (_PLAIN_REGEX if regex else _PLAIN_PATH).match(match.path)
     return found[0] if found and found[0] and not (regex and "|" in match.path) else "/"
 
 
 def _spelled(rule: RouteRule) -> list[object]:
-    """Return the matches as plain values, whose text stays the same when a view gets another field."""
+    """Return an HTTPRoute rule's matches as plain values, to hash into a session's name.
+
+    Their `repr` stays the same when the view classes get another field.
+    """
     return [
         (m.method, [(v.type, v.name, v.value) for v in (m.path, *m.headers, *m.query_params)])
         for m in rule.matches

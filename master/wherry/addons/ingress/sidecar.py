@@ -19,14 +19,14 @@ def _keys(_caches: Caches, old: Meta | None, new: Meta | None) -> list[str]:
 
 
 class SidecarController:
-    """Labels the pod template while the mesh's injection exists."""
+    """Labels HAProxy's DaemonSet for sidecar injection while the mesh add-on is on."""
 
     name = "ingress-sidecar"
     indices = ()
     sources = (Source(DAEMON_SET, _keys), Source(MUTATING_ADMISSION_POLICY_BINDING, _keys))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Set or remove the label."""
+        """Add or remove the sidecar injection label in the pod template of HAProxy's DaemonSet."""
         if env.caches[DAEMON_SET].get(key) is None:
             return NOTHING
         on = env.caches[MUTATING_ADMISSION_POLICY_BINDING].get(mesh.INJECTION) is not None

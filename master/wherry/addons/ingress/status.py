@@ -1,4 +1,4 @@
-"""The statuses, Events and Service ports that follow from a plan. Pure."""
+"""Derives statuses, Events and Service ports from the ingress controller's plan. Pure."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -32,14 +32,17 @@ _NO_PARAMETERS: Final = Problem("InvalidParameters", "parametersRef is not suppo
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """A plan that HAProxy serves since `now`, but for the entries that are `refused`."""
+    """A routing plan that HAProxy serves as of `now`, minus the `refused` entries.
+
+    Its methods yield the resulting status patches and Events.
+    """
 
     plan: Plan
     refused: Mapping[Entry, str]
     now: float
 
     def warnings(self) -> Iterator[Emit]:
-        """Yield Events about Ingresses, which have no conditions, and about the settings."""
+        """Yield warning Events for Ingresses, which have no conditions, and the ConfigMap."""
         if invalid := "; ".join(self.plan.invalid_settings):
             yield warning(CONFIG_MAP, self.plan.settings.metadata, "InvalidSetting", invalid)
         for each in self.plan.ingresses:
@@ -49,7 +52,7 @@ class Outcome:
                 yield warning(INGRESS, each.ingress.metadata, reason, message)
 
     def patches(self) -> Iterator[Patch]:
-        """Yield a patch for each object that is not up to date."""
+        """Yield patches for outdated Ingress and Gateway API statuses and the Service's ports."""
         yield from self._service_ports()
         yield from self._ingresses()
         for each in self.plan.classes:
@@ -62,7 +65,10 @@ class Outcome:
             yield from _if_changed(HTTP_ROUTE, route.route, {"parents": self._parents(route)})
 
     def _service_ports(self) -> Iterator[Patch]:
-        """Give the Service the ports of listeners, and leave those that others wrote."""
+        """Yield a patch that gives the ingress Service one port for each Gateway listener port.
+
+        Ports that others have added to the Service stay.
+        """
         service = self.plan.service
         ports = {e for e in self.plan.table if isinstance(e, Port) and e not in self.refused}
         numbers = {each.number for each in ports.difference(STANDARD_PORTS)}
@@ -146,7 +152,7 @@ class Outcome:
         return next((Problem(reason, self.refused[e]) for e in entries if e in self.refused), None)
 
     def _parents(self, state: RouteState) -> list[Json]:
-        """Return `status.parents`; the entries of other controllers, and their places, stay."""
+        """Return an HTTPRoute's new `status.parents`, keeping other controllers' entries."""
         refused = {
             at: self.refused[rule] for rule, at in state.rules.items() if rule in self.refused
         }
@@ -174,7 +180,11 @@ class Outcome:
     def _conditions(
         self, of: Object, old: Json, verdicts: Mapping[str, Problem | None], true_anyway: str = ""
     ) -> list[Json]:
-        """Merge verdicts into the old conditions; a condition's time changes only with its status."""
+        """Return the conditions in `old`, updated by `verdicts` (type to problem, None if fine).
+
+        The condition of type `true_anyway` is True even with a problem. `lastTransitionTime`
+        changes only with a condition's status.
+        """
         found = {each["type"]: each for each in old.get("conditions", ())}
         for kind, problem in verdicts.items():
             if problem is None and kind in _TRUE_IF_WRONG:

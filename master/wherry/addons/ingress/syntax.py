@@ -14,58 +14,64 @@ _FRAMING: Final = ("connection", "content-length", "transfer-encoding", "upgrade
 
 
 def checked(text: str, pattern: str, what: str) -> str:
-    """Accept text that matches a regular expression."""
+    """Return `text` if it fully matches `pattern`, else raise `ValueError` naming `what`."""
     if len(text) > 4096 or not re.fullmatch(pattern, text, re.ASCII):
         raise ValueError(f"{text[:80]!r} is not {what}")
     return text
 
 
 def host(text: str) -> str:
-    """Accept a host name, a wildcard, or "" for all hosts."""
+    """Return `text` if it is a host name, a wildcard or "" (all hosts); else raise ValueError."""
     return checked(text, r"(?!.{254})((\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)*)?", "a host name")
 
 
 def name(text: str) -> str:
-    """Accept the name of a header, cookie or query parameter."""
+    """Return `text` if it can name a header, cookie or query parameter; else raise ValueError."""
     return checked(text, r"[\w.~-]+", "a name of letters, digits and _.~-")
 
 
 def header_to_change(text: str) -> str:
-    """Accept the name of a header that does not tell where messages end."""
+    """Return `text` if it names a header that users may change; else raise `ValueError`.
+
+    Framing headers such as Content-Length and Transfer-Encoding may not be changed.
+    """
     if text.lower() in _FRAMING:
         raise ValueError(f"the header {text} cannot be changed")
     return name(text)
 
 
 def line(text: str) -> str:
-    """Accept the value of a header, a path to match, or a regular expression."""
+    """Return `text` if it is one line without control characters; else raise `ValueError`.
+
+    This check is for header values, paths to match and regular expressions.
+    """
     return checked(text, r"[^\x00-\x08\x0a-\x1f\x7f]+", "one line of text")
 
 
 def path(text: str) -> str:
-    """Accept a path to send."""
+    """Return `text` if it is a URL path without a query; else raise `ValueError`."""
     return checked(text, r"/[\w/.~%!$&'()*+,;=:@-]*", "a URL path without a query")
 
 
 def url(text: str) -> str:
-    """Accept a URL, as a template."""
+    """Validate an annotation's URL, and return it with nginx variables written as `${name}`."""
     return variables.template(checked(text, r"(https?|\$[\w{}]+)://[!-~]+", "a URL"))
 
 
 def target(text: str) -> str:
-    """Accept a URL or a path to redirect to, as a template."""
+    """Validate a redirect's URL or path; return it with nginx variables written as `${name}`."""
     if re.match(r"/|\$\{?(request_)?uri", text):
         return variables.template(checked(text, r"[!-~]+", "a path"))
     return url(text)
 
 
 def boolean(text: str) -> bool:
-    """Parse as Go's ParseBool, but in any case."""
+    """Parse an annotation's boolean as Go's `ParseBool` does, but ignoring case."""
     return checked(text.lower(), "true|t|1|false|f|0", "true or false") in ("true", "t", "1")
 
 
 def is_off(text: str) -> bool:
-    """Tell whether a value asks for nothing."""
+    """Tell whether an annotation's value is empty or means off: "false", "f", "0" or "off"."""
     return text.lower() in ("", "false", "f", "0", "off")
 
 

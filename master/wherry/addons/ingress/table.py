@@ -38,10 +38,12 @@ class Field(Struct, frozen=True):
 
 
 class Session(Struct, frozen=True, kw_only=True):
-    """How clients stay with one backend of a rule: by a token in the cookie or `header` of this name.
+    """The session persistence of one backend of an HTTPRoute's rule.
+
+    Clients hold a token in the cookie `name`, or in the header `name` if `header` is set.
 
     Attributes:
-        path: Of the cookie.
+        path: The cookie's `Path`.
         backend: Hex digits with which the tokens of this backend begin.
         absolute_ms: How long a session lasts; 0 means no limit, as in `idle_ms`.
         permanent: Whether the cookie outlasts the browser's session.
@@ -57,16 +59,16 @@ class Session(Struct, frozen=True, kw_only=True):
 
 
 class Match(Struct, frozen=True, kw_only=True):
-    """Which requests a rule is for.
+    """The conditions under which a routing rule applies to an HTTP request.
 
     Attributes:
         host: A name, `*.` and a domain, or "" for all.
         one_label: Whether `*` is one label, as in an Ingress, or any number, as in Gateway API.
-        except_hosts: Those of more specific listeners.
+        except_hosts: The hostnames of more specific listeners, which do not match.
         path_type: A prefix counts by path elements; `regex-prefix` ignores case, as ingress-nginx.
         path: A checked regular expression, or else in canonical spelling (`pattern.py`).
-        below: The request's random number must be less.
-        session: The request must have a valid token of it.
+        below: For traffic splits: the request's random number (under `ALL`) must be less.
+        session: The request must have a valid token of this session.
         fallback: The rule is a default backend, and comes after the others of its host.
     """
 
@@ -84,9 +86,9 @@ class Match(Struct, frozen=True, kw_only=True):
 
 
 class Rewrite(Struct, frozen=True):
-    r"""Replaces the whole path by the template `target`, in which `\1` is a group of `pattern`.
+    r"""A URL rewrite: `target` replaces the path, and `\1` in it is a group of `pattern`.
 
-    A `query` is such a template too, and comes before the request's own; "" removes that.
+    `query` may use groups too, and is put before the request's own query; "" removes that query.
     """
 
     pattern: str
@@ -95,7 +97,11 @@ class Rewrite(Struct, frozen=True):
 
 
 class Redirect(Struct, frozen=True, kw_only=True):
-    """To the template `location`, or to the request's URL with these parts; port 0 is the scheme's."""
+    """An HTTP redirect, to `location` or else to the request's URL with other parts.
+
+    `location` may contain nginx variables. `scheme`, `host` and `port` replace those of the
+    request; port 0 is the scheme's default.
+    """
 
     code: int
     location: str = ""
@@ -113,25 +119,27 @@ class HeaderChange(Struct, frozen=True):
 
 
 class Cors(Struct, frozen=True):
-    """Origins that may read answers, as a regular expression ("": all), and the CORS headers."""
+    """A rule's CORS settings: allowed `origins` as a regex ("" for all), and response headers."""
 
     origins: str
     headers: tuple[HeaderChange, ...]
 
 
 class BasicAuth(Struct, frozen=True):
-    """The realm, and users with the hashes of their passwords."""
+    """A rule's HTTP basic authentication: the realm, and (user, password hash) pairs."""
 
     realm: str
     users: tuple[tuple[str, str], ...]
 
 
 class ForwardAuth(Struct, frozen=True, kw_only=True):
-    """A request that must get 2xx first. It has the client's headers, and no body.
+    """External authentication (`auth-url`): a subrequest that must get 2xx before proxying.
+
+    The subrequest has the client's headers, and no body.
 
     Attributes:
-        to: Says only where the server is.
-        host: A template, as are `path`, the values of `headers`, and `signin`.
+        to: How to reach the auth server; only the action's backend fields are used.
+        host: May contain nginx variables, as may `path`, the values of `headers`, and `signin`.
         response_headers: Those that the backend gets from the server, and never from the client.
         signin: Where the client is sent at 401.
     """
@@ -146,12 +154,14 @@ class ForwardAuth(Struct, frozen=True, kw_only=True):
 
 
 class Action(Struct, frozen=True, kw_only=True):
-    """The steps that a request passes, in the order of the fields; 0 and "" leave a step out.
+    """What HAProxy does with a request that matches a routing rule.
+
+    The steps run in the order of the fields; 0 and "" leave a step out.
 
     Attributes:
         satisfy_any: An allowed address needs no authentication, and others may authenticate.
         acme: A request for an ACME token needs no authentication.
-        thumbprint: Of an ACME account, with which HAProxy itself answers its challenges.
+        thumbprint: An ACME account's thumbprint, with which HAProxy answers HTTP-01 challenges.
         outside: A host and port that are not of a Service, in place of `endpoints`.
         server_name: The name by which the user named the backend, if not as a Service.
     """
@@ -187,19 +197,19 @@ class Action(Struct, frozen=True, kw_only=True):
 
     @property
     def protects(self) -> bool:
-        """Tell whether some clients are kept out."""
+        """Tell whether the action restricts access: by address, by login or by a fixed status."""
         return bool(self.allow or self.deny or self.auth or self.forward or self.status)
 
 
 class Port(Struct, frozen=True, tag=True):
-    """A port as clients see it."""
+    """A listening port of the ingress, by the number that clients use; `tls` means HTTPS."""
 
     number: int
     tls: bool
 
 
 class Certificate(Struct, frozen=True, tag=True):
-    """Key and chain for a host, which clients name by SNI; with host "" for all others."""
+    """A TLS key and chain in PEM for the SNI name `host`; with host "" for all other names."""
 
     owner: str
     port: int
@@ -208,7 +218,10 @@ class Certificate(Struct, frozen=True, tag=True):
 
 
 class Rule(Struct, frozen=True, tag=True):
-    """`owner` is the object that has the rule, as `Ingress/shop/web`."""
+    """A routing rule: requests on `port` that fit `match` get `action`.
+
+    `owner` names the object that the rule comes from, such as `Ingress/shop/web`.
+    """
 
     owner: str
     port: int
@@ -228,7 +241,7 @@ STANDARD_PORTS: Final = (Port(HTTP, tls=False), Port(HTTPS, tls=True))
 
 
 def by_precedence(rules: Iterable[Rule]) -> list[Rule]:
-    """Sort rules as Gateway API says, which agrees with Ingress; equal ones keep their order."""
+    """Sort routing rules stably by Gateway API's precedence, which agrees with Ingress's."""
 
     def rank(rule: Rule) -> tuple[int, ...]:
         match = rule.match
@@ -246,26 +259,26 @@ def by_precedence(rules: Iterable[Rule]) -> list[Rule]:
 
 
 def specificity(host: str) -> tuple[bool, int]:
-    """Return the sort key of a host: "" is less than `*.com`, `*.example.com` and `a.com`."""
+    """Return a host's sort key: "" < `*.com` < `*.example.com` < any exact name, as `a.com`."""
     return host[:1] not in ("", "*"), len(host)
 
 
 def covers(wider: str, host: str) -> bool:
-    """Tell whether all names of `host` are names of `wider`, whose `*` is one or more labels."""
+    """Tell whether the hostname pattern `wider` covers `host`; `*` is one or more labels."""
     return wider in ("", host) or (wider.startswith("*.") and host.endswith(wider[1:]))
 
 
 def checked_path(path_type: PathType, text: str) -> str:
-    """Validate a match's path: as a regular expression, or in its canonical spelling.
+    """Validate a route's path; return a regex unchanged, and any other path normalised.
 
     Raises:
-        ValueError: it cannot be used.
+        ValueError: `text` is an unsupported regular expression, or has an escaped NUL.
     """
     return pattern.checked(text) if path_type.startswith("regex") else pattern.canonical(text)
 
 
 def path_pattern(match: Match) -> str:
-    """Return a regular expression that the paths of a match begin with."""
+    """Return a regular expression, to be anchored at the start, for the paths of `match`."""
     if match.path_type == "exact":
         return f"{pattern.escape(match.path)}$"
     if match.path_type == "prefix":

@@ -25,7 +25,7 @@ _ALIASES: Final = {
 
 
 def template(text: str, *, groups: bool = False) -> str:
-    r"""Return text with each variable as `${name}`; with `groups`, `$1` becomes `\1`.
+    r"""Return `text` with each nginx variable as `${name}`; with `groups`, `$1` becomes `\1`.
 
     Raises:
         ValueError: a variable is unknown.

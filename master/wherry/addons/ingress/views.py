@@ -1,4 +1,4 @@
-"""Views of Ingress, and of what it refers to. A field of type `Any` is only checked for presence."""
+"""Typed views of Ingress and related kinds; a field of type `Any` is only checked for presence."""
 
 from typing import Any, Final
 
@@ -23,13 +23,13 @@ class SecretData(View, frozen=True, kw_only=True):
 
 
 class Secret(Object, frozen=True, kw_only=True):
-    """A Secret; the values are base64."""
+    """A Secret with only the keys that the ingress controller uses, still in base64."""
 
     data: SecretData = SecretData()
 
 
 class Settings(Object, frozen=True, kw_only=True):
-    """The controller's ConfigMap."""
+    """The ingress controller's ConfigMap, `kube-system/wherry-ingress`."""
 
     data: dict[str, str] = {}
 
@@ -42,20 +42,20 @@ class BackendPort(View, frozen=True, kw_only=True):
 
 
 class ServiceBackend(View, frozen=True, kw_only=True):
-    """`.backend.service`."""
+    """The `service` of an Ingress backend: the Service's name and port."""
 
     name: str = ""
     port: BackendPort = BackendPort()
 
 
 class IngressBackend(View, frozen=True, kw_only=True):
-    """`.backend`; without a Service it names a resource."""
+    """An Ingress `backend`; `service` is None for a `resource` backend."""
 
     service: ServiceBackend | None = None
 
 
 class IngressPath(View, frozen=True, kw_only=True):
-    """Entry of `.http.paths`."""
+    """An entry of `http.paths` in an Ingress rule."""
 
     path: str = ""
     path_type: str = ""
@@ -63,7 +63,7 @@ class IngressPath(View, frozen=True, kw_only=True):
 
 
 class IngressPaths(View, frozen=True, kw_only=True):
-    """`.http`."""
+    """The `http` field of an Ingress rule."""
 
     paths: list[IngressPath] = []
 
@@ -76,7 +76,7 @@ class IngressRule(View, frozen=True, kw_only=True):
 
 
 class IngressTls(View, frozen=True, kw_only=True):
-    """Entry of `.spec.tls`."""
+    """An entry of an Ingress's `spec.tls`."""
 
     hosts: list[str] = []
     secret_name: str = ""
@@ -92,13 +92,13 @@ class IngressSpec(View, frozen=True, kw_only=True):
 
 
 class Ingress(Object, frozen=True, kw_only=True):
-    """An Ingress."""
+    """An Ingress, with the fields that the ingress controller reads."""
 
     spec: IngressSpec = IngressSpec()
 
 
 class ClassSpec(View, frozen=True, kw_only=True):
-    """`.spec` of an IngressClass (`controller`) or a GatewayClass (the others)."""
+    """The spec of an IngressClass (`controller`) or GatewayClass (`controllerName` etc.)."""
 
     controller: str = ""
     controller_name: str = ""

@@ -1,4 +1,6 @@
-"""The service mesh: Pilot, which configures the Envoy beside each pod (docs/mesh.md, ADR 129).
+"""The service mesh's control plane, Pilot, which configures Envoy sidecars (docs/mesh.md).
+
+ADR 129 has the design.
 
     informers -> objects.py -> translate.py -> feed.py -> the nodes' relays (`wherry.xds`)
                                  |  outbound.py: a Service, a pod's address; routes/

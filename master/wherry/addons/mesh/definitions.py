@@ -1,4 +1,4 @@
-"""The CustomResourceDefinitions of Istio's kinds, and the policy that refuses what is not served. Pure.
+"""The CRDs of Istio's kinds, and admission policies that refuse unsupported fields. Pure.
 
 An API server drops the fields that a schema lacks, and tells only clients that ask. An
 AuthorizationPolicy would then allow more than its author wrote. So the schemas keep unknown fields, and
@@ -49,12 +49,12 @@ _SCALARS: Final[dict[type, str]] = {
 
 
 def is_istios(definition: ObjectMeta) -> bool:
-    """Tell whether real Istio has installed a definition, also if it was applied over ours."""
+    """Tell whether a CRD comes from a real Istio, even one applied over Wherry's own."""
     return definition.name.endswith(".istio.io") and not mesh.is_own_definition(definition)
 
 
 def definitions() -> Iterator[Json]:
-    """Yield the definition of each kind."""
+    """Yield the CustomResourceDefinition of each Istio kind that the mesh supports."""
     for kind, spec in SPECS.items():
         short, column, path = _SHORT_NAME_AND_COLUMN[kind]
         first = ".status.conditions[0]"
@@ -97,7 +97,10 @@ def definitions() -> Iterator[Json]:
 
 
 def guards() -> Iterator[tuple[Kind, Json]]:
-    """Yield the admission policies and their bindings; `manifests/pilot.yaml` has their names."""
+    """Yield the ValidatingAdmissionPolicies and bindings that check mesh routes and policies.
+
+    `manifests/pilot.yaml` lists their names too.
+    """
     for kind, spec in SPECS.items():
         unknown = _listed(_unknown, spec)
         message = "Wherry's mesh does not serve "
@@ -148,7 +151,10 @@ def _guard(
 
 
 def _checks(spec: type, given: tuple[rules.Rule, ...]) -> Json:
-    """Return a validation for each rule, and a variable with the paths and values that break it."""
+    """Return an admission policy's `variables` and `validations` for the rules `given`.
+
+    Each rule gets a CEL variable that lists the paths and values in `spec` that break it.
+    """
     found: Json = {"variables": [], "validations": []}
     for rule in given:
         path, value = (f"string(variables.{rule.name}[{n}])" for n in (0, 1))
@@ -171,7 +177,10 @@ def _object(kind: Kind, name: str, **spec: Any) -> Json:
 
 
 def _bare(of: inspect.Type) -> tuple[inspect.Type, str]:
-    """Return a type without its `| None`, and the message for a value that lacks its pattern."""
+    """Unwrap a msgspec type from `| None` and `Annotated`; return it and its pattern's error.
+
+    The error message is "" if the type has no title of its own.
+    """
     if isinstance(of, inspect.UnionType):
         return _bare(next(each for each in of.types if not isinstance(each, inspect.NoneType)))
     if isinstance(of, inspect.Metadata):
@@ -210,7 +219,7 @@ or ""."""
 
 
 def _unknown(of: inspect.Type, value: str, path: str) -> str:
-    """List the paths of the unknown fields."""
+    """Return CEL that lists the paths of unknown fields in `value`; "" if it is no struct."""
     if not isinstance(of, inspect.StructType):
         return ""
     names = [each.encode_name for each in of.fields]
@@ -218,7 +227,7 @@ def _unknown(of: inspect.Type, value: str, path: str) -> str:
 
 
 def _broken(rule: rules.Rule, of: inspect.Type, value: str, path: str) -> str:
-    """List the path and the value, if a rule is for this path and the value breaks it."""
+    """Return CEL that gives `[path, value]` if `value` breaks `rule`; "" if it does not apply."""
     if not re.search(f"({rule.paths})$", path):
         return ""
     shown = value if isinstance(of, inspect.StrType) else "''"
@@ -233,7 +242,7 @@ def _listed(visit: _Visit, spec: type) -> str:
 
 
 def _collect(visit: _Visit, given: inspect.Type, value: str, path: str, depth: int = 0) -> str:
-    """Return CEL for the nested lists of `visit` for a value and all in it; "" if there are none.
+    """Return CEL for nested lists of what `visit` finds in `value` and below; "" if nothing.
 
     In a path, `[]` stands for the items of a list, `.*` for the values of a map, `{}` for its keys.
     """
@@ -257,6 +266,9 @@ def _collect(visit: _Visit, given: inspect.Type, value: str, path: str, depth: i
 
 
 def _nested(lists: list[str]) -> str:
-    """Return CEL that nests these lists; joining them with + compiles several times slower."""
+    """Return CEL for a list of the non-empty CEL `lists`, or for the only one.
+
+    Joining them with `+` instead compiles several times slower.
+    """
     given = [each for each in lists if each]
     return f"[{', '.join(f'dyn({each})' for each in given)}]" if given[1:] else "".join(given)

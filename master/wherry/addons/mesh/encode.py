@@ -1,4 +1,4 @@
-"""Turns resources from JSON into Envoy's protobuf.
+"""Encodes xDS resources from JSON into Envoy's protobuf messages.
 
 `envoy.binpb` has the descriptors of a part of Envoy's API (github.com/envoyproxy/envoy, by the Envoy
 Project Authors) and of the files that it imports. `scripts/envoy-api` takes them unchanged from PyPI's
@@ -18,13 +18,16 @@ from wherry.xds.resource import Json, Key
 
 
 def version(content: Json) -> str:
-    """Return a version that every Pilot gives this content; protobuf's bytes may differ among them."""
+    """Return an xDS resource's version: a hash of its JSON, the same on every master.
+
+    The protobuf bytes may differ between masters, and so are not hashed.
+    """
     text = orjson.dumps(content, option=orjson.OPT_SORT_KEYS)
     return hashlib.sha256(text).hexdigest()[:20]
 
 
 def encode(key: Key, content: Json) -> Resource:
-    """Return a resource as a node gets it.
+    """Encode the JSON `content` as a named, versioned xDS `Resource` for the nodes.
 
     Raises:
         json_format.ParseError: it does not fit Envoy's API.

@@ -1,4 +1,4 @@
-"""The pieces of Envoy's configuration that both directions share: TLS, HTTP, TCP, clusters. Pure."""
+"""Builds the Envoy configuration that inbound and outbound share: TLS, HTTP, clusters. Pure."""
 
 from collections.abc import Iterable
 from typing import Any, Final
@@ -24,12 +24,15 @@ _NO_LIMIT: Final = dict.fromkeys(
 
 
 def is_http(port: ServicePort) -> bool:
-    """Tell whether a port is declared as HTTP. Nothing is sniffed: a server may speak first."""
+    """Tell whether a Service port is HTTP by its `appProtocol` or name.
+
+    The protocol is never sniffed, because a server may speak first.
+    """
     return _protocol(port) in _HTTP
 
 
 def is_opaque(port: ServicePort) -> bool:
-    """Tell whether a port has another protocol than HTTP, so that no route may turn it into that."""
+    """Tell whether a Service port is known not to be HTTP, so that no route may apply to it."""
     return not is_http(port) and (_protocol(port) in _OPAQUE or port.port in _OPAQUE_PORTS)
 
 
@@ -38,7 +41,10 @@ def _protocol(port: ServicePort) -> str:
 
 
 def secrets() -> list[Json]:
-    """Return the paths of a sidecar's certificate and roots; Envoy reads them anew at each change."""
+    """Return the Envoy SDS secrets for a sidecar's certificate and trusted roots.
+
+    They name files, which Envoy reloads whenever their directory changes.
+    """
     directory = mesh.IDENTITY_DIR
     watch = {"watched_directory": {"path": directory}}
     own = {
@@ -53,13 +59,15 @@ def secrets() -> list[Json]:
 
 
 def client_tls(servers: Iterable[str]) -> Json:
-    """Return mutual TLS that accepts only servers with one of these identities."""
+    """Return Envoy's upstream mutual TLS socket, which accepts only the SPIFFE ids `servers`."""
     context = _tls([{"exact": each} for each in sorted(servers)], alpn_protocols=[mesh.ALPN])
     return extension("tls", "transport_sockets.tls.v3.UpstreamTlsContext", **context)
 
 
 def server_tls(callers: list[Json] | None) -> Json:
-    """Return mutual TLS for these identities, or all of the mesh; each connection is checked anew.
+    """Return Envoy's downstream mutual TLS socket for `callers`, or for the whole mesh.
+
+    `callers` are matchers of SPIFFE ids. Session resumption is off, so each connection is checked.
 
     The ALPN that a caller offers chooses the filter chain, but the server must not agree on it:
     Envoy looks for the preface of HTTP/2 only where no ALPN was agreed, and else speaks HTTP/1.
@@ -90,7 +98,10 @@ def _tls(peers: list[Json], **fields: Any) -> Json:
 
 
 def cluster(name: str, *, http2: bool = False, **fields: Any) -> Json:
-    """Return a cluster. Its connections last an hour at most, so that old certificates go."""
+    """Return an Envoy cluster whose HTTP connections last at most an hour.
+
+    The limit retires connections that were made with old certificates.
+    """
     version: Json = {"http2_protocol_options": {}}
     return {
         "name": name,
@@ -106,18 +117,20 @@ def cluster(name: str, *, http2: bool = False, **fields: Any) -> Json:
 
 
 def original_destination(name: str, **fields: Any) -> Json:
-    """Return a cluster that connects to the address which the client meant."""
+    """Return an Envoy ORIGINAL_DST cluster, which connects to the address the client dialled."""
     return cluster(name, type="ORIGINAL_DST", lb_policy="CLUSTER_PROVIDED", **fields)
 
 
 def tcp(direction: str, to: str, **fields: Any) -> Json:
-    """Return the filter that passes bytes on, for as long as both sides like."""
+    """Return Envoy's TCP proxy filter to the cluster `to`, without an idle timeout."""
     kind = "filters.network.tcp_proxy.v3.TcpProxy"
     return extension("tcp", kind, stat_prefix=direction, cluster=to, idle_timeout="0s", **fields)
 
 
 def http(direction: str, routes: str, options: Options, *filters: Json, **fields: Any) -> Json:
-    """Return the filter that speaks HTTP. Its HTTP filters run only on routes that configure them.
+    """Return Envoy's HTTP connection manager, which uses the route table named `routes`.
+
+    The HTTP `filters` run only on routes that configure them.
 
     A change here closes connections, so whatever changes often belongs into the routes.
     """
@@ -167,7 +180,10 @@ def _tracer(options: Options) -> Json:
 def route_table(
     name: str, routes: list[Json], per_filter: Json | None = None, **fields: Any
 ) -> Json:
-    """Return routes for any Host header: the address that was dialled has chosen them."""
+    """Return an Envoy route configuration that applies `routes` to any Host header.
+
+    The address that the client dialled has already chosen the Service.
+    """
     host = {"name": "all", "domains": ["*"], "routes": routes}
     return {
         "name": name,

@@ -1,4 +1,7 @@
-"""Which route and which policy decide about one request, by Pilot's own translation. Pure."""
+"""Explains for `wherry why` which mesh route and policy decide a request. Pure.
+
+It uses the same translation that configures the sidecars.
+"""
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
@@ -45,7 +48,10 @@ _step = partial(Step, "mesh")
 
 
 class _OnDemand(Objects):
-    """Lists a kind in a namespace when it is first asked for: the user may not read them all."""
+    """A store of the mesh's objects that lists each kind and namespace at its first use.
+
+    The user may lack the right to list all of them.
+    """
 
     def __init__(self, read: Read, home: str) -> None:
         super().__init__()
@@ -95,7 +101,7 @@ class Explainer:
         self._asked = f"{connection.method} {connection.path}"
 
     def leave(self) -> Route | None:
-        """Return the route that the client's sidecar takes; None if it leaves the address as it is."""
+        """Return the route that the client's sidecar takes; None for plain passthrough."""
         if (choice := self._choose()) is None:
             return None
         shares: dict[tuple[str, int], float] = {}
@@ -202,7 +208,7 @@ class Explainer:
         return _Choice([_step(FINE, "Routed", text, objects=(about,))], hosts)
 
     def arrive(self) -> list[Step]:
-        """Return the verdicts of the server's sidecar."""
+        """Return the server sidecar's verdicts: PeerAuthentication, then AuthorizationPolicy."""
         server: Workload = _view(kinds.POD, self._connection.server or {})
         port, client = self._connection.server_port, self._client
         choice = self._choose()

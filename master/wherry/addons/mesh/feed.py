@@ -1,4 +1,4 @@
-"""Pilot's end of the streams to the nodes: the encoded resources, and what each node still lacks."""
+"""Pilot's delta xDS streams to the nodes: the encoded resources, and what each node lacks."""
 
 import asyncio
 import logging
@@ -30,7 +30,7 @@ class _Entry:
 
 @dataclass(eq=False, slots=True)
 class Subscriber:
-    """A node that follows the feed: its resources' versions, and the names changed since."""
+    """A node on the xDS stream: the resource versions it has, and the names changed since."""
 
     node: str
     versions: dict[str, str]
@@ -39,7 +39,10 @@ class Subscriber:
 
 
 class Feed:
-    """`put` prepares changes, and `publish` shows them all at once: a route needs its cluster."""
+    """Holds the encoded Envoy resources, and streams their changes to the nodes.
+
+    `put` stages changes and `publish` releases them together, since a route needs its cluster.
+    """
 
     def __init__(self) -> None:
         self._entries: dict[str, _Entry] = {}
@@ -48,7 +51,10 @@ class Feed:
         self._subscribers: set[Subscriber] = set()
 
     def put(self, unit: Topic, output: Output) -> None:
-        """Replace the resources of a unit; encode only those that differ."""
+        """Stage `output` as the Envoy resources of `unit`, such as one Service or pod.
+
+        Only resources that have changed are encoded again.
+        """
         names = set()
         for key, content in output.resources.items():
             names.add(name := str(key))
@@ -68,7 +74,7 @@ class Feed:
         return self._prepared.get(name, self._entries.get(name))
 
     def publish(self) -> None:
-        """Let the nodes have what was prepared."""
+        """Release the Envoy resources that `put` has staged, and wake the nodes' streams."""
         prepared, self._prepared = self._prepared, {}
         for name, entry in prepared.items():
             if entry is None:
@@ -80,13 +86,13 @@ class Feed:
             each.wake.set()
 
     def subscribe(self, node: str, versions: Mapping[str, str]) -> Subscriber:
-        """Add a node that has these versions from an earlier stream, perhaps of another Pilot."""
+        """Subscribe `node`, which has the resource `versions` from a stream to any Pilot."""
         subscriber = Subscriber(node, dict(versions), {*versions, *self._entries})
         self._subscribers.add(subscriber)
         return subscriber
 
     def difference(self, to: Subscriber) -> DeltaDiscoveryResponse:
-        """Return what a node lacks, and count it as sent."""
+        """Return the delta xDS response that updates the node `to`, and record it as sent."""
         response = DeltaDiscoveryResponse()
         names, to.changed = to.changed, set()
         for name in names:
@@ -102,7 +108,7 @@ class Feed:
     async def serve(
         self, requests: AsyncIterator[DeltaDiscoveryRequest], context: stream.Context
     ) -> None:
-        """Serve one stream. The certificate says which node it is."""
+        """Serve one node's delta xDS stream; its client certificate names the node."""
         node = _node_of(context.auth_context().get("x509_pem_cert", ()))
         if not node:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only nodes may subscribe")

@@ -1,4 +1,4 @@
-"""Computes each call's rate, errors and latency from two readings of the sidecars' metrics. Pure.
+"""Computes request rate, errors and latency between services from sidecar metrics. Pure.
 
 The caller's sidecar counts, so the latency includes the network and the server's sidecar, and a
 request that was retried counts once. Callers without a sidecar are not seen.
@@ -65,7 +65,7 @@ def metrics_path(pod: ObjectMeta) -> str:
 
 
 def read(pod: ObjectMeta, text: str, at_s: float) -> Reading:
-    """Parse what `metrics_path` answers.
+    """Parse the Prometheus metrics `text` of a pod's sidecar, scraped at the time `at_s`.
 
     Raises:
         ValueError: it is not in Prometheus' format.
@@ -83,7 +83,7 @@ def read(pod: ObjectMeta, text: str, at_s: float) -> Reading:
 
 
 def edges(readings: Iterable[tuple[Reading, Reading]]) -> list[Edge]:
-    """Return the calls between an earlier and a later reading of each pod, summed by application."""
+    """Return the traffic between applications from (earlier, later) metrics of each sidecar."""
     rates: dict[tuple[str, str, str], defaultdict[tuple[str, float], float]] = {}
     for before, after in readings:
         if after.at_s <= before.at_s:

@@ -1,4 +1,4 @@
-"""The resources that only one pod gets: its two listeners, and its policies. Pure.
+"""The Envoy resources of a single pod: its two listeners, and its security policies. Pure.
 
 Each port of the inbound listener has two filter chains. The first takes what a sidecar sends, known by
 its ALPN. The second takes the rest: as it is under PERMISSIVE, as mutual TLS under STRICT. A change of
@@ -46,7 +46,7 @@ def ports(objects: Objects, pod: Workload) -> dict[int, bool]:
 
 
 def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
-    """Yield the type and the content of each resource."""
+    """Yield (xDS type, content) of a pod's own Envoy listeners, inbound cluster and routes."""
     settings = options(objects)
     declared = ports(objects, pod)
     authentication = Authentication.of(objects, pod)
@@ -77,7 +77,7 @@ def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
 def _chains(
     port: int, filters: list[Json], callers: list[Json] | None, *, strict: bool
 ) -> list[Json]:
-    """Return the inbound filter chains of a port, or with 0 of all other ports.
+    """Return Envoy's inbound filter chains for `port`; port 0 stands for all other ports.
 
     With `callers`, only these identities get past the TLS handshake.
     """
@@ -133,7 +133,11 @@ def _tcp_filters(policies: Authorization) -> list[Json]:
 
 
 def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
-    """Return the inbound HTTP filter; `exact_paths` keeps `//admin` from evading a policy for `/admin`."""
+    """Return a sidecar's inbound HTTP connection manager, with its RBAC filters.
+
+    `exact_paths` merges slashes and refuses escaped ones, so `//admin` cannot evade a policy for
+    `/admin`.
+    """
     # An application that has stopped refuses connections before its callers' sidecars know of it.
     refused = {"response_flag_filter": {"flags": ["UF"]}}
     cut = [

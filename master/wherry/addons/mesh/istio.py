@@ -1,4 +1,4 @@
-"""Defines Istio's kinds and HTTPRoute, unless real Istio is installed: then the add-on stands back."""
+"""Installs the CRDs of Istio's kinds and HTTPRoute, unless a real Istio is installed."""
 
 import logging
 from collections.abc import Iterator
@@ -38,7 +38,10 @@ def _concerning(_caches: object, old: Meta | None, new: Meta | None) -> Iterator
 
 
 async def _is_stored(env: Environment, kind: Kind, body: Json) -> bool:
-    """Tell whether an object is stored as wanted already; rewriting a policy costs a second."""
+    """Tell whether the stored object already has all fields of `body`, so needs no write.
+
+    Rewriting an admission policy costs a second.
+    """
     try:
         return _is_part(body, await env.fetch_object(kind, body["metadata"]["name"], ""))
     except NotFoundError:
@@ -46,7 +49,7 @@ async def _is_stored(env: Environment, kind: Kind, body: Json) -> bool:
 
 
 def _is_part(part: Any, whole: Any) -> bool:
-    """Tell whether two JSON values are equal but for fields that only `whole` has, as defaults."""
+    """Tell whether the JSON `whole` equals `part`, except for extra fields such as defaults."""
     if isinstance(part, dict) and isinstance(whole, dict):
         return all(_is_part(value, whole.get(key)) for key, value in part.items())
     if isinstance(part, list) and isinstance(whole, list):
@@ -55,14 +58,20 @@ def _is_part(part: Any, whole: Any) -> bool:
 
 
 class Definitions:
-    """The controller. Definitions outlast the add-on, and with them the users' policies."""
+    """The controller that installs the mesh's CRDs and their admission policies.
+
+    The CRDs, and so the users' policies, remain when the add-on is removed.
+    """
 
     name = "wherry-mesh"
     sources = (Source(CUSTOM_RESOURCE_DEFINITION, _concerning, delay_s=0.5),)
     indices = ()
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Apply all definitions, or remove the admission policies and say why."""
+        """Apply the mesh's CRDs and admission policies, unless a real Istio is installed.
+
+        In that case, delete the admission policies and emit a warning Event.
+        """
         del key
         found = [each.metadata for each in await env.fetch_all(CUSTOM_RESOURCE_DEFINITION, "")]
         actions: list[Action] = []

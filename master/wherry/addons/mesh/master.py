@@ -1,4 +1,4 @@
-"""The add-on's process on each master."""
+"""The process of the add-on `mesh` on each master: Pilot, and the leader's controllers."""
 
 import asyncio
 from random import Random
@@ -32,7 +32,7 @@ async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
 
 
 async def define(api: Api, clock: Clock, rng: Random) -> None:
-    """Keep the definitions applied until cancelled."""
+    """Run the controller that keeps the mesh's CRDs installed, until cancelled."""
     caches, events = InformerSet(api, rng), EventRecorder(api, clock, Definitions.name, rng=rng)
     driver = Driver(
         Definitions(), api=api, caches=caches, clock=clock, rng=rng, events=events, most_delay_s=2.0

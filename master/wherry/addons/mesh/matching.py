@@ -17,7 +17,11 @@ from wherry.xds.resource import Json
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """`identity` is the caller's, "" without mutual TLS; `headers` include `:method` and `:authority`."""
+    """An HTTP request or TCP connection, as Envoy's routes and RBAC policies see it.
+
+    `identity` is the caller's SPIFFE id, "" without mutual TLS. `headers` include `:method` and
+    `:authority`.
+    """
 
     port: int = 0
     destination: str = ""
@@ -48,7 +52,7 @@ def _unreserved(escape: re.Match[str]) -> str:
 
 
 def route_matches(match: Json, request: Request) -> bool:
-    """Tell whether a route is for the request."""
+    """Tell whether the `match` of an Envoy route applies to `request`."""
     path, _, query = request.path.partition("?")
     if (prefix := match.get("path_separated_prefix")) is not None:
         fits = f"{path}/".startswith(f"{prefix}/")
@@ -67,13 +71,13 @@ def route_matches(match: Json, request: Request) -> bool:
 
 
 def policy_matches(policy: Json, request: Request) -> bool:
-    """Tell whether a policy of Envoy's RBAC is for the request."""
+    """Tell whether an Envoy RBAC `policy` matches `request`: a principal and a permission do."""
     sides = (policy["principals"], policy["permissions"])
     return all(any(holds(each, request) for each in side) for side in sides)
 
 
 def holds(condition: Json, request: Request) -> bool:
-    """Evaluate a principal or a permission."""
+    """Tell whether one Envoy RBAC principal or permission, `condition`, matches `request`."""
     ((kind, value),) = condition.items()
     operator, _, side = kind.partition("_")
     if operator in ("and", "or"):

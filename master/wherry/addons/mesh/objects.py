@@ -1,4 +1,4 @@
-"""The cluster's objects by topic, and which topics a translation has read. Pure.
+"""An index of the cluster's objects for the mesh, which records the lookups made. Pure.
 
 A topic is a question such as `("slices", "shop/cart")`: the EndpointSlices of that Service. A
 translation reads only through `Objects.find`, so Pilot knows which translations a change concerns
@@ -37,14 +37,17 @@ DECODERS: Final[Mapping[Kind, Callable[[bytes], Any]]] = {
 
 
 class Objects:
-    """Views by topic. `read` collects the topics that were asked for."""
+    """The mesh's objects, indexed by topics: lookup keys such as `("slices", "shop/cart")`.
+
+    `read` collects the topics that have been looked up.
+    """
 
     def __init__(self) -> None:
         self._topics: dict[Topic, dict[tuple[str, str], Any]] = {}
         self.read: set[Topic] = set()
 
     def put(self, kind: Kind, old: Any, new: Any) -> set[Topic]:
-        """Replace a view, where None means absent; return the topics that it had or has."""
+        """Index `new` in place of `old` (None: absent); return the index keys of both."""
         before, after = set(_topics(old)), set(_topics(new))
         key = (kind.kind, (old if new is None else new).metadata.key)
         for topic in before - after:
@@ -59,30 +62,36 @@ class Objects:
         return topic in self._topics
 
     def find(self, *topic: str) -> Collection[Any]:
-        """Return the views of a topic, in no order."""
+        """Return the objects under the index key `topic`, unordered, and record the lookup."""
         self.read.add(topic)
         return self._topics.get(topic, {}).values()
 
     def oldest_first(self, *topic: str) -> list[Any]:
-        """Return the views of a topic in the order in which they win conflicts."""
+        """Return the objects under the index key `topic`, oldest first, as conflicts are won."""
         return sorted(self.find(*topic), key=_age)
 
     def selecting(self, kind: Kind, namespace: str, pod: Workload) -> list[Config]:
-        """Return those policies of a namespace that have a selector and select the pod, oldest first."""
+        """Return the `kind` policies in `namespace` whose selector matches `pod`, oldest first.
+
+        Policies without a selector are not included.
+        """
         labels = pod.metadata.labels.items()
         found = (each for label in labels for each in self.find(kind.kind, namespace, *label))
         return sorted((each for each in found if pod.has(each.labels)), key=_age)
 
     def service(self, key: str) -> Service | None:
-        """Return the Service `namespace/name`."""
+        """Return the Service whose `namespace/name` is `key`, or None."""
         return next(iter(self.find("service", key)), None)
 
     def pod(self, key: str) -> Workload | None:
-        """Return the pod `namespace/name`."""
+        """Return the pod whose `namespace/name` is `key`, or None."""
         return next(iter(self.find("pod", key)), None)
 
     def pod_at(self, address: str) -> Workload | None:
-        """Return the pod with an address; of two, the older has not yet reported its end."""
+        """Return the pod that has the IP `address`, or None; of several, the newest.
+
+        An older pod with the same address has ended, but has not reported that yet.
+        """
         return next(reversed(self.oldest_first("address", address)), None)
 
 
@@ -91,7 +100,7 @@ def _age(view: Any) -> tuple[str, str]:
 
 
 def service_key(host: str, namespace: str) -> str:
-    """Return `namespace/name` for a host of Istio's kinds that is written in `namespace`.
+    """Return the Service (`namespace/name`) that an Istio `host` in `namespace` refers to.
 
     A name in `clusterset.local` stands for the Service that has the ServiceImport's address.
     """
@@ -109,14 +118,17 @@ def reference_key(ref: Reference, namespace: str) -> str:
 
 
 def named(key: str, name: str) -> str:
-    """Return what messages call the Service `key`, for which the user wrote `name` or a host."""
+    """Return "Service NS/NAME" or "ServiceImport NS/NAME" for the Service `key` in messages.
+
+    `name` is the name or host that the user wrote.
+    """
     namespace, _, stored = key.partition("/")
     short = name.partition(".")[0]
     return f"{'Service' if short == stored else 'ServiceImport'} {namespace}/{short}"
 
 
 def service_parents(route: HttpRoute) -> Iterator[tuple[Reference, str]]:
-    """Yield those parents of a route that are Services or ServiceImports, each with its key."""
+    """Yield an HTTPRoute's Service and ServiceImport `parentRefs`, each with the Service's key."""
     for ref in route.spec.parent_refs:
         if ref.kind == "Service" and ref.group in ("", "core"):
             yield ref, f"{ref.namespace or route.metadata.namespace}/{ref.name}"
@@ -164,5 +176,8 @@ def _config_topics(config: Config) -> Iterator[Topic]:
 
 
 def _own(kind: Kind, view: Config | HttpRoute, services: list[str]) -> Iterator[Topic]:
-    """Yield a route's topics for Services of its own namespace; it must not redirect others."""
+    """Yield a route's index keys for those `services` that are in its own namespace.
+
+    A route must not redirect the traffic of another namespace's Service.
+    """
     return ((kind.kind, key) for key in services if key.startswith(f"{view.metadata.namespace}/"))

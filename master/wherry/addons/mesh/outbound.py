@@ -1,4 +1,4 @@
-"""The resources that all sidecars share: how to reach a Service, and a pod by its address. Pure.
+"""The outbound Envoy resources that all sidecars share: for Services and pod addresses. Pure.
 
 Each address and port has a listener of its own, without a socket, so a change of one Service sends
 only that Service's resources. Towards a pod with a sidecar, the connection is mutual TLS, and the
@@ -31,7 +31,7 @@ _BY_CLIENT: Final = {"connection_properties": {"source_ip": True}}
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """An endpoint. `rank` is 0 if it is ready, 1 if it serves while it terminates, else 2."""
+    """An upstream endpoint; `rank` is 0 if ready, 1 if serving while it terminates, else 2."""
 
     address: str
     port: int
@@ -42,7 +42,7 @@ class Host:
 
 
 def of_service(objects: Objects, service: Service) -> Resources:
-    """Yield clusters, endpoints, listeners and routes for each TCP port."""
+    """Yield the Envoy clusters, endpoints, listeners and routes for a Service's TCP ports."""
     if service.spec.type == "ExternalName":
         return
     key = service.metadata.key
@@ -93,7 +93,7 @@ def _listener(ip: str, port: int, handler: Json) -> Json:
 
 
 def of_target(objects: Objects, target: Target, name: str, *, http2: bool = False) -> Resources:
-    """Yield a cluster and its endpoints."""
+    """Yield the Envoy cluster `name` and its endpoints, for a Service port or subset."""
     found = hosts(objects, target)
     service, policy = objects.service(target.service), _subset(objects, target).traffic_policy
     balance: str = (policy.load_balancer.simple if policy.load_balancer else "") or "LEAST_REQUEST"
@@ -119,12 +119,15 @@ def of_target(objects: Objects, target: Target, name: str, *, http2: bool = Fals
 
 
 def in_use(found: list[Host]) -> list[Host]:
-    """Return the ready endpoints, or else those that serve while they terminate, as the proxy does."""
+    """Return the ready endpoints, or else the terminating ones that still serve.
+
+    The node's Service proxy chooses in the same way.
+    """
     return [each for each in found if each.rank == 0] or [each for each in found if each.rank == 1]
 
 
 def hosts(objects: Objects, target: Target) -> list[Host]:
-    """Return all endpoints in the Service's first IP family."""
+    """Return all endpoints of a Service port or subset, in the Service's first IP family."""
     service = objects.service(target.service)
     if service is None:
         return []
@@ -139,7 +142,10 @@ def hosts(objects: Objects, target: Target) -> list[Host]:
 
 
 def _subset(objects: Objects, target: Target) -> Subset:
-    """Return the subset, with what it inherits from its rule; one without labels for the whole."""
+    """Return the DestinationRule subset of `target`, with the rule's `trafficPolicy` merged in.
+
+    A target without a subset gets one without labels, which covers the whole Service.
+    """
     rule = parts.destination_rule(objects, target.service)
     whole = Subset(name="", traffic_policy=rule.traffic_policy if rule else TrafficPolicy())
     own = next((e for e in (rule.subsets if rule else ()) if e.name == target.subset), whole)
@@ -174,14 +180,16 @@ def _host(objects: Objects, endpoint: Endpoint, port: int, subset: Subset) -> Ho
 
 
 def wants_tls(objects: Objects, pod: Workload, port: int) -> bool:
-    """Tell whether the sidecar of a pod takes mutual TLS on that port."""
+    """Tell whether the sidecar of `pod` accepts mutual TLS on `port`."""
     if not pod.guarded or port in (mesh.METRICS_PORT, mesh.HEALTH_PORT):
         return False
     return Authentication.of(objects, pod).mode(port)[0] != "DISABLE"
 
 
 def of_address(objects: Objects, ip: str, pod: Workload) -> Resources:
-    """Yield a listener for each declared port of a pod: the callers of headless Services use them.
+    """Yield Envoy listeners for calls to a pod's own `ip`, as headless Services' callers make.
+
+    There is one for each declared port.
 
     They pass TCP on. A pool of HTTP connections would outlive the pod whose address it has. The port
     of the metrics needs a listener too, or the caller's own would answer.
@@ -192,19 +200,22 @@ def of_address(objects: Objects, ip: str, pod: Workload) -> Resources:
 
 
 def direct(identity: str) -> str:
-    """Return the cluster for the addresses of a ServiceAccount's pods; a dot would cut its metrics' label."""
+    """Return the name of the Envoy cluster for direct calls to pods with this SPIFFE id.
+
+    Dots become underscores, since a dot would cut off the cluster's label in Envoy's metrics.
+    """
     *_, namespace, _, account = identity.split("/")
     return f"direct|{namespace}/{account.replace('.', '_')}"
 
 
 def of_identity(identity: str) -> Resources:
-    """Yield the cluster of `direct`."""
+    """Yield the Envoy cluster for direct mutual TLS calls to the pods of one SPIFFE id."""
     tls = envoy.client_tls([identity])
     yield CLUSTER, envoy.original_destination(direct(identity), transport_socket=tls)
 
 
 def of_collector(objects: Objects, settings: Options) -> Resources:
-    """Yield the cluster that takes the spans."""
+    """Yield the Envoy cluster and endpoints of the trace collector, if tracing is on."""
     if settings.tracer:
         target = Target(settings.collector, settings.collector_port)
         yield from of_target(objects, target, envoy.TRACING, http2=settings.tracer == "otlp")

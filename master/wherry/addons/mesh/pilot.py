@@ -1,4 +1,4 @@
-"""Pilot: follows the objects, translates what changed, and serves the nodes. One runs on each master.
+"""Pilot, the mesh's xDS server on each master: turns objects into Envoy configuration.
 
 A Pilot listens only while what it knows is whole and current. One that had listed Services but not
 yet policies would open every pod, and one that is cut off from the other masters would hold its nodes
@@ -80,7 +80,7 @@ class Pilot:
         self._changed.set()
 
     async def follow(self) -> None:
-        """Keep the feed current until cancelled."""
+        """Watch the cluster and publish updated Envoy resources to the nodes, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._definitions.run())
             for each in self._informers:
@@ -102,7 +102,7 @@ class Pilot:
                 await self._changed.wait()
 
     async def _once_defined(self, informer: Informer[Any]) -> None:
-        """Run an informer once its kind is defined, which at the first start the leader has yet to do."""
+        """Run `informer` once its kind's CRD exists; at first start the leader must create it."""
         await self._definitions.synced.wait()
         custom = informer.kind.group.endswith((".istio.io", "gateway.networking.k8s.io"))
         while custom and not self._definitions.get(informer.kind.qualified):  # noqa: ASYNC110
@@ -119,7 +119,7 @@ class Pilot:
             self._writer.queue.add(key)
 
     async def write_statuses(self) -> None:
-        """Work until cancelled."""
+        """Write the statuses of mesh routes and policies until cancelled; for the leader only."""
         events = EventRecorder(self._api, self._clock, self.name, rng=self._rng)
         caches = InformerSet(self._api, self._rng)
         self._writer = writer = Driver(
@@ -135,7 +135,7 @@ class Pilot:
             self._writer = None
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Return the write that one object needs."""
+        """Return the status patch or Events for the route, policy or ConfigMap `key`."""
         report = self._reports.get(key)
         return Result(report.actions(env.now) if report and not self._stands_back else ())
 
@@ -144,7 +144,10 @@ class Pilot:
         return any(is_istios(each.metadata) for each in self._definitions.items.values())
 
     async def listen(self, address: str, credentials: Callable[[], grpc.ServerCredentials]) -> None:
-        """Serve the nodes whenever this Pilot is fit to, until cancelled."""
+        """Serve xDS to the nodes on `address` until cancelled.
+
+        The server pauses while the API is unreachable or a real Istio is installed.
+        """
         await self.translated.wait()
         told = False
         while True:
@@ -165,7 +168,7 @@ class Pilot:
             await asyncio.sleep(_CHECK_S)
 
     async def _is_fit(self) -> bool:
-        """Tell whether this Pilot may serve: the store's majority answers, and no Istio is installed."""
+        """Tell whether Pilot may serve xDS: the store has quorum, and no Istio is installed."""
         try:
             async with asyncio.timeout(_PATIENCE_S):
                 await self._api.get(kinds.CONFIG_MAP, settings.NAME, settings.NAMESPACE)

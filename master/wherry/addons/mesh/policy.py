@@ -1,6 +1,6 @@
-"""Which PeerAuthentication and AuthorizationPolicies hold for a pod, and Envoy's RBAC for them. Pure.
+"""Finds a pod's PeerAuthentications and AuthorizationPolicies, and builds Envoy's RBAC. Pure.
 
-A policy that cannot be served closes: such a PeerAuthentication counts as STRICT, and such an
+A policy that cannot be served fails closed: such a PeerAuthentication counts as STRICT, and such an
 AuthorizationPolicy denies every request to the pods that it selects.
 
 On a port that is not declared as HTTP, the sidecar sees no method, path or header. As in Istio, an
@@ -47,7 +47,7 @@ class Authentication:
 
     @classmethod
     def of(cls, objects: Objects, pod: Workload) -> "Authentication":
-        """Take the oldest of each scope: the pod, its namespace, the mesh."""
+        """Find a pod's effective PeerAuthentication in each scope: workload, namespace, mesh."""
         namespace = pod.metadata.namespace
         scopes = (
             objects.selecting(PEER_AUTHENTICATION, namespace, pod),
@@ -58,11 +58,11 @@ class Authentication:
 
     @property
     def ports(self) -> set[int]:
-        """Return the ports that have a mode of their own."""
+        """Return the ports that `portLevelMtls` gives a mutual TLS mode of their own."""
         return {int(n) for each in self.policies if each.spec for n in each.spec.port_level_mtls}
 
     def mode(self, port: int) -> tuple[str, Config | None]:
-        """Return the mode of a port, and the policy that sets it."""
+        """Return a port's mutual TLS mode, and the PeerAuthentication that sets it (or None)."""
         for each in self.policies:
             if each.problem:
                 return "STRICT", each
@@ -73,20 +73,27 @@ class Authentication:
 
 
 def winner(oldest_first: Iterable[Config]) -> Config:
-    """Return the PeerAuthentication that holds among those of one scope; an invalid one closes."""
+    """Return the effective PeerAuthentication of one scope: an invalid one, else the oldest.
+
+    An invalid one wins because it counts as STRICT, and so fails closed.
+    """
     return min(oldest_first, key=lambda each: not each.problem)
 
 
 @dataclass(slots=True)
 class Authorization:
-    """By action, DENY first: Envoy's policies by `NAMESPACE/NAME/RULE`, and the objects behind them."""
+    """The AuthorizationPolicies of one pod, translated to Envoy's RBAC.
+
+    `rules` maps each action, DENY first, to Envoy's policies by `NAMESPACE/NAME/RULE`. `sources`
+    maps each action to the AuthorizationPolicies behind them.
+    """
 
     rules: dict[str, Json] = field(default_factory=dict)
     sources: dict[str, list[Config]] = field(default_factory=dict)
 
     @classmethod
     def of(cls, objects: Objects, pod: Workload, *, http: bool) -> "Authorization":
-        """Translate the policies that select a pod, for its HTTP ports or for its others."""
+        """Translate the AuthorizationPolicies for `pod`, for its HTTP or its plain TCP ports."""
         found = cls()
         for namespace in dict.fromkeys((ROOT_NAMESPACE, pod.metadata.namespace)):
             for_all = objects.oldest_first(AUTHORIZATION_POLICY.kind, namespace)
@@ -98,15 +105,15 @@ class Authorization:
 
     @property
     def reads_paths(self) -> bool:
-        """Tell whether a decision depends on the path."""
+        """Tell whether any RBAC rule depends on the request's URL path."""
         return '"url_path":' in json.dumps(self.rules)
 
     def on_port(self, port: int) -> "Authorization":
-        """Return what decides on one port, in a form that rules for other ports do not change."""
+        """Return the RBAC rules reduced to `port`, unaffected by rules for other ports."""
         return self._reduced(lambda permission: _on_port(permission, port))
 
     def beside(self, ports: Set[int]) -> "Authorization":
-        """Return the rules that can match a port which is none of these."""
+        """Return only the RBAC rules that can match some port that is not in `ports`."""
 
         def kept(permission: Json) -> Json:
             others = {0, *_named_ports(permission)} - ports  # 0 stands for those not named
@@ -131,7 +138,9 @@ class Authorization:
         return found
 
     def callers(self, pod: Workload, port: int) -> list[Json] | None:
-        """Return names of which a caller of a TCP port needs one; None if some caller needs none.
+        """Return matchers for the SPIFFE ids that may connect to the TCP `port` of `pod`.
+
+        The result is [] if nobody may, and None if callers cannot be limited by identity.
 
         Envoy's RBAC decides at the client's first byte. A denied client that sent none could thus read
         all that the server says unasked, so the TLS handshake already keeps out whom it can.
@@ -163,7 +172,7 @@ class Authorization:
 
 
 def _on_port(permission: Json, port: int) -> Json:
-    """Return a permission with its conditions on the port decided; `_NEVER` if it cannot match."""
+    """Simplify an Envoy RBAC `permission` for a known `port`; `_NEVER` if it cannot match."""
     ((kind, value),) = permission.items()
     if kind == "destination_port":
         return _ANY if value == port else _NEVER
@@ -191,14 +200,14 @@ def _named_ports(permission: Json) -> Iterator[int]:
 
 
 def is_about_http(rule: PolicyRule) -> bool:
-    """Tell whether a valid rule names a host, a method, a path or a header."""
+    """Tell whether an AuthorizationPolicy's valid rule names a host, method, path or header."""
     builder = _Rule("", http=False)
     builder.build(rule)
     return builder.skipped
 
 
 def http_rule_on(config: Config, port: int) -> int | None:
-    """Return the index of the first rule that has a condition about HTTP and is for this port."""
+    """Return the index of an AuthorizationPolicy's first HTTP rule for `port`, or None."""
     for index, rule in enumerate(config.spec.rules):
         # One such condition voids a whole ALLOW rule; a DENY rule matches by each operation alone.
         apart = rule.to if config.spec.action == "DENY" else None
@@ -223,12 +232,14 @@ def _needed_names(principal: Json) -> list[Json] | None:
 
 
 def is_dry_run(config: Config) -> bool:
-    """Tell whether the policy asks not to be enforced."""
+    """Tell whether an AuthorizationPolicy has `istio.io/dry-run: "true"`."""
     return config.metadata.annotations.get(DRY_RUN, "").lower() == "true"
 
 
 def translate(config: Config, *, http: bool) -> Json:
-    """Return Envoy's policy for each rule.
+    """Translate an AuthorizationPolicy into Envoy RBAC policies, by `NAMESPACE/NAME/INDEX`.
+
+    `http` says whether they are for an HTTP port.
 
     Raises:
         ValueError: the policy cannot be served.

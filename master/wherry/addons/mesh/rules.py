@@ -41,12 +41,15 @@ class Rule(NamedTuple):
 
 
 def quoted(text: str) -> str:
-    """Return a string literal of CEL."""
+    """Return `text` as a CEL string literal."""
     return json.dumps(text)
 
 
 def _fits(pattern: str, value: str = "self") -> str:
-    """Return CEL that matches a whole value; a count such as {1,256} costs milliseconds a call."""
+    """Return CEL that tests whether the CEL expression `value` fully matches `pattern`.
+
+    Avoid counts such as {1,256} in the pattern: they cost milliseconds for each call.
+    """
     return f"{value}.matches({quoted(f'^({pattern})$')})"
 
 
@@ -92,7 +95,7 @@ _PEER_AUTHENTICATION: Final = (
 
 
 def _of_field_and_condition(rule: Rule, *keys: str) -> tuple[Rule, Rule]:
-    """Return a rule for the values of a field, and the same for those of `when` with these keys."""
+    """Return an AuthorizationPolicy field's `rule`, and its twin for `when` with these `keys`."""
     values = "(self.?values.orValue([]) + self.?notValues.orValue([]))"
     holds = f"!(self.key in {list(keys)}) || {values}.all(x, {rule.holds.replace('self', 'x')})"
     message = f"has a value for {' or '.join(keys)} that {rule.message}"

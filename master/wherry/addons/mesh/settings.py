@@ -19,7 +19,10 @@ _FORMS: Final = {
 
 @dataclass(slots=True)
 class Options:
-    """`tracer` is `otlp`, `zipkin` or ""; `collector` is the key of a Service."""
+    """The mesh's tracing and access log settings, with the `problems` found in them.
+
+    `tracer` is `otlp`, `zipkin` or "" for none; `collector` is a Service's `namespace/name`.
+    """
 
     tracer: str = ""
     collector: str = ""
@@ -30,7 +33,7 @@ class Options:
 
 
 def options(objects: Objects) -> Options:
-    """Read the settings; one that is wrong keeps its default."""
+    """Parse the ConfigMap `wherry-mesh`; an invalid setting is noted and keeps its default."""
     found = Options()
     for key, text in sorted(
         item for each in objects.find("settings") for item in each.data.items()

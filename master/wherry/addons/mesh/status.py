@@ -1,4 +1,4 @@
-"""Tells the author of a route, a rule or a policy whether it acts, and why not. Pure.
+"""Computes the status of mesh routes and policies: whether each acts, and if not, why. Pure.
 
 Istio's kinds get the condition Accepted; an HTTPRoute gets Gateway API's conditions for each parent
 that is a Service; the settings, which have no status, get an Event.
@@ -39,7 +39,7 @@ _NOT_HTTP: Final = "has no such HTTP port; name the port http, or give it appPro
 
 
 class Verdict(NamedTuple):
-    """A condition without its time."""
+    """A status condition without `lastTransitionTime`; `holds` is its status."""
 
     type: str
     holds: bool
@@ -56,14 +56,17 @@ def _refused(reason: str, message: str) -> Verdict:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The verdicts on one object, by parent; an object without parents has them under None."""
+    """The conditions for one mesh object, by HTTPRoute parentRef; other kinds use the key None."""
 
     kind: Kind
     view: Any
     verdicts: dict[Reference | None, list[Verdict]]
 
     def actions(self, now: float) -> list[Patch | Emit]:
-        """Return the write that the object needs, if any. What other controllers wrote stays."""
+        """Return the object's status patch if it is outdated, or Events for the ConfigMap.
+
+        Entries that other controllers wrote in an HTTPRoute's `status.parents` are kept.
+        """
         meta = self.view.metadata
         if self.kind == CONFIG_MAP:
             return [warning(self.kind, meta, v.reason, v.message) for v in self.verdicts[None]]
@@ -110,7 +113,7 @@ def of_settings(objects: Objects) -> Report:
 
 
 def of_object(objects: Objects, view: Config | HttpRoute) -> Report:
-    """Judge an HTTPRoute, or an object of Istio's kinds."""
+    """Compute the status conditions of an HTTPRoute or of an object of Istio's kinds."""
     if isinstance(view, HttpRoute):
         parents = service_parents(view)
         return Report(
@@ -153,7 +156,10 @@ def _policy(objects: Objects, config: Config) -> Verdict:
 
 
 def _invalid(config: Config) -> Verdict | None:
-    """Judge a policy that was stored before admission refused its like."""
+    """Return Accepted=False for an invalid Istio security policy, else None.
+
+    Such a policy was stored before admission began to refuse it.
+    """
     if any(not key or "*" in key + value for key, value in config.labels.items()):
         return _refused("Invalid", "has no effect: a selector takes no wildcard and no empty key")
     if config.kind != AUTHORIZATION_POLICY:
@@ -187,7 +193,10 @@ def _conflict(objects: Objects, config: Config, pods: Sequence[Workload]) -> Ver
 
 
 def _http_on_tcp(objects: Objects, config: Config, pods: Sequence[Workload]) -> Verdict | None:
-    """Find a rule about HTTP that meets a port on which the sidecar sees none."""
+    """Return a PortNotHTTP condition if an HTTP rule covers a plain TCP port of `pods`.
+
+    `config` is the AuthorizationPolicy. The result is None if it has no such rule.
+    """
     if not any(map(policy.is_about_http, config.spec.rules)):
         return None  # so that the Services of its pods are not read
     seen = {mesh.METRICS_PORT}
@@ -220,7 +229,7 @@ def _destination_rule(objects: Objects, config: Config) -> Verdict:
 
 
 def _virtual_service(objects: Objects, config: Config) -> list[Verdict]:
-    """Judge a VirtualService: it is accepted if it acts on a port of one of its hosts."""
+    """Return a VirtualService's conditions; it is Accepted if it acts on any port of a host."""
     found = [each for host in config.spec.hosts for each in _of_host(objects, config, host)]
     flaw = next((each for each in found if each != _ACCEPTED), None)
     if flaw is None:

@@ -20,7 +20,10 @@ _BASE: Final = ("base",)
 
 @dataclass(slots=True)
 class Output:
-    """The Envoy resources and the status report of one unit; with `node`, only that node gets them."""
+    """The Envoy resources and status report for one Service, pod or other translated unit.
+
+    If `node` is set, only that node gets the resources.
+    """
 
     resources: dict[Key, Json] = field(default_factory=dict)
     node: str = ""
@@ -28,7 +31,10 @@ class Output:
 
 
 class Translator:
-    """Takes changes by `put`, and gives the units that they concern by `changes`."""
+    """Translates objects to Envoy resources incrementally, redoing only what a change affects.
+
+    `put` takes the changes, and `changes` yields the new translations.
+    """
 
     def __init__(self) -> None:
         self.objects = Objects()
@@ -37,14 +43,17 @@ class Translator:
         self._readers: dict[Topic, set[Topic]] = {}
 
     def put(self, kind: Kind, old: Any, new: Any) -> None:
-        """Replace a view; None means absent."""
+        """Replace the object `old` by `new` (None: absent), and mark its dependents stale."""
         for topic in self.objects.put(kind, old, new):
             self._stale.update(self._readers.get(topic, ()))
             if topic[0] in _UNITS:
                 self._stale.add(topic)
 
     def changes(self) -> Iterator[tuple[Topic, Output]]:
-        """Translate until no unit is stale; `put` may be called between two."""
+        """Yield each stale unit, such as a Service or pod, with its new Envoy resources.
+
+        `put` may be called between two results.
+        """
         while self._stale:
             unit = self._stale.pop()
             self.objects.read = set()

@@ -65,11 +65,11 @@ _CONDITION_KEY: Final = (
 
 
 class Strict(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A part of a spec, in which a field that is not listed is an error."""
+    """The base of the views of Istio's specs, which refuse unknown fields when decoded."""
 
 
 class Filled(Strict, frozen=True, kw_only=True):
-    """A part that needs at least one field."""
+    """The base of the parts of Istio's specs in which at least one field must be set."""
 
     def __post_init__(self) -> None:
         if all(each is None for each in msgspec.structs.astuple(self)):
@@ -351,7 +351,7 @@ class Config(View, frozen=True, kw_only=True):
     """An object of one of Istio's kinds. If its spec is not served, `problem` says why.
 
     Such an object is stored if it came before the admission policy, or under Istio's definitions.
-    It must not be skipped as an informer would: a policy among them closes its pods.
+    It must not be skipped as an informer would: a policy among them must still fail closed.
     """
 
     kind: Kind
@@ -396,7 +396,10 @@ class Workload(View, frozen=True, kw_only=True):
 
     @classmethod
     def decode(cls, raw: bytes) -> Self:
-        """Read a pod. One that has ended has no sidecar, and its address may be another's."""
+        """Decode a Pod's JSON into the mesh's view of it.
+
+        A pod that has ended counts as without sidecar and addresses, since another may have its IP.
+        """
         pod = msgspec.json.decode(raw, type=Pod)
         spec, status = pod.spec, pod.status
         ended = status.phase in ("Succeeded", "Failed")

@@ -1,4 +1,4 @@
-"""The mesh's part in `wherry why --from --to`; `explain.py` is loaded only for pods with a sidecar."""
+"""The mesh's part in `wherry why --from --to`; loads `explain.py` only for pods with a sidecar."""
 
 from collections.abc import Sequence
 
@@ -8,7 +8,7 @@ from wherry.control.explanation import WAITING, Connection, Json, Read, Ref, Rou
 
 
 def leave(connection: Connection, read: Read) -> Route | None:
-    """Say what the client's sidecar does."""
+    """Return the route that the client pod's sidecar takes; None if no sidecar reroutes it."""
     if not _concerns(connection, connection.client):
         return None
     if _is_off(read):
@@ -19,7 +19,7 @@ def leave(connection: Connection, read: Read) -> Route | None:
 
 
 def arrive(connection: Connection, read: Read) -> Sequence[Step]:
-    """Say what the server's sidecar does."""
+    """Return the server sidecar's verdicts on `connection`; none if the pod has no sidecar."""
     if not _concerns(connection, connection.server or {}):
         return ()
     if _is_off(read):
@@ -37,7 +37,10 @@ def _is_off(read: Read) -> bool:
 
 
 def _stale(pod: Json, effect: str) -> Step:
-    """Return the step for a sidecar that keeps an unknown last configuration while the mesh is off."""
+    """Return a `wherry why` step saying that the mesh is off and the pod's sidecar is stale.
+
+    The sidecar keeps its last configuration, which is unknown; `effect` words the consequence.
+    """
     ref = Ref(kinds.POD, pod["metadata"]["name"], pod["metadata"]["namespace"])
     text = (
         f"the add-on mesh is off: the sidecar of {ref} keeps its last configuration, and {effect}"

@@ -1,4 +1,4 @@
-"""One Service across the clusters: its ports, and which cluster serves each. Pure.
+"""Merges one Service's exports from all linked clusters into the ports of its import. Pure.
 
 The import has the ports of all exports. Where they disagree, this cluster's export wins, then the
 oldest link. The API's rule, that the oldest export wins, would let a peer redefine a local Service
@@ -37,7 +37,7 @@ ClusterLink."""
 
 
 def service_of(one: EndpointSlice) -> str:
-    """Return `namespace/name` of a slice's Service."""
+    """Return `namespace/name` of the Service that an EndpointSlice belongs to."""
     return f"{one.metadata.namespace}/{one.metadata.labels.get(SERVICE_NAME_LABEL, '')}"
 
 
@@ -47,14 +47,17 @@ OFFERED: Final = Index(CLUSTER_LINK, "service", lambda link: {each.key[0] for ea
 
 @dataclass(frozen=True, slots=True)
 class Merged:
-    """One Service across all clusters: its exports by cluster, the winner first, and merged ports."""
+    """One Service across linked clusters: its exports by cluster, and their merged ports.
+
+    The export that wins conflicts comes first.
+    """
 
     exports: Mapping[str, Sequence[Offer]]
     ports: Sequence[Offer]
 
     @property
     def affinity_s(self) -> int:
-        """Return the timeout of session affinity, 0 for none."""
+        """Return the imported Service's ClientIP affinity timeout in seconds; 0 for none."""
         return self.ports[0].affinity_seconds
 
     def is_near(self, port: Offer) -> bool:
@@ -62,7 +65,7 @@ class Merged:
         return any(o.ready and o.key == port.key for o in self.exports.get(LOCAL, ()))
 
     def conflict(self) -> NewCondition:
-        """Return the condition Conflict of the local export."""
+        """Return the Conflict condition for this cluster's ServiceExport."""
         found: dict[str, list[str]] = defaultdict(list)
         winner = next(iter(self.exports.values()))
         for cluster, offers in self.exports.items():
@@ -89,7 +92,7 @@ def _text(offers: Sequence[Offer]) -> str:
 
 
 def merge(exports: Mapping[str, Sequence[Offer]]) -> Merged:
-    """Merge the exports of one Service, which are given in the order of precedence."""
+    """Merge one Service's exported ports by cluster, given in order of precedence."""
     ports: dict[object, Offer] = {}
     names: set[str] = set()
     for offer in (each for offers in exports.values() for each in offers):
@@ -101,7 +104,10 @@ def merge(exports: Mapping[str, Sequence[Offer]]) -> Merged:
 
 
 def merged(caches: Caches, key: str) -> Merged:
-    """Return a Service's exports here and in the peers; none if its namespace does not exist here."""
+    """Return the merged exports of the Service `key` from this cluster and its peers.
+
+    The result is empty if the Service's namespace does not exist in this cluster.
+    """
     namespace, name = split_key(key)
     if not has_namespace(caches, namespace):
         return merge({})
@@ -115,13 +121,13 @@ def merged(caches: Caches, key: str) -> Merged:
 
 
 def has_namespace(caches: Caches, name: str) -> bool:
-    """Tell whether objects can be created in a namespace."""
+    """Tell whether the namespace `name` exists and is not being deleted."""
     namespace = caches[NAMESPACE].get(name)
     return namespace is not None and not namespace.metadata.deleting
 
 
 def validity(service: Service | None) -> NewCondition:
-    """Return the condition Valid of a Service's export."""
+    """Return the Valid condition for the ServiceExport of `service` (None if it is missing)."""
     if service is None:
         return "Valid", False, "NoService", "there is no Service of this name"
     why = ""
@@ -137,13 +143,16 @@ def validity(service: Service | None) -> NewCondition:
 
 
 def local_slices(caches: Caches, key: str) -> list[EndpointSlice]:
-    """Return the IPv4 slices of a Service."""
+    """Return the IPv4 EndpointSlices of the Service `key`, except those being deleted."""
     found: Sequence[EndpointSlice] = caches[ENDPOINT_SLICE].by_index(SLICES.name, key)
     return [one for one in found if one.address_type == IPV4 and not one.metadata.deleting]
 
 
 def local_exports(caches: Caches, key: str) -> list[Export]:
-    """Return the ports of a Service if it is exported, without their ports on a link."""
+    """Return the ports and ready backends of the Service `key`; [] if it is not exported.
+
+    Their port numbers in a link's tunnel are not assigned yet.
+    """
     service: Service = caches[SERVICE].get(key)
     if caches[SERVICE_EXPORT].get(key) is None or not validity(service)[1]:
         return []

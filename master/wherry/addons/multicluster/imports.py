@@ -1,4 +1,4 @@
-"""The objects of one Service that some cluster exports. Pure.
+"""Maintains the ServiceImport, Service and EndpointSlices of each exported Service. Pure.
 
     ClusterRole wherry:multicluster
       `- Service clusterset-HASH     without a selector; has the ClusterSet IP, and DNS finds it
@@ -62,7 +62,7 @@ _MAX_PORTS: Final = 100
 
 
 def concerned(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the import that a Service or EndpointSlice serves, or the export that it belongs to."""
+    """Yield the import or export keys to reconcile when a Service or EndpointSlice changes."""
     for each in filter(None, (old, new)):
         meta = each.metadata
         key = service_of(each) if isinstance(each, EndpointSlice) else meta.key
@@ -113,7 +113,11 @@ class ImportController:
     )
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Write the export's conditions first, so that they tell why the rest is refused."""
+        """Return the writes for the exported Service `key`: its import and export conditions.
+
+        The ServiceExport's conditions come first, so that they can tell why other writes are
+        refused.
+        """
         owner = env.caches[CLUSTER_ROLE].get(OWNER)
         if owner is None or not env.current:
             return NOTHING
@@ -192,7 +196,7 @@ def _withdraw(
 
 
 def _shared_spec(found: Merged) -> Json:
-    """Return the fields that a Service and a ServiceImport have in common."""
+    """Return the ports and session affinity for both the ServiceImport and its Service."""
     ports = [
         {"port": p.port, "protocol": p.protocol, "name": p.name or None}
         | {"appProtocol": p.app_protocol or None}
@@ -232,7 +236,10 @@ and endpoints."""
 
 
 def _near(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
-    """Copy the slices whole: pods that terminate serve while no other cluster does."""
+    """Yield copies of the locally exported Service's EndpointSlices, for its import.
+
+    Unready endpoints are copied too: terminating pods serve while no other cluster does.
+    """
     for one in local_slices(caches, key) if LOCAL in found.exports else ():
         endpoints = [msgspec.structs.replace(each, hints=None) for each in one.endpoints]
         body = null_free(msgspec.to_builtins({"ports": one.ports, "endpoints": endpoints}))
@@ -256,7 +263,10 @@ def _far(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
 
 
 def _slices(service: Service, wanted: Sequence[_Slice], caches: Caches) -> Iterator[Action]:
-    """Write before deleting, so that the Service is never without endpoints in between."""
+    """Yield the actions that make the imported Service's EndpointSlices equal `wanted`.
+
+    Writes come before deletions, so that the Service is never without endpoints in between.
+    """
     meta = service.metadata
     actual = {one.metadata.name: one for one in local_slices(caches, meta.key)}
     for cluster, part, body in wanted:

@@ -66,7 +66,10 @@ ports."""
 
 
 def allocate(keys: Iterable[K], before: Mapping[K, int], most: int = len(_PORTS)) -> dict[K, int]:
-    """Give up to `most` keys a port each; those that had one keep it."""
+    """Assign a port number to each of up to `most` `keys`, keeping those in `before`.
+
+    A new key's port follows from its hash.
+    """
     wanted = dict.fromkeys(keys)
     found = {key: port for key, port in before.items() if key in wanted}
     taken = {*before.values()}
@@ -88,7 +91,10 @@ def is_ready(node: Node) -> bool:
 
 
 def choose(link: ClusterLink, nodes: Iterable[Node], now: float, *, silent: bool) -> Gateway:
-    """Return the link's gateway. One that sends heartbeats stays, also on a node that is NotReady."""
+    """Choose a ClusterLink's gateway node; `silent` says the current one missed its heartbeats.
+
+    A gateway that sends heartbeats stays, even on a node that is NotReady.
+    """
     present, allowed = link.status.gateway, link.spec.gateways
     known = {n.metadata.name: n for n in nodes if not allowed or n.metadata.name in allowed}
     if _is_expired(link, now):
@@ -135,7 +141,7 @@ class LinkController:
         self._heard: dict[str, tuple[object, float]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Bring the status of all links up to date."""
+        """Update the gateway, exports, imports and conditions in every ClusterLink's status."""
         del key
         if not env.current:
             return NOTHING
@@ -184,7 +190,10 @@ def _exports(link: ClusterLink, exports: Sequence[Export]) -> tuple[Export, ...]
 
 
 def _imports(links: Sequence[ClusterLink], caches: Caches) -> dict[str, tuple[Import, ...]]:
-    """Return by link the ports that the peer has ready pods for, and that an import here has."""
+    """Return each ClusterLink's `status.imports`, by link id.
+
+    They are the ports for which the peer has ready pods, and which a ServiceImport here includes.
+    """
 
     @cache
     def service(key: str) -> tuple[Merged, dict[PortKey, bool]]:
@@ -218,7 +227,10 @@ def _imports(links: Sequence[ClusterLink], caches: Caches) -> dict[str, tuple[Im
 
 
 def _ipv4(text: str) -> str | None:
-    """Return the text if it is an IPv4 address; a user's headless Service may have the derived name."""
+    """Return the cluster IP `text` if it is IPv4, else None.
+
+    A user's headless Service may have taken the name of an import's Service.
+    """
     return text if text.count(".") == 3 and ":" not in text else None
 
 

@@ -1,4 +1,4 @@
-"""The controllers on the masters."""
+"""The add-on `multicluster` on the masters: its ServiceImport and ClusterLink controllers."""
 
 from random import Random
 from typing import Final
@@ -30,6 +30,6 @@ VIEWS: Final[dict[kinds.Kind, type[View]]] = {
 
 
 async def lead(api: Api, clock: Clock, rng: Random) -> None:
-    """Run the controllers until cancelled."""
+    """Run the ServiceImport and ClusterLink controllers until cancelled."""
     controllers: list[Controller] = [ImportController(), LinkController(clock.monotonic)]
     await run_controllers(api, controllers, clock=clock, rng=rng, views=VIEWS)

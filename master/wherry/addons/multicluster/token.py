@@ -1,4 +1,4 @@
-"""The token of `wherry cluster link`. Pure.
+"""The invitation token that `wherry cluster link` prints and accepts. Pure.
 
 It is no credential of the API server. It holds a WireGuard key that is good for one thing: to tell
 the inviting cluster's gateway the public key of the cluster that accepts.
@@ -18,7 +18,10 @@ _PREFIX: Final = "wherry-link-1."
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
-    """An invitation to link: `public_key` is the inviting cluster's; `expires` is in epoch seconds."""
+    """An invitation to link two clusters.
+
+    `public_key` is the inviting cluster's WireGuard key, and `expires` is in epoch seconds.
+    """
 
     id: LinkId
     public_key: Key
@@ -30,7 +33,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def text(self) -> str:
-        """Return one word that a shell leaves alone, with a checksum against damage in copying."""
+        """Return the token as one shell-safe word, with a checksum against copying errors."""
         data = msgspec.msgpack.encode(self)
         return _PREFIX + base64.urlsafe_b64encode(_checksum(data) + data).decode().rstrip("=")
 
@@ -40,10 +43,10 @@ def _checksum(data: bytes) -> bytes:
 
 
 def parse(text: str) -> Token:
-    """Read a token, also one that a terminal or a mail has broken into lines.
+    """Parse a token of `wherry cluster link`, even if a terminal or mail broke it into lines.
 
     Raises:
-        ConfigError: it is none; the message never repeats it.
+        ConfigError: `text` is not a valid token; the message never quotes it.
     """
     text = "".join(text.split())
     if not text.startswith(_PREFIX):

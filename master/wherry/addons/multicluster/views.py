@@ -23,14 +23,14 @@ class Cluster(View, frozen=True, kw_only=True):
 
 
 class Status(View, frozen=True, kw_only=True):
-    """`.status` of both kinds."""
+    """The `status` of a ServiceExport or a ServiceImport."""
 
     conditions: tuple[Condition, ...] = ()
     clusters: tuple[Cluster, ...] = ()
 
 
 class ServiceExport(View, frozen=True, kw_only=True):
-    """Exports the Service of the same name."""
+    """A ServiceExport, which offers the Service of the same name to linked clusters."""
 
     metadata: ObjectMeta = ObjectMeta()
     status: Status = Status()
@@ -46,7 +46,7 @@ class ImportSpec(View, frozen=True, kw_only=True):
 
 
 class ServiceImport(View, frozen=True, kw_only=True):
-    """A Service as all clusters export it."""
+    """A ServiceImport, which stands for one Service's exports from all linked clusters."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ImportSpec = ImportSpec()
@@ -56,7 +56,7 @@ class ServiceImport(View, frozen=True, kw_only=True):
 def changed_conditions(
     meta: ObjectMeta, old: Sequence[Condition], said: Sequence[NewCondition], now: float
 ) -> dict[str, Any]:
-    """Return the part of a status that sets the conditions; empty if they are so already."""
+    """Return `{"conditions": ...}` for the wanted conditions `said`; {} if they equal `old`."""
     new = [
         {
             "type": type_,

@@ -5,7 +5,7 @@
     engine        the adapter to cel-expr-python, which parses, checks and evaluates
     types         the CEL type of an OpenAPI schema
     values        JSON values as the engine takes them
-    later         what Kubernetes refuses in a new expression, and the engine takes
+    later         refuses new expressions that the engine accepts but Kubernetes does not
     library       the functions that Kubernetes adds to CEL
     cost          what an operation costs; the estimate for a CustomResourceDefinition
     validations   `x-kubernetes-validations` of a schema; `rule` is one, `rule_check` checks them

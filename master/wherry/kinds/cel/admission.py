@@ -62,10 +62,12 @@ _AUTHORIZER: Final = {
 
 
 class Compiler:
-    """Compiles the expressions of the policy with this spec; a webhook's is empty.
+    """Compiles the CEL expressions of one admission policy, or a webhook's match conditions.
 
-    `object` and `params` have types only for `status.typeChecking`: a policy may match many kinds.
-    `strict`: the expressions are being written, and must pass `later.check`.
+    `spec` is the policy's spec, and is empty for a webhook. `obj` and `params` are the CEL types of
+    `object` and `params`; they are given only for `status.typeChecking`, since a policy may match
+    many kinds. `strict` is for expressions that are being written: they must also pass
+    `later.check`.
     """
 
     def __init__(
@@ -113,7 +115,7 @@ class Compiler:
         return checked
 
     def compile(self, text: str, purpose: Purpose) -> Program:
-        """Check an expression and make it ready to run."""
+        """Type-check a CEL expression for its `purpose`; return a `Program` to evaluate."""
         checked = self.check(text, purpose)
         program = Program(checked, self._definitions)
         if self._strict:

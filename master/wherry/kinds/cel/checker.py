@@ -1,4 +1,4 @@
-"""Checks the types of an expression against the schemas of its variables. Pure.
+"""Type-checks a CEL expression against the OpenAPI schemas of its variables. Pure.
 
 The engine knows objects with typed fields only as protobuf messages, so each check describes the
 objects as messages. Only fields and functions whose names occur in the expression are declared: a
@@ -59,7 +59,7 @@ does it."""
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """A well-typed expression: its tree, and the type of each node by its id."""
+    """A CEL expression that passed the type check: its syntax tree, and types by node id."""
 
     root: Expr
     types: Mapping[int, Type]
@@ -67,7 +67,7 @@ class Checked:
     positions: Mapping[int, int]
 
     def error(self, node: Expr, message: str) -> CompileError:
-        """Return an error that points to a node, in the form of the engine's own."""
+        """Return a `CompileError` with the line and column of `node`, in CEL's usual format."""
         *above, start = self.text[: self.positions.get(node.id, 0)].split("\n")
         line = self.text.split("\n")[len(above)]
         return CompileError(
@@ -76,21 +76,21 @@ class Checked:
         )
 
     def type_of(self, node: Expr) -> Type:
-        """Return the type of a node, with its schema where the node is a part of a variable."""
+        """Return the CEL type of `node`; a field of a variable carries its OpenAPI schema."""
         return self.types.get(node.id, DYN)
 
     @property
     def result(self) -> Type:
-        """Return the type of the expression's value."""
+        """Return the CEL type of the whole expression's value."""
         return self.type_of(self.root)
 
     def uses(self, variable: str) -> bool:
-        """Tell whether the expression reads a variable."""
+        """Tell whether the CEL expression reads the variable named `variable`."""
         return any(node.ident.name == variable for node in tree.walk(self.root))
 
 
 def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) -> Checked:
-    """Check an expression; with `patches` it may build `Object{...}` and `JSONPatch{...}`.
+    """Type-check a CEL expression; `patches` allows `Object{...}` and `JSONPatch{...}` in it.
 
     Raises:
         CompileError: its syntax or its types are wrong.
@@ -129,7 +129,7 @@ def _as_object(found: re.Match[str]) -> str:
 
 
 class _Messages:
-    """The protobuf messages that stand for objects in one check."""
+    """The protobuf message types that describe objects to the CEL engine in one type check."""
 
     def __init__(self, words: frozenset[str]) -> None:
         self._words = words
@@ -229,7 +229,10 @@ class _Messages:
 
 
 def _follow_schemas(node: Expr, scope: Mapping[str, Type], types: dict[int, Type]) -> Type:
-    """Type the selections from variables by their schemas, which know `maxItems` and list types."""
+    """Return the CEL type of `node`, and record in `types` the schemas of the fields it reads.
+
+    The engine's own types lack what the OpenAPI schema says, such as `maxItems` and the list type.
+    """
     operands = tree.children(node)
     if node.HasField("loop"):
         loop = node.loop

@@ -1,4 +1,4 @@
-"""What an expression costs, in Kubernetes' units: about one for each operation. Pure.
+"""The cost of CEL expressions, in Kubernetes' units: about one per operation. Pure.
 
 `PRICES` is used twice. When a CustomResourceDefinition is written, `estimate` prices its rules for
 the largest values that the schema allows. When an expression runs, it pays for the actual sizes
@@ -52,13 +52,13 @@ class Budget:
 
 
 def price(function: str, sizes: Sequence[int]) -> int:
-    """Return the cost of an operation in `PRICES`."""
+    """Return the CEL cost of calling `function`, a key of `PRICES`, on operands of `sizes`."""
     a, b, c, *_ = *sizes, 0, 0, 0
     return max(PRICES[function](a, b, c), 0)
 
 
 def estimate(checked: Checked, node: Expr) -> int:
-    """Return the cost for the largest values that the schemas allow.
+    """Estimate the CEL cost of `node` for the largest values that the schemas allow.
 
     A size that no schema tells counts as 1. The estimate errs on the low side, so that a definition
     which Kubernetes accepts is accepted; the limit at run time is what protects the server.
@@ -96,7 +96,7 @@ def largest(typ: Type) -> int:
 
 
 def declared_size(typ: Type) -> int | None:
-    """Return the bound that the schema sets, if it sets one."""
+    """Return the schema's `maxItems`, `maxProperties` or `maxLength`; None if it sets none."""
     word = {"list": "maxItems", "map": "maxProperties"}.get(typ.name, "maxLength")
     return max(int(typ.schema[word]), 0) if word in typ.schema else None
 

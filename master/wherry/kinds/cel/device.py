@@ -1,4 +1,4 @@
-"""The expressions that select devices for a ResourceClaim or DeviceClass. Pure.
+"""The CEL expressions that select devices for a ResourceClaim or DeviceClass. Pure.
 
     device.driver == "gpu.example.com" && device.attributes["gpu.example.com"].model == "a100"
 
@@ -34,7 +34,7 @@ _VARIABLES: Final = {"device": type_of({"type": "object", "properties": _FIELDS}
 
 @lru_cache(maxsize=256)
 def compile_selector(text: str) -> Program:
-    """Check a selector and make it ready to run.
+    """Type-check a CEL device selector, and return a `Program` to evaluate.
 
     Raises:
         CompileError: its syntax or its types are wrong.
@@ -46,13 +46,13 @@ def compile_selector(text: str) -> Program:
 
 
 class Selection:
-    """Evaluates selectors, within one budget for all of them."""
+    """Evaluates CEL device selectors, which all share one cost budget."""
 
     def __init__(self) -> None:
         self._budget = Budget()
 
     def selects(self, text: str, driver: str, device: Device) -> bool:
-        """Tell whether a device meets a selector.
+        """Tell whether the CEL selector `text` is true for `device`, published by `driver`.
 
         Raises:
             ExpressionError: the selector has no value for this device, or is too expensive.

@@ -78,7 +78,7 @@ def check(
     variables: list[Declaration],
     functions: list[Declaration],
 ) -> CheckedExpr:
-    """Parse an expression and check its types."""
+    """Parse and type-check a CEL expression with cel-cpp; raise `CompileError` if it fails."""
     cel = _library()
     # A configuration can have type parameters; only an extension can add to a built-in function.
     config = _config(variables=variables, functions=[f for f in functions if not f["built_in"]])
@@ -104,7 +104,7 @@ def _function(declared: Declaration) -> Any:
 
 
 def parse(text: str) -> Expr:
-    """Return the tree of an expression, unchecked."""
+    """Parse a CEL expression into its syntax tree, without checking types."""
     with compiling():
         packed = _plain().compile(text, disable_check=True).serialize()
         return ParsedExpr.FromString(any_pb2.Any.FromString(packed).value).expr
@@ -121,12 +121,18 @@ def _compiled(text: str) -> Any:
 
 
 def calculate(text: str, /, **variables: Any) -> Any:
-    """Evaluate an expression of Wherry's own, to use the engine's RE2 and its parsers."""
+    """Evaluate a CEL expression from Wherry's own code with `variables`, and return its value.
+
+    This gives Python code access to the engine's RE2 and to its duration and timestamp parsers.
+    """
     return evaluate(_compiled(text), _plain().Activation(variables))
 
 
 class Runtime:
-    """Loads trees that may call Python functions, each of which takes a name and a list."""
+    """A CEL environment in which expressions may call the Python functions in `callbacks`.
+
+    Each callback takes two arguments: an operation's name and a list of operands.
+    """
 
     def __init__(self, callbacks: Mapping[str, Callable[[str, Sequence[Any]], Any]]) -> None:
         cel = _library()
@@ -145,16 +151,19 @@ class Runtime:
             return self._env.deserialize(packed.SerializeToString())
 
     def activation(self, variables: Mapping[str, Any]) -> Any:
-        """Bind variables for `evaluate`. The engine copies each once, at its first use."""
+        """Return the CEL activation (the variable bindings) that `evaluate` takes.
+
+        The engine copies each variable once, at its first use.
+        """
         return self._env.Activation(variables)
 
 
 def evaluate(loaded: Any, activation: Any) -> Any:
-    """Return the value of an expression.
+    """Run a loaded CEL program with the variables in `activation`, and return its value.
 
     Raises:
         IterationError: its loops made more than 10,000 iterations, which is the engine's own limit.
-        ExpressionError: it has no value.
+        ExpressionError: the evaluation failed, as on a missing key.
     """
     try:
         result = loaded.eval(activation)

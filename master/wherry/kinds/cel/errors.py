@@ -1,36 +1,36 @@
-"""Why an expression has no value. Pure.
+"""The errors of compiling and evaluating CEL expressions. Pure.
 
 ExpressionError          the evaluation failed: a missing key, a division by zero
 +-- CompileError         wrong syntax or types
 +-- CostError            one evaluation was too expensive
 |   +-- IterationError   the engine's own limit, which `unroll.py` gets around
-+-- BudgetError          all evaluations for one object together were
++-- BudgetError          all evaluations for one object exceeded their budget
 """
 
 from wherry.api.errors import WherryError
 
 
 class ExpressionError(WherryError):
-    """An expression has no value; the message is for its author."""
+    """A CEL expression could not be evaluated; the message is meant for its author."""
 
 
 class CompileError(ExpressionError):
-    """An expression cannot be compiled."""
+    """A CEL expression has a syntax or type error."""
 
 
 class CostError(ExpressionError):
-    """An evaluation exceeded its cost limit."""
+    """One evaluation of a CEL expression exceeded its cost limit."""
 
     def __init__(self) -> None:
         super().__init__("operation cancelled: actual cost limit exceeded")
 
 
 class IterationError(CostError):
-    """An evaluation exceeded the engine's limit of iterations."""
+    """A CEL evaluation exceeded the engine's limit of 10,000 loop iterations."""
 
 
 class BudgetError(ExpressionError):
-    """The budget of a request is spent."""
+    """The CEL cost budget that all expressions of one request share is used up."""
 
     def __init__(self) -> None:
         super().__init__(

@@ -1,9 +1,8 @@
 """Refuses CEL expressions that Kubernetes refuses but the cel-cpp engine accepts. Pure.
 
-Release 8e0634af stored such expressions. They still run: only one that is written anew is checked.
-
-The engine knows some types less exactly than cel-go, and calls them `dyn`. So `dyn` differs from
-another type only where it is certain, as in `[object.name, 'a']`.
+Release 8e0634af stored such expressions, and they still run: only newly written ones are checked.
+The engine infers some types less exactly than cel-go, and calls them `dyn`. So `dyn` counts as a
+type mismatch only where cel-go would certainly infer `dyn` too, as in `[object.name, 'a']`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,7 +14,11 @@ from wherry.wire.cel.syntax_pb2 import Expr
 
 
 def check(checked: Checked) -> None:
-    """Raise `CompileError` for mixed types in a literal, `reverse()` of a string, a miscounted `format`."""
+    """Raise `CompileError` for CEL that cel-cpp accepts but Kubernetes refuses.
+
+    That is a list or map literal of mixed types, `reverse()` of a string, or `format` with the
+    wrong number of arguments.
+    """
     for node, message in _faults(checked, checked.root, in_format=False):
         raise checked.error(node, message)
 
@@ -59,7 +62,7 @@ def _mixed(checked: Checked, nodes: Sequence[Expr]) -> Iterator[tuple[Expr, str]
 
 
 def _held(checked: Checked, node: Expr) -> Type:
-    """Return the type of an element; that of `[?a]` is the value of `a`."""
+    """Return the type of an element of a CEL literal; for an optional, the type inside it."""
     typ = checked.type_of(node)
     return typ.params[0] if typ.name == "optional_type" else typ
 

@@ -1,4 +1,4 @@
-"""Evaluates checked expressions within a budget. Pure."""
+"""Evaluates type-checked CEL expressions within a cost budget. Pure."""
 
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
@@ -20,7 +20,7 @@ _CROSSING: Final = 50
 
 
 class Activation:
-    """The values of variables, for any number of evaluations. They have passed `values.encode`.
+    """The variable bindings for CEL evaluations; the values come from `values.encode`.
 
     A quantity or an IP address stays in Python. The engine gets the map `{HANDLE: number}`, which
     no JSON can be. Equal values have the same number, so `==` and `in` work.
@@ -34,7 +34,7 @@ class Activation:
         self.native = _runtime().activation({k: self.wrap(v) for k, v in variables.items()})
 
     def wrap(self, value: Any) -> Any:
-        """Return the handle of an opaque value, and any other value as it is."""
+        """Replace an `Opaque` value by a handle for the CEL engine; return others unchanged."""
         if not isinstance(value, Opaque):
             return value
         if value not in self._numbers:
@@ -43,7 +43,7 @@ class Activation:
         return {HANDLE: self._numbers[value]}
 
     def unwrap(self, value: Any) -> Any:
-        """Undo `wrap`."""
+        """Return the `Opaque` value that a handle stands for; return other values unchanged."""
         is_handle = isinstance(value, dict) and HANDLE in value
         return self._values[value[HANDLE]] if is_handle else value
 
@@ -64,7 +64,9 @@ _running: ContextVar[_Evaluation] = ContextVar("evaluation")
 
 
 class Program:
-    """An expression that is ready to run. `definitions` are variables that are expressions.
+    """A compiled CEL expression, ready to evaluate.
+
+    `definitions` maps variable names to the expressions that compute them, as in `spec.variables`.
 
     Raises:
         CompileError: it is nested too deeply.
@@ -88,10 +90,10 @@ class Program:
             return None
 
     def evaluate(self, activation: Activation, budget: cost.Budget) -> Any:
-        """Return the expression's value and take its cost from the budget.
+        """Return the CEL expression's value, and subtract its cost from `budget`.
 
         Raises:
-            ExpressionError: it has no value, or is too expensive.
+            ExpressionError: the evaluation failed or exceeded a cost limit.
         """
         if budget.left < 0:
             raise BudgetError

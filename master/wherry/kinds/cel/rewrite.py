@@ -1,4 +1,4 @@
-"""Rewrites a checked tree into one that the engine runs as Kubernetes would. Pure.
+"""Rewrites a type-checked CEL tree so that cel-cpp runs it as Kubernetes would. Pure.
 
     a.matches(b)        __charge('matches', [size(a), size(b)]) ? a.matches(b) : null
     a.all(x, ...)       (__charge('loop', [size(a), nodes of the body]) ? a : null).all(x, ...)
@@ -36,7 +36,7 @@ def copy(node: Expr) -> Expr:
 
 
 def replace(node: Expr, template: str, **parts: Expr) -> None:
-    """Put CEL text in the place of a node, with trees for the identifiers in `parts`."""
+    """Overwrite `node` with the parsed CEL `template`, whose identifiers `parts` fill in."""
     made = copy(_parsed(template))
     for each in tree.walk(made):
         if each.ident.name in parts:
@@ -46,7 +46,10 @@ def replace(node: Expr, template: str, **parts: Expr) -> None:
 
 
 class Rewriter:
-    """Rewrites one expression. `definitions` are variables whose values are expressions."""
+    """Rewrites one CEL syntax tree to add cost accounting and Kubernetes' functions.
+
+    `definitions` maps variable names to the expressions that compute them, as in `spec.variables`.
+    """
 
     def __init__(self, definitions: Mapping[str, Checked]) -> None:
         self._definitions = definitions
@@ -56,7 +59,7 @@ class Rewriter:
         """The CEL types that calls of `__unordered` refer to by index."""
 
     def rewrite(self, checked: Checked) -> Expr:
-        """Return a checked expression's tree, rewritten so that the engine runs it as Kubernetes would."""
+        """Return the tree of `checked`, rewritten so that cel-cpp runs it as Kubernetes would."""
         root = self._tree(checked)
         replace(root, _for_python("A", [checked.result]), A=root)
         if not self._used:
@@ -144,7 +147,11 @@ class Rewriter:
 
 
 def _template(function: str, first: Type) -> str:
-    """Return replacement CEL for a call that the engine would run differently for this operand type."""
+    """Return a CEL template that replaces a call of `function`; "" if none is needed.
+
+    A template is needed where cel-cpp differs from Kubernetes for `first`, the first operand's
+    type.
+    """
     if function == "_[_]" and EMPTY_BY_DEFAULT in first.schema:
         return "__1 in __0 ? NATIVE : {}"
     may_be_opaque = first.name[0].isupper() or (first.name == "dyn" and not first.schema)
@@ -169,7 +176,7 @@ def _write_containers(arguments: Expr, checked: Checked) -> None:
 
 
 def _for_python(value: str, types: list[Type]) -> str:
-    """Wrap CEL text so that a value that holds an optional is an error.
+    """Wrap the CEL text `value` so that it fails if its result contains an optional.
 
     Converting an optional to Python would crash the process.
     """
@@ -179,7 +186,7 @@ def _for_python(value: str, types: list[Type]) -> str:
 
 
 def _sizes(function: str, operands: list[Expr], types: list[Type]) -> str:
-    """Return the CEL text for the sizes that decide the cost of a call; "" if it is always cheap."""
+    """Return CEL for the operand sizes that decide a call's cost; "" if it is always cheap."""
     if function not in cost.PRICES:
         return ""
     if function == "lists.range":

@@ -1,4 +1,4 @@
-"""One entry of `x-kubernetes-validations`. Pure.
+"""Compiles and evaluates one CEL rule of a schema's `x-kubernetes-validations`. Pure.
 
 Source: apiextensions-apiserver `pkg/apiserver/schema/cel/compilation.go` and `validation.go`.
 """
@@ -32,7 +32,10 @@ def activation_of(value: Any, old: Any) -> Activation:
 
 
 class Rule:
-    """A rule for values of one type. It compiles at its first use, which may raise `CompileError`."""
+    """One CEL rule of `x-kubernetes-validations`, for values of the type `typ`.
+
+    The rule is compiled at its first use, which may raise `CompileError`.
+    """
 
     def __init__(self, source: dict[str, Any], typ: Type) -> None:
         self.source = source
@@ -44,7 +47,7 @@ class Rule:
         return str(self.source.get("message") or self.text).strip()
 
     def compile(self, field: str) -> tuple[Checked, Program]:
-        """Compile the `rule` or the `messageExpression`."""
+        """Compile the CEL expression in `field`, which is "rule" or "messageExpression"."""
         old = Type("optional_type", (self.type,)) if self.optional else self.type
         checked = check(self.source.get(field, ""), {"self": self.type, "oldSelf": old})
         if field == "rule" and checked.result.name != "bool":
@@ -70,14 +73,14 @@ class Rule:
 
     @cached_property
     def is_transition(self) -> bool:
-        """Tell whether the rule compares with the old value."""
+        """Tell whether the rule is a transition rule, that is, uses `oldSelf`."""
         try:
             return "oldSelf" in self.text and self.compile("rule")[0].uses("oldSelf")
         except CompileError:
             return False  # `holds` reports it
 
     def holds(self, activation: Activation, budget: Budget) -> bool:
-        """Evaluate the rule; raises `ExpressionError` where it has no value."""
+        """Tell whether the CEL rule is true; raise `ExpressionError` if evaluation fails."""
         return self._program.evaluate(activation, budget) is True
 
     @cached_property
@@ -86,7 +89,7 @@ class Rule:
 
     @cached_property
     def field_path(self) -> str:
-        """Return `fieldPath` as it is appended to a path."""
+        """Return the rule's `fieldPath` as a suffix for error paths; "" if unset or invalid."""
         try:
             return jsonpath.follow(self.type.schema, self.source.get("fieldPath", ""))[0]
         except ValueError:
@@ -103,7 +106,7 @@ class Rule:
             return plain
 
     def violation(self, path: str, value: Any, message: str) -> Cause:
-        """Return the cause for a value that breaks the rule."""
+        """Return the field error for a `value` that breaks the rule, typed by its `reason`."""
         path = _shown(path + self.field_path)
         whole = isinstance(value, dict | list)
         match self.source.get("reason"):
@@ -121,7 +124,7 @@ class Rule:
                 return fields.invalid(path, value, message)
 
     def failure(self, path: str, error: ExpressionError) -> Cause:
-        """Return the cause for a rule that has no value."""
+        """Return the field error for a CEL rule whose evaluation failed with `error`."""
         if isinstance(error, BudgetError):
             detail = str(error)
         elif isinstance(error, CompileError):
@@ -151,12 +154,18 @@ class RuleSet:
         self._conjunctions = [(_conjunction(group), group) for group in groups if len(group) > 1]
 
     def first_evaluated(self) -> list[Rule]:
-        """Return the programs that run even for a valid value: conjunctions and remaining rules."""
+        """Return the rules that run even for a valid value, for compiling them early.
+
+        These are the `&&` conjunctions, and the rules that are in no conjunction.
+        """
         covered = {rule for _, group in self._conjunctions for rule in group}
         return [*(c for c, _ in self._conjunctions), *(r for r in self.rules if r not in covered)]
 
     def in_doubt(self, activation: Activation, budget: Budget) -> list[Rule]:
-        """Return the rules whose conjunction did not hold, and that must be evaluated one by one."""
+        """Evaluate the `&&` conjunctions; return the rules that are not yet known to hold.
+
+        The caller must evaluate those one by one.
+        """
         held: list[Rule] = []
         for conjunction, group in self._conjunctions:
             with suppress(ExpressionError):

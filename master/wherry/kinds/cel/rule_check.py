@@ -48,12 +48,14 @@ class _Place:
 
 
 def check(path: str, schema: Schema) -> list[Cause]:
-    """Return what is wrong with the rules in a structural schema, which stands at `path`."""
+    """Return the errors in the `x-kubernetes-validations` of `schema`, located at `path`."""
     return [cause for step in check_in_steps(path, schema) for cause in step]
 
 
 def check_in_steps(path: str, schema: Schema, stored: bytes = b"") -> Iterator[list[Cause]]:
-    """Do what `check` does, and yield after each rule: one takes milliseconds to compile.
+    """Check a schema's `x-kubernetes-validations`, yielding the errors rule by rule.
+
+    A rule takes milliseconds to compile, so the caller can let the event loop run between steps.
 
     `stored` is the JSON of the schemas that an update replaces; their expressions may stay.
     """
@@ -89,7 +91,10 @@ def _places(place: _Place) -> Iterator[_Place]:
 
 
 def check_fields(at: str, source: Schema, schema: Schema) -> Iterator[Cause]:
-    """Check a rule without compiling it; its schema need not be structural."""
+    """Yield the errors in the fields of the validation rule `source`, without compiling CEL.
+
+    `at` is the rule's field path. `schema` need not be structural.
+    """
     text, message = source.get("rule", ""), source.get("message", "")
     if not text.strip():
         yield fields.required(f"{at}.rule", "rule is not specified")

@@ -6,7 +6,7 @@ from wherry.wire.cel.syntax_pb2 import Expr
 
 
 def children(node: Expr) -> list[Expr]:
-    """Return the operands of a node; the first one of a method is its receiver."""
+    """Return the child nodes of a CEL syntax node; a method call's receiver comes first."""
     match node.WhichOneof("kind"):
         case "select":
             return [node.select.operand]
@@ -33,19 +33,19 @@ def children(node: Expr) -> list[Expr]:
 
 
 def walk(node: Expr) -> Iterator[Expr]:
-    """Yield all nodes, each after its operands. The caller may replace the node that it got."""
+    """Yield all nodes of a CEL tree, children first; the caller may overwrite each node."""
     for child in children(node):
         yield from walk(child)
     yield node
 
 
 def literal_size(node: Expr) -> int | None:
-    """Return the length of a string or list that is written out; 0 for other constants."""
+    """Return the length of a CEL string or list literal; 0 for other constants, else None."""
     if node.HasField("constant"):
         return len(node.constant.string_value)
     return len(node.create_list.elements) if node.HasField("create_list") else None
 
 
 def is_accumulator(node: Expr) -> bool:
-    """Tell whether this is the variable in which a macro collects its result."""
+    """Tell whether `node` is the variable in which a CEL macro such as `map` builds its result."""
     return node.ident.name in ("@result", "__result__")

@@ -33,7 +33,7 @@ _TEXT: Final = {"type": "string"}
 
 @dataclass(frozen=True, eq=False)
 class Type:
-    """`int`, `list(string)`, `Quantity`; or an `object`, whose fields are in its schema."""
+    """A CEL type such as `int`, `list(string)` or `Quantity`; `schema` has an object's fields."""
 
     name: str
     params: tuple["Type", ...] = ()
@@ -49,22 +49,22 @@ class Type:
 
     @cached_property
     def properties(self) -> dict[str, "Type"]:
-        """Return the fields of an object by their names in JSON."""
+        """Return the CEL types of an object's fields, keyed by their JSON names."""
         return {name: type_of(each) for name, each in self.schema.get("properties", {}).items()}
 
     @cached_property
     def fields(self) -> dict[str, "Type"]:
-        """Return the fields of an object by their names in CEL."""
+        """Return the CEL types of an object's fields, keyed by their escaped CEL names."""
         return {word: each for name, each in self.properties.items() for word in escape(name)}
 
     @property
     def list_type(self) -> str:
-        """Return `set`, `map` or `atomic`."""
+        """Return the schema's `x-kubernetes-list-type`: `set`, `map` or by default `atomic`."""
         return str(self.schema.get("x-kubernetes-list-type", "atomic"))
 
     @property
     def list_keys(self) -> list[str]:
-        """Return the properties that identify an item in a list of the type `map`."""
+        """Return the schema's `x-kubernetes-list-map-keys`, which identify a list's items."""
         return list(self.schema.get("x-kubernetes-list-map-keys", ()))
 
 
@@ -73,7 +73,7 @@ STRING: Final = Type("string")
 
 
 def type_of(schema: Schema, *, resource: bool = False) -> Type:
-    """Return the type of a schema's values; `resource`: they are whole API objects."""
+    """Return the CEL type of an OpenAPI schema; `resource` marks a whole API object's schema."""
     if "$ref" in schema:
         if schema["$ref"] in (INT_OR_STRING, QUANTITY):
             return DYN
@@ -94,7 +94,10 @@ def type_of(schema: Schema, *, resource: bool = False) -> Type:
 
 
 def _as_resource(schema: Schema) -> Schema:
-    """Add the fields that a rule sees of every resource."""
+    """Return `schema` with `apiVersion`, `kind`, `metadata.name` and `metadata.generateName`.
+
+    A CEL rule can read these fields in every resource.
+    """
     properties: Schema = {"apiVersion": _TEXT, "kind": _TEXT, **schema.get("properties", {})}
     metadata = properties.get("metadata", {})
     names = {"name": _TEXT, "generateName": _TEXT, **metadata.get("properties", {})}
@@ -103,7 +106,10 @@ def _as_resource(schema: Schema) -> Schema:
 
 
 def escape(name: str) -> tuple[str, ...]:
-    """Return the names of a property in CEL: `a-b` is `a__dash__b`. A keyword has two."""
+    """Return the CEL identifiers of a property: `a__dash__b` for `a-b`, two for a keyword.
+
+    The keyword `namespace`, for example, is both `namespace` and `__namespace__`.
+    """
     if RESERVED.fullmatch(name):
         return name, f"__{name}__"
     return (re.sub("__|[-./]", lambda found: _ESCAPES[found[0]], name),)

@@ -22,7 +22,7 @@ _OPERATORS: Final = {"_&&_": "&&", "_||_": "||", "_+_": "+"}
 
 
 def unrolled(root: Expr) -> Expr:
-    """Return a rewritten tree with fewer iterations and the same value."""
+    """Return a copy of a CEL tree with its innermost loops unrolled; the value is the same."""
     root = copy(root)
     innermost = [
         node

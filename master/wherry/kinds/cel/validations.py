@@ -1,4 +1,4 @@
-"""Holds custom resources to the `x-kubernetes-validations` of their schema. Pure.
+"""Validates custom resources by the CEL rules in `x-kubernetes-validations`. Pure.
 
 An update pairs each value with the old one at the same place: by name in objects and maps, by keys
 in lists of the type `map`. A transition rule (it uses `oldSelf`) runs where there is such a pair.
@@ -23,7 +23,7 @@ __all__ = ["Validator", "check", "check_in_steps"]
 
 
 class Validator:
-    """Evaluates the `x-kubernetes-validations` of one schema; it is false if there are none.
+    """Evaluates the `x-kubernetes-validations` of a schema; falsy if the schema has none.
 
     `root` says that the schema describes a whole resource.
     """
@@ -39,7 +39,10 @@ class Validator:
         return self._root.compile_in_steps()
 
     def __call__(self, value: Any, old: Any = None, path: str = "") -> list[Cause]:
-        """Return the rules that a value breaks. It has passed the schema's other checks."""
+        """Return a field error for each CEL rule that `value` breaks.
+
+        `old` is the stored value in an update. `value` must have passed the schema's other checks.
+        """
         run = _Run()
         self._root.validate(path, value, old, run, unchanged=False)
         return run.wrong

@@ -29,7 +29,7 @@ _PARSERS: Final[dict[str, Encoder]] = {
 
 
 def encode(value: Any) -> Any:
-    """Return a Python value for the engine."""
+    """Convert a Python value to the form that the CEL engine accepts as input."""
     encoder = _ENCODERS.get(type(value))
     return value if encoder is None else encoder(value)
 
@@ -67,10 +67,11 @@ def _key(key: Any) -> Any:
 
 
 def encoder_of(typ: Type) -> Encoder:
-    """Return a function from a schema's JSON values to the values that its rules see.
+    """Return a function that converts JSON values of type `typ` to what CEL rules see.
 
-    Formats are parsed, names are escaped, and a null field is absent. A value that does not fit
-    (it was stored under an earlier schema) is passed on as it is: a rule that uses it fails.
+    String formats are parsed, field names are escaped, and null fields are left out. A value that
+    does not fit the type (it was stored under an earlier schema) is passed on unconverted, so a
+    rule that uses it fails.
     """
     typed = _typed(typ)
     if typed is None:

@@ -56,9 +56,9 @@ _AMOUNT: Final = r"(?<![0-9])([0-9]+)\s*([a-zµ]+)"
 
 
 def duration_s(text: str) -> float:
-    """Parse the format `duration`; raises `ValueError`.
+    """Parse a string of the OpenAPI format `duration` into seconds, or raise `ValueError`.
 
-    It is Go's, or any text that has amounts with known units in it: `1 week, 2d`, `PT5M`.
+    Go's syntax is accepted, and so is any text with amounts in known units: `1 week, 2d`, `PT5M`.
     """
     with suppress(ValueError):
         return parse_duration(text)
@@ -111,7 +111,7 @@ def _sloppy(parse: Callable[[str], Any]) -> Format:
 
 
 def _uri(text: str) -> None:
-    """Refuse what Go's `ParseRequestURI` refuses in a host or a path."""
+    """Raise `ValueError` if Go's `ParseRequestURI` would refuse the URI's host or path."""
     parts = urlsplit(text)
     host = parts.netloc.rpartition("@")[2] if parts.scheme else ""
     if re.search(r"[ \\^`{|}]", host) or re.search(r"%(?![0-9a-fA-F]{2})", parts.path):
@@ -119,7 +119,7 @@ def _uri(text: str) -> None:
 
 
 def _mac(text: str) -> bool:
-    """Check a MAC address of 6, 8 or 20 bytes: `00:00:5e:...`, `00-00-5e-...` or `0000.5e00....`."""
+    """Tell whether `text` is a MAC address of 6, 8 or 20 bytes, split by `:`, `-` or `.`."""
     return any(
         len(groups := text.split(mark)) * digits in (12, 16, 40)
         and all(map(_matches(f"{_HEX}{{{digits}}}"), groups))
@@ -139,7 +139,7 @@ def _isbn(pattern: str, weights: tuple[int, ...], modulus: int) -> Format:
 
 
 def _credit_card(text: str) -> bool:
-    """Check the length and Luhn's sum."""
+    """Tell whether `text` is a credit card number: 13 to 16 digits with a valid Luhn checksum."""
     digits = [int(digit) for digit in reversed(re.sub("[^0-9]", "", text))]
     total = sum(digits[::2]) + sum(sum(divmod(2 * digit, 10)) for digit in digits[1::2])
     return 13 <= len(digits) <= 16 and total % 10 == 0
@@ -180,7 +180,7 @@ _OF_NUMBERS: Final = {"integer": ("int32", "int64"), "number": ("float", "double
 
 
 def is_known(typ: str, name: str) -> bool:
-    """Tell whether a format means anything for values of a type."""
+    """Tell whether Kubernetes recognises the OpenAPI format `name` for the schema type `typ`."""
     if typ in ("", "string"):
         return name.replace("-", "") in FORMATS
     return name in _OF_NUMBERS.get(typ, ())

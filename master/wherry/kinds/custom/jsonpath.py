@@ -1,4 +1,4 @@
-r"""Kubernetes' dialect of JSONPath, as far as definitions and policies use it. Pure.
+r"""Kubernetes' dialect of JSONPath, as far as CRDs and admission policies use it. Pure.
 
     .spec.size   .labels.example\.com/tier   ['name']      fields
     [0]   [-1]   [1:3]   [*]   .*   ..name                 elements, and all below
@@ -50,7 +50,7 @@ _COMPARISONS: Final = {
 
 
 def parse(path: str) -> Find:
-    """Return a function that yields the values at a path.
+    """Compile the JSONPath `path` into a function that yields the matching values of an object.
 
     Raises:
         ValueError: the path cannot be read.
@@ -75,7 +75,10 @@ def parse(path: str) -> Find:
 
 
 def syntax_error(path: str) -> str:
-    """Return what client-go says of a path that it cannot read; it reads more than `parse`."""
+    """Return client-go's syntax error for the JSONPath `path`, or "" if it has none.
+
+    client-go accepts more paths than `parse` can evaluate.
+    """
     token, at = re.compile(_LEXEME), 0
     while at < len(path) and path[at] != "}":
         found, first = token.match(path, at), path[at]
@@ -92,10 +95,12 @@ def syntax_error(path: str) -> str:
 
 
 def follow(schema: Any, path: str, *, brackets: bool = True) -> tuple[str, dict[str, Any]]:
-    """Return the field at a path of names: as a cause writes it, and its schema.
+    """Look up a simple JSONPath of field names, such as `.spec['a.b']`, in an OpenAPI schema.
+
+    Return the path as field errors write it, and the field's schema. `brackets` allows `['name']`.
 
     Raises:
-        ValueError: it is no such path, or the schema has no such field.
+        ValueError: `path` is malformed, or the schema has no such field.
     """
     field, written, at = re.compile(_FIELD), "", 0
     while at < len(path):

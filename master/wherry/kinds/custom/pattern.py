@@ -1,4 +1,4 @@
-"""Regular expressions of users, by RE2. Pure.
+"""Compiles user-supplied regular expressions, such as a schema's `pattern`, with RE2. Pure.
 
 Python's `re` has another syntax than Go's, and can take exponential time.
 """
@@ -20,10 +20,10 @@ _AS_IN_GO: Final = {
 
 @lru_cache(maxsize=1024)
 def compiled(pattern: str) -> Any:
-    """Return an object with the methods of `re.Pattern`.
+    """Compile `pattern` with RE2; the result has the methods of `re.Pattern`.
 
     Raises:
-        ValueError: it is no regular expression.
+        ValueError: `pattern` is invalid; the message is worded as in Go.
     """
     import re2  # a cluster without such patterns never loads it
 

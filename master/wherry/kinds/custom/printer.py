@@ -11,7 +11,7 @@ _AGE: Final = {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTim
 
 
 def columns_of(described: Sequence[Obj]) -> Columns:
-    """Return the name and these columns; without any, the name and the age."""
+    """Return the Name column and a CRD's `additionalPrinterColumns` (by default only Age)."""
     described = described or [_AGE]
     cells = [_cell(each) for each in described]
     shown = [Column(**{k: v for k, v in each.items() if k != "jsonPath"}) for each in described]
@@ -30,7 +30,7 @@ def _cell(column: Obj) -> Cell:
 
 
 def _shown(typ: str, value: Any, now: float) -> Any:
-    """Return a value as a cell of a type; None if it does not fit."""
+    """Convert `value` to a cell of the printer column type `typ`; None if it does not fit."""
     if typ == "string" and value is not None:
         return value if isinstance(value, str) else canonical(value).decode()
     if typ == "date" and isinstance(value, str):

@@ -1,4 +1,4 @@
-"""Makes the catalogue's rows of a CustomResourceDefinition, one for each version. Pure."""
+"""Builds the served `Resource` and the strategy for each version of a CRD. Pure."""
 
 from collections.abc import Iterator, Sequence
 from functools import cached_property
@@ -30,7 +30,7 @@ _NOT_CHECKED: Final = (
 
 
 class CustomStrategy(Strategy):
-    """Defaults and validates by the schema of one version."""
+    """Defaults and validates custom resources by the schema of one version of their CRD."""
 
     generation = True
     unconditional_update = False
@@ -51,7 +51,7 @@ class CustomStrategy(Strategy):
         return self._rules.compile_in_steps()
 
     def work_ahead(self, new: Object, old: Object | None) -> Iterator[object]:  # noqa: ARG002
-        """Compile the rules at the first write; concurrent ones share the steps."""
+        """Return the steps that compile the CRD's CEL rules; concurrent writes share them."""
         return self._compiling
 
     def is_change(self, new: Object, old: Object) -> bool:
@@ -59,7 +59,7 @@ class CustomStrategy(Strategy):
         return not same(new | {"metadata": None}, old | {"metadata": None})
 
     def default(self, obj: Object) -> None:
-        """Fill in the schema's defaults."""
+        """Fill in a custom resource's defaults from its CRD's schema, in place."""
         self._structural.default(obj)
 
     def prepare_create(self, obj: Object) -> None:
@@ -73,7 +73,7 @@ class CustomStrategy(Strategy):
             super().prepare_update(new, old)
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
-        """Fill in the defaults of the status."""
+        """Fill in the schema's defaults for `status` in an update of the status subresource."""
         new |= _status(self._structural.default(_status(new)))
 
     def validate_create(self, obj: Object) -> list[Cause]:
@@ -90,7 +90,7 @@ class CustomStrategy(Strategy):
         return self._with_rules(validate(schema, "", new, old), new, old)
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of the finalizers that built-in kinds refuse."""
+        """Warn of finalizer names that are not domain-qualified; built-in kinds refuse those."""
         return [
             f'metadata.finalizers: "{name}": prefer a domain-qualified finalizer name '
             f"{'including a path (/) ' if '.' in name else ''}"
@@ -128,14 +128,14 @@ def _status(obj: Object) -> Object:
 
 
 def stored_row(crd: Object) -> Resource:
-    """Return the unserved `Resource` through which a definition's stored objects are cached."""
+    """Return the `Resource` of a CRD's storage version, used for caching and never served."""
     spec = crd["spec"]
     kind = _kind(spec, storage_version(spec))
     return Resource(kind, storage_prefix=f"/registry/{kind.group}/{kind.plural}/")
 
 
 def served_rows(crd: Object) -> list[Resource]:
-    """Return the rows of an established definition."""
+    """Return one `Resource` for each served version of an established CRD."""
     spec, stored = crd["spec"], stored_row(crd)
     accepted = spec["names"] | {"shortNames": ()} | crd["status"].get("acceptedNames", {})
     entries = {_kind(spec, entry["name"]): entry for entry in spec["versions"]}

@@ -1,4 +1,4 @@
-"""Which schemas a CustomResourceDefinition may have. Pure.
+"""Validates the `openAPIV3Schema` of a CustomResourceDefinition. Pure.
 
 A schema is structural if `properties`, `additionalProperties` and `items` alone give the type of
 every value. The branches of `allOf`, `anyOf`, `oneOf` and `not` only restrict values. So pruning,
@@ -66,7 +66,10 @@ _checked: ContextVar[dict[tuple[str, bool], list[Cause]]] = ContextVar("checked 
 
 @contextmanager
 def remembering() -> Iterator[None]:
-    """Cache the results of `check_ahead` inside the block, so that each schema is checked once."""
+    """Cache, within the `with` block, the errors that `check_ahead` finds in CRD schemas.
+
+    Each schema of a request is then checked only once.
+    """
     token = _checked.set({})
     try:
         yield
@@ -76,7 +79,11 @@ def remembering() -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """An `openAPIV3Schema` in a request. `stored` is the JSON of the schemas that it replaces."""
+    """An `openAPIV3Schema` of a CRD that is being created or updated, with its field path.
+
+    `has_status` says that the version has the status subresource. `stored` is the JSON of the
+    schemas that the update replaces.
+    """
 
     path: str
     schema: Schema
@@ -85,13 +92,13 @@ class Written:
 
 
 def check_schema(written: Written) -> list[Cause]:
-    """Return what is wrong with a schema."""
+    """Return the field errors of a CRD's schema, from the cache if `check_ahead` has run."""
     known = _checked.get({}).get((written.path, written.has_status))
     return [cause for step in _steps(written) for cause in step] if known is None else known
 
 
 def check_ahead(written: Written) -> Iterator[None]:
-    """Check a schema in short steps, and cache the result for `check_schema`."""
+    """Check a CRD's schema in short steps, and cache the errors for `check_schema`."""
     checked, key = _checked.get(), (written.path, written.has_status)
     if key in checked:
         return
@@ -105,7 +112,10 @@ def check_ahead(written: Written) -> Iterator[None]:
 
 
 def _steps(written: Written) -> Iterator[list[Cause]]:
-    """Yield the errors of each step of checking a schema; a stage is skipped if an earlier one failed."""
+    """Check a CRD's schema step by step, yielding each step's errors.
+
+    The stages are keywords, structure, defaults and CEL rules; an error can skip the later stages.
+    """
     path, schema = written.path, written.schema
     at_root = list(_with_status(path, schema)) if written.has_status else []
     if schema.get("nullable"):
@@ -137,7 +147,7 @@ def _passes(steps: Iterator[list[Cause]]) -> Generator[list[Cause], None, bool]:
 
 
 def _keywords(path: str, schema: Schema, refused: set[str]) -> Iterator[list[Cause]]:
-    """Check each keyword; add those that are not supported to `refused`."""
+    """Yield errors in the keywords of a CRD's schema; add unsupported keywords to `refused`."""
     wrong = list(_head_defaults(path, schema))
     for count, (at, each) in enumerate(everywhere(path, schema), 1):
         for word, cause in _unsupported(at, each):
@@ -166,7 +176,7 @@ def _structural(path: str, schema: Schema) -> Iterator[list[Cause]]:
 
 
 def everywhere(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
-    """Yield path and schema of every node, also inside `anyOf` and the like or unsupported keywords."""
+    """Yield the path and schema of every node, even in `anyOf` etc. and unsupported keywords."""
     yield path, schema
     below = _children(schema) | dict(_alternatives(schema))
     for word in ("definitions", "dependencies"):
@@ -390,7 +400,11 @@ def _is_given(schema: Schema, word: str) -> bool:
 
 
 def _defaults(path: str, node: Structural) -> Iterator[list[Cause]]:
-    """Check defaults. As upstream, those below a map are checked only in the objects that get them."""
+    """Yield the errors in a CRD schema's `default` values.
+
+    As in Kubernetes, defaults below `additionalProperties` are checked only in objects that get
+    them.
+    """
     if "default" in node.schema:
         yield _default(f"{path}.default", node, node.schema["default"])
     for name, child in node.properties.items():

@@ -35,9 +35,10 @@ def is_established(crd: Object) -> bool:
 
 
 def reconcile(crd: Object, taken: Iterable[Object], *, now: float) -> Object:
-    """Return the status that a definition should have; `taken`: the names of the group's others.
+    """Return the `status` that a CRD should have: `acceptedNames` and conditions.
 
-    `taken` is read only if the definition asks for a new name, so a pass over all definitions is linear.
+    `taken` holds the accepted names of the other CRDs in the API group. It is read only if `crd`
+    asks for a new name, so a pass over all CRDs takes linear time.
     """
     accepted, verdict = _names(crd, taken)
     verdicts = {"NamesAccepted": verdict, "Established": _established(crd, named=verdict[0])}
@@ -89,7 +90,10 @@ def has_bad_bundle(crd: Object) -> bool:
 
 
 def approval(crd: Object) -> Verdict | None:
-    """Return the approval condition of a definition in a `k8s.io` or `kubernetes.io` group, else None."""
+    """Return a CRD's `KubernetesAPIApprovalPolicyConformant` as (status, reason, message).
+
+    The result is None unless the CRD's group is under `k8s.io` or `kubernetes.io`.
+    """
     if not f".{crd['spec'].get('group')}".endswith((".k8s.io", ".kubernetes.io")):
         return None
     text = crd["metadata"].get("annotations", {}).get(APPROVAL, "")
@@ -106,7 +110,10 @@ def approval(crd: Object) -> Verdict | None:
 
 
 def _conditions(old: Sequence[Object], verdicts: dict[str, Verdict], now: str) -> Iterator[Object]:
-    """Yield the conditions with their `lastTransitionTime`, then old conditions of other types."""
+    """Yield a CRD's conditions: those in `verdicts`, then the `old` ones of other types.
+
+    A condition whose status is unchanged keeps its `lastTransitionTime`.
+    """
     dates = {(each.get("type"), each.get("status")): each.get("lastTransitionTime") for each in old}
     for name, (holds, reason, message) in verdicts.items():
         yield {

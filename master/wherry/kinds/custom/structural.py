@@ -28,14 +28,14 @@ HEAD: Final = ("apiVersion", "kind", "metadata")
 
 
 class Structural:
-    """A node of a structural schema.
+    """A node of a CRD's structural schema, which prunes and defaults values.
 
     Its children are built at first use: objects use few of them.
 
     Args:
-        schema: It has passed `schema_rules`.
-        root: It describes a whole object.
-        in_head: It lies in one of the fields `HEAD`, which the schema does not prune.
+        schema: The node's OpenAPI schema, already validated.
+        root: True if the node describes a whole resource.
+        in_head: True in `apiVersion`, `kind` and `metadata`, which the schema does not prune.
     """
 
     def __init__(self, schema: Schema, *, root: bool = False, in_head: bool = False) -> None:
@@ -47,7 +47,7 @@ class Structural:
 
     @cached_property
     def properties(self) -> dict[str, "Structural"]:
-        """The fields of an object."""
+        """The schema nodes of an object's fields, by field name."""
         return {
             name: Structural(each, in_head=self.in_head or (self.is_resource and name in HEAD))
             for name, each in self.schema.get("properties", {}).items()
@@ -55,7 +55,7 @@ class Structural:
 
     @cached_property
     def values(self) -> "Structural | None":
-        """The values of a map; None if this is no map."""
+        """The schema node of a map's values (`additionalProperties`); None if there is none."""
         values = self.schema.get("additionalProperties")
         if isinstance(values, bool):
             values = {"nullable": True}
@@ -63,14 +63,17 @@ class Structural:
 
     @cached_property
     def items(self) -> "Structural":
-        """The elements of a list; they preserve unknown fields if the list does."""
+        """The schema node of a list's items, which inherits the preserving of unknown fields."""
         items = self.schema.get("items", {})
         return Structural(
             items | {PRESERVE: True} if self._preserves else items, in_head=self.in_head
         )
 
     def prune(self, value: Any, path: Path, report: Report) -> Any:
-        """Return a copy without unknown fields; `report` gets them, and wrong types in metadata."""
+        """Return a copy of `value` without the fields that the schema does not define.
+
+        `report` collects the paths of those fields, and type errors in `metadata`.
+        """
         if type(value) is dict:
             return self._prune_fields(value, path, report)
         if type(value) is list:
@@ -117,7 +120,7 @@ class Structural:
         return value
 
     def new_default(self) -> Any:
-        """Return a copy of the default."""
+        """Return a pruned copy of the schema's `default` value."""
         return self.prune(self.schema["default"], None, Report())
 
     @cached_property

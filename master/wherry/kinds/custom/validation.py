@@ -1,4 +1,6 @@
-"""Holds a pruned and defaulted value to its schema, with the messages of kube-openapi. Pure.
+"""Validates a custom resource against its schema, with kube-openapi's messages. Pure.
+
+The value has already been pruned and defaulted.
 
 An update is ratcheted: a value that it leaves as it was is not checked, so that a stricter schema
 does not freeze the objects that exist. Values are paired with the old ones by name in objects and
@@ -38,7 +40,7 @@ _GO_FORMATS: Final = {"integer": "int64", "number": "float64", "boolean": "", "o
 
 
 def canonical(value: Any) -> bytes:
-    """Return bytes that are equal for equal JSON values."""
+    """Serialize a JSON value with sorted keys, so that equal values give equal bytes."""
     return orjson.dumps(value, option=orjson.OPT_SORT_KEYS)
 
 
@@ -48,7 +50,7 @@ def same(one: Any, other: Any) -> bool:
 
 
 def validate(schema: Schema, path: str, value: Any, old: Any = ABSENT) -> Iterator[Cause]:
-    """Yield what is wrong with the value at `path`."""
+    """Yield the errors of `value` against an OpenAPI schema; parts equal to `old` are skipped."""
     if old is not ABSENT and same(value, old):
         return
     actual = _TYPES[type(value)]
@@ -75,7 +77,7 @@ def _is_constant(value: Any, constant: Any) -> bool:
 
 
 def _wrong_type(schema: Schema, path: str, wanted: str, actual: str) -> Cause:
-    """Report a wrong type; if the schema has a `format`, kube-openapi's message names that instead."""
+    """Return the error for a value of the wrong type; like kube-openapi, it may name `format`."""
     name = schema.get("format", "")
     if actual in _GO_FORMATS and name and is_known(schema.get("type", ""), name):
         return _not_of_type(path, name, _GO_FORMATS[actual])
@@ -208,14 +210,14 @@ def check_embedded(prefix: str, value: dict[str, Any]) -> Iterator[Cause]:
 
 
 def check_kind(path: str, kind: str) -> list[Cause]:
-    """Return what is wrong with the name of a kind."""
+    """Return the errors in the name of a kind, which must be a DNS-1035 label if lower-cased."""
     reasons = ",".join(names.dns1035_label(kind.lower()))
     detail = f"may have mixed case, but should otherwise match: {reasons}"
     return [fields.invalid(path, kind, detail)] if reasons else []
 
 
 def _distance(causes: list[Cause]) -> int:
-    """Count the errors about fields below the root, to rank the alternatives of `anyOf` or `oneOf`."""
+    """Count the errors below the root field, to rank the alternatives of `anyOf` or `oneOf`."""
     return sum(cause.field != ROOT for cause in causes)
 
 

@@ -1,4 +1,4 @@
-"""`CustomVersion`: one version of a CustomResourceDefinition, as its row carries it. Pure."""
+"""One version of a CustomResourceDefinition: its names, schemas and conversion. Pure."""
 
 import re
 from collections.abc import Mapping
@@ -17,13 +17,13 @@ class CustomVersion:
     """One version of a CustomResourceDefinition; it is built anew when the definition changes.
 
     Attributes:
-        uid: Of the definition.
-        names: Its `status.acceptedNames`.
-        entry: This version in its `spec.versions`.
-        schemas: Of all its versions, by apiVersion: a stored object may be of any of them.
-        api_version: Of this version.
+        uid: The CRD's `metadata.uid`.
+        names: The CRD's `status.acceptedNames`.
+        entry: This version's entry of `spec.versions`.
+        schemas: The schemas of all versions by apiVersion, since a stored object may have any.
+        api_version: The apiVersion of this version.
         storage: The apiVersion in which objects are written.
-        webhook: Its `spec.conversion.webhook`; None: versions differ in apiVersion only.
+        webhook: `spec.conversion.webhook`; None if the versions differ in apiVersion only.
     """
 
     uid: str
@@ -36,17 +36,17 @@ class CustomVersion:
 
     @property
     def structural(self) -> Structural:
-        """The schema of this version."""
+        """The structural schema of this version of the CRD."""
         return self.schemas[self.api_version]
 
     @property
     def subresources(self) -> Object:
-        """`status` and `scale`, as far as they are served."""
+        """This CRD version's `subresources`, with the optional keys `status` and `scale`."""
         return self.entry.get("subresources") or {}
 
     @cached_property
     def published(self) -> Schema:
-        """The schema for OpenAPI and server-side apply, with what every resource implicitly has."""
+        """The schema for OpenAPI and server-side apply, with apiVersion, kind and metadata."""
         return _unfolded(self.structural.schema, root=True)
 
 
@@ -67,7 +67,10 @@ def _unfolded(schema: Schema, *, root: bool = False) -> Schema:
 
 
 def priority(version: str) -> tuple[int, int, int, str]:
-    """Sort versions as discovery does: v2, v1, v2beta1, v1beta2, v1beta1, v1alpha1, other."""
+    """Return the sort key that orders API versions as discovery does.
+
+    The order is v2, v1, v2beta1, v1beta2, v1beta1, v1alpha1, then other names alphabetically.
+    """
     found = re.fullmatch(r"v([0-9]+)(?:(beta|alpha)([0-9]+))?", version)
     if found is None:
         return 3, 0, 0, version
@@ -83,7 +86,10 @@ def value_at(obj: Any, path: str) -> Any:
 
 
 def with_value(obj: Any, path: str, value: Any) -> Object:
-    """Return `obj` with a value at such a path; only the objects on the way are copied."""
+    """Return a copy of `obj` with `value` at a `path` such as `.spec.replicas`.
+
+    Only the objects along the path are copied.
+    """
     name, dot, rest = path.removeprefix(".").partition(".")
     found = obj if isinstance(obj, dict) else {}
     return found | {name: with_value(found.get(name), dot + rest, value) if dot else value}

@@ -1,4 +1,4 @@
-"""Pods and pod templates.
+"""Defaults, validation, warnings and `kubectl get` columns of Pods and pod templates.
 
 defaults       `SetDefaults_Pod*`, as tables
 spec           validates the whole spec, and templates; it uses
@@ -47,7 +47,7 @@ class PodStrategy(Strategy):
         defaults.default_pod(obj.setdefault("spec", {}))
 
     def prepare_create(self, obj: Object) -> None:
-        """Set phase Pending and the QoS class, drop feature-gated fields, and resolve `matchLabelKeys`."""
+        """Set a new pod's phase and QoS class, drop gated fields, resolve `matchLabelKeys`."""
         spec_ = obj.get("spec", {})
         obj["status"] = {"phase": "Pending", "qosClass": qos_class(spec_)}
         if spec_.get("schedulingGates"):
@@ -60,7 +60,10 @@ class PodStrategy(Strategy):
             spec_[_GRACE] = 1
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep the stored status; turn a negative grace period into 1 s, as the creation did."""
+        """Keep the stored status; turn a negative `terminationGracePeriodSeconds` into 1.
+
+        Creation does the same, so applying the same manifest again is no change of the spec.
+        """
         super().prepare_update(new, old)
         drop_gated(new.get("spec", {}), old["spec"])
         if new.get("spec", {}).get(_GRACE, 0) < 0 < old["spec"].get(_GRACE, 0):
@@ -78,7 +81,7 @@ class PodStrategy(Strategy):
         keep(new["metadata"], old["metadata"], "deletionTimestamp")
 
     def validate(self, obj: Object) -> list[Cause]:
-        """Check annotations and the whole spec."""
+        """Check a Pod's annotations and its whole spec."""
         meta = obj.get("metadata", {})
         wrong: list[Cause] = []
         if "annotations" in meta:
@@ -86,7 +89,10 @@ class PodStrategy(Strategy):
         return wrong + spec.validate_pod("spec", obj["spec"], meta)
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Refuse what a new pod may not have: ephemeral containers, or `nodeName` with scheduling gates."""
+        """Refuse a new pod with ephemeral containers, or `nodeName` with `schedulingGates`.
+
+        Its seccomp and AppArmor annotations must also agree with the `securityContext` fields.
+        """
         made = obj["spec"]
         wrong: list[Cause] = []
         if made.get("ephemeralContainers"):
@@ -105,7 +111,7 @@ class PodStrategy(Strategy):
         return wrong + update.validate_update(new["spec"], old.get("spec", {}))
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Check what agents and the scheduler report, and the annotations that come with it."""
+        """Check an update of a Pod's status, and any annotations that the update changes."""
         now, was = _annotations(new), _annotations(old)
         wrong: list[Cause] = []
         if now != was:
@@ -118,7 +124,7 @@ class PodStrategy(Strategy):
 
 
 def _since(meta: Object) -> Object:
-    """Return the pod's creation time as `lastTransitionTime`; {} for a static pod, which has none."""
+    """Return the pod's creation time as `lastTransitionTime`; {} for a static pod (no time)."""
     return {"lastTransitionTime": meta["creationTimestamp"]} if "creationTimestamp" in meta else {}
 
 

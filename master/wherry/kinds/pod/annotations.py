@@ -1,4 +1,7 @@
-"""Validates annotations with a meaning for pods: core `ValidatePodSpecificAnnotations`."""
+"""Validates the pod annotations for mirror pods, deletion cost, seccomp and AppArmor.
+
+Source: kubernetes core `ValidatePodSpecificAnnotations`.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -26,7 +29,7 @@ _LISTS = ("initContainers", "containers", "ephemeralContainers")
 
 
 def validate_annotations(path: str, annotations: Mapping[str, str], spec: Object) -> list[Cause]:
-    """Return what is wrong with the annotations of a pod or template. `path` is theirs."""
+    """Return the errors in the annotations, located at `path`, of a pod or pod template."""
     wrong: list[Cause] = []
     for key, value in annotations.items():
         at = f"{path}[{key}]"
@@ -77,7 +80,10 @@ def _profile_of(annotation: str) -> Object | None:
 
 
 def copy_app_armor(annotations: Mapping[str, str], spec: Object) -> None:
-    """Put a new pod's AppArmor annotations into the fields, where policies look."""
+    """Copy a new pod's AppArmor annotations to its containers' `appArmorProfile` fields.
+
+    Admission policies look at the fields.
+    """
     if spec.get("os", {}).get("name") == "windows":
         return
     of_pod = spec.get("securityContext", {}).get("appArmorProfile")
@@ -90,7 +96,10 @@ def copy_app_armor(annotations: Mapping[str, str], spec: Object) -> None:
 
 
 def validate_profiles(path: str, annotations: Mapping[str, str], spec: Object) -> list[Cause]:
-    """Refuse annotation and field that name different profiles. `path` is the spec's."""
+    """Refuse a seccomp or AppArmor annotation that contradicts the `securityContext` field.
+
+    `path` is the field path of the pod's `spec`.
+    """
     of_pod = spec.get("securityContext", {})
     said = [(path, of_pod, "seccomp", SECCOMP)]
     for at, container in each_container(path, spec):

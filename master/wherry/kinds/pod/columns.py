@@ -27,7 +27,7 @@ class PodState:
 
 @dataclass(slots=True)
 class _Restarts:
-    """A pod's restart count and last restart, in total and for restartable containers only."""
+    """A pod's restart count and last restart time, overall and for sidecars alone."""
 
     total: int = 0
     restartable_total: int = 0
@@ -45,7 +45,7 @@ class _Restarts:
 
 
 def pod_state(pod: dict[str, Any], now: float) -> PodState:
-    """Return the computed cells of a pod.
+    """Return the READY, STATUS and RESTARTS cells that `kubectl get pods` shows for `pod`.
 
     Args:
         pod: The decoded pod.
@@ -88,7 +88,10 @@ def _exit_word(terminated: dict[str, Any]) -> str:
 def _init_word(
     word: str, spec: dict[str, Any], status: dict[str, Any], restarts: _Restarts
 ) -> tuple[str, bool, int]:
-    """Return the STATUS cell, whether the pod is still initializing, and how many sidecars are ready."""
+    """Return (STATUS cell, still initializing, ready sidecars) from a pod's init containers.
+
+    STATUS stays `word` if all init containers are done. Their restarts are added to `restarts`.
+    """
     sidecars = _restartable_names(spec)
     count = len(spec.get("initContainers") or ())
     ready = 0

@@ -1,4 +1,4 @@
-"""Rules for one container: core `validateContainers` and `validateInitContainers`.
+"""Validates one container of a pod, as core `validateContainers` does in Kubernetes.
 
 Its parts follow in this order: ports, restarts; environment variables and the references that they
 share with volumes; probes and lifecycle hooks; volume mounts and devices. As upstream, the paths
@@ -71,7 +71,7 @@ class Surroundings:
 def validate_container(
     path: str, container: Object, pod: Surroundings, taken: set[str]
 ) -> list[Cause]:
-    """Return everything wrong with an app container; `taken` gets its name."""
+    """Return the errors of an app container, and add its name to the names in `taken`."""
     wrong = validate_common(path, container, pod)
     wrong += _unique(path, container, taken)
     wrong += validate_handlers(path, container, pod.grace_s)
@@ -83,7 +83,7 @@ def validate_container(
 def validate_init_container(
     path: str, container: Object, pod: Surroundings, taken: set[str]
 ) -> list[Cause]:
-    """Return everything wrong with an init container; restartPolicy Always makes it a sidecar."""
+    """Return the errors of an init container or sidecar, and add its name to `taken`."""
     wrong = validate_common(path, container, pod)
     if "restartPolicy" in container or "restartPolicyRules" in container:
         wrong += _restart(path, container, init=True)
@@ -328,10 +328,10 @@ def check_resource_ref(path: str, ref: Object, *, in_volume: bool = False) -> li
 
 
 def validate_env_from(path: str, sources: list[Object]) -> list[Cause]:
-    """Check ConfigMaps and Secrets whose keys all become variables.
+    """Check a container's `envFrom`: each entry names exactly one ConfigMap or Secret.
 
-    Their names are checked as names that are only begun, and how many there are of one entry is
-    said of the whole list: so does upstream.
+    As in Kubernetes, the names are validated as prefixes (a trailing dash passes), and an entry
+    with no source or two is reported at the path of the whole list.
     """
     wrong: list[Cause] = []
     for index, source in enumerate(sources):
@@ -382,7 +382,7 @@ def forbid_handlers(path: str, container: Object) -> list[Cause]:
 
 
 def validate_handlers(path: str, container: Object, grace_s: int) -> list[Cause]:
-    """Check hooks and probes of a container that keeps running."""
+    """Check the lifecycle hooks and probes of an app container or a sidecar."""
     wrong: list[Cause] = []
     lifecycle = container.get("lifecycle")
     if lifecycle is not None:
@@ -466,7 +466,7 @@ _NO_BLOCK = "can only use volume source type of PersistentVolumeClaim or Ephemer
 
 
 def validate_mounts(path: str, container: Object, volumes: Mapping[str, Object]) -> list[Cause]:
-    """Check mounts and devices. `path` is the container's."""
+    """Check `volumeMounts` and `volumeDevices` of the container at the field path `path`."""
     mounts, devices = container.get("volumeMounts", []), container.get("volumeDevices", [])
     if not mounts and not devices:
         return []

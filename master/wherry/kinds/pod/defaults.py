@@ -23,7 +23,7 @@ _MAX_PATH = 255
 
 
 def default_pod(spec: Object) -> None:
-    """Fill in the spec of a pod that is to run."""
+    """Apply the defaults of a Pod's spec in place, including those that templates do not get."""
     POD.apply(spec)
 
 
@@ -34,7 +34,7 @@ def default_template(template: Object) -> None:
 
 
 def containers(spec: Object) -> Iterator[Object]:
-    """Yield init, app and ephemeral containers."""
+    """Yield the init, app and ephemeral containers of a pod spec."""
     for field in CONTAINER_LISTS:
         yield from spec.get(field, ())
 

@@ -12,7 +12,10 @@ Object = dict[str, Any]
 
 
 def drop_gated(spec: Object, old: Object) -> None:
-    """Remove `schedulingGroup` and each `stopSignal` from a pod spec, unless the `old` one uses them."""
+    """Drop the feature-gated `schedulingGroup` and `stopSignal` from a pod spec.
+
+    Each stays if `old`, the stored spec, already uses it.
+    """
     if "schedulingGroup" not in old:
         spec.pop("schedulingGroup", None)
     if (signalled := _signalled(spec)) and not _signalled(old):

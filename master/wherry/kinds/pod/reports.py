@@ -1,4 +1,7 @@
-"""Rules for what a pod's status reports of users and devices: parts of `ValidatePodStatusUpdate`."""
+"""Validates `user` and device information in a pod's status.
+
+Source: parts of kubernetes `ValidatePodStatusUpdate`.
+"""
 
 from typing import Any, Final
 
@@ -42,7 +45,10 @@ _NO_REQUEST = (
 
 
 def validate_reports(sort: str, statuses: list[Object], spec: Object) -> list[Cause]:
-    """Check users and devices in the statuses of one sort of container, such as `initContainer`."""
+    """Check `user` and `allocatedResourcesStatus` in one list of a pod's container statuses.
+
+    `sort` names the list: "container", "initContainer" or "ephemeralContainer".
+    """
     wrong: list[Cause] = []
     for index, status in enumerate(statuses):
         at, user = f"status.{sort}Statuses[{index}]", status.get("user", {}).get("linux")
@@ -66,7 +72,10 @@ def _resources_by_name(spec: Object, *lists: str) -> dict[str, Object]:
 
 
 def _devices(path: str, reports: list[Object], asked: Object | None) -> list[Cause]:
-    """Check a container's reported device health; `asked` is its `resources`, if the spec has it."""
+    """Check a container's `allocatedResourcesStatus`, the health of its devices.
+
+    `asked` is the container's `resources`; None if the spec has no such container.
+    """
     wrong: list[Cause] = []
     for index, report in enumerate(reports):
         at, name = f"{path}[{index}]", report.get("name", "")
@@ -95,7 +104,7 @@ _MAPPING: Final = ("containerName", "resourceName", "requestName")
 
 
 def validate_extended_claim(path: str, status: Object, spec: Object) -> list[Cause]:
-    """Check a pod's `extendedResourceClaimStatus` against the resources that its containers request."""
+    """Check a pod's `extendedResourceClaimStatus` against its containers' requests."""
     asked = _resources_by_name(spec, "initContainers", "containers")
     wrong = _CLAIM(path, status)
     seen: set[tuple[str, ...]] = set()

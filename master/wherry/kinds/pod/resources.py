@@ -84,7 +84,10 @@ def check_whole(path: str, name: str, shown: Any, amount: Fraction) -> list[Caus
 
 
 def may_overcommit(name: str) -> bool:
-    """Tell whether a resource's request may be below its limit; not for huge pages and extended ones."""
+    """Tell whether a request of the resource `name` may be below its limit.
+
+    It may not for huge pages and extended resources.
+    """
     if name.startswith(HUGE):
         return False
     return "/" not in name or "kubernetes.io/" in name
@@ -96,13 +99,13 @@ def validate_resources(
     claims: Collection[str] = (),
     check_name: CheckName = check_container_resource,
 ) -> list[Cause]:
-    """Return everything wrong with requests and limits.
+    """Return the errors in a `resources` field: its requests, limits and claims.
 
     Args:
-        path: Where they stand.
+        path: The field path of `resources`, for errors.
         resources: `limits`, `requests`, `claims`.
         claims: Names in the pod's `resourceClaims`.
-        check_name: What is asked about names other than a container's standard three.
+        check_name: The check of resource names; by default that for containers.
     """
     if not resources:
         return []
@@ -211,7 +214,7 @@ def default_pod_level(spec: Object) -> None:
 
 
 def validate_pod_level(path: str, spec: Object, claims: Collection[str]) -> list[Cause]:
-    """Return everything wrong with the resources of the pod, alone and beside its containers'."""
+    """Return the errors in a pod-level `resources`, also in relation to its containers' totals."""
     resources = spec["resources"]
     if spec.get("os", {}).get("name") == "windows":
         return [fields.forbidden(path, "may not be set for a windows pod")]
@@ -248,7 +251,9 @@ def _check_name(path: str, name: str) -> list[Cause]:
 
 
 def _together(spec: Object, part: str = "requests") -> dict[str, tuple[Fraction, str]]:
-    """Return the peak sum of the containers' requests or limits, as a number and as a quantity.
+    """Return a pod's peak total of container requests or limits (`part`), by resource name.
+
+    Each total is a pair: the number, and the same amount as a quantity string.
 
     App containers and sidecars run at the same time; before them each init container runs with
     the sidecars that were started before it.
@@ -293,7 +298,7 @@ Amounts = dict[str, Fraction]
 
 
 def qos_class(spec: Object) -> str:
-    """Return Guaranteed, Burstable or BestEffort."""
+    """Return the QoS class of a pod spec: Guaranteed, Burstable or BestEffort."""
     pod = spec.get("resources", {})
     if pod.get("limits") or pod.get("requests"):
         parts = [pod]

@@ -20,7 +20,7 @@ _KEY_OPERATORS = {"matchLabelKeys": "In", "mismatchLabelKeys": "NotIn"}
 
 
 def validate_node_selector(path: str, selector: Object) -> list[Cause]:
-    """Check a node selector: one of its terms must match."""
+    """Check a NodeSelector, which needs at least one valid entry in `nodeSelectorTerms`."""
     terms, at = selector.get("nodeSelectorTerms", []), f"{path}.nodeSelectorTerms"
     if not terms:
         return [fields.required(at, "must have at least one node selector term")]
@@ -30,7 +30,7 @@ def validate_node_selector(path: str, selector: Object) -> list[Cause]:
 
 
 def _node_term(path: str, term: Object, *, strict: bool = True) -> list[Cause]:
-    """Check a node selector term. Unless `strict`, as for a preference, values are not checked."""
+    """Check a node selector term; without `strict` (for preferred terms) skip label values."""
     wrong: list[Cause] = []
     for index, requirement in enumerate(term.get("matchExpressions", ())):
         at = f"{path}.matchExpressions[{index}]"
@@ -162,7 +162,7 @@ def check_preemption(path: str, policy: str) -> list[Cause]:
 
 
 def validate_toleration(path: str, toleration: Object) -> list[Cause]:
-    """Check one toleration."""
+    """Check a toleration's `key`, `operator`, `value`, `effect` and `tolerationSeconds`."""
     key, operator = toleration.get("key", ""), toleration.get("operator", "")
     effect = toleration.get("effect", "")
     wrong: list[Cause] = []
@@ -190,7 +190,7 @@ def validate_toleration(path: str, toleration: Object) -> list[Cause]:
 
 
 def validate_spreads(path: str, spreads: list[Object]) -> list[Cause]:
-    """Return everything wrong with how pods are to be spread."""
+    """Return the errors in a pod's `topologySpreadConstraints`."""
     pairs = [(s.get("topologyKey", ""), s.get("whenUnsatisfiable", "")) for s in spreads]
     last = {pair: index for index, pair in enumerate(pairs)}
     return [
@@ -231,10 +231,11 @@ def _spread(path: str, spread: Object, *, repeated: bool) -> list[Cause]:
 
 
 def select_own_labels(spec: Object, labels: Mapping[str, str]) -> None:
-    """Add a new pod's values of `matchLabelKeys` and `mismatchLabelKeys` to its selectors, in place.
+    """Merge a new pod's `matchLabelKeys` and `mismatchLabelKeys` into its label selectors.
 
-    So a scheduler sees selectors only. Source: `mutatePodAffinity` and
-    `mutateTopologySpreadConstraints` of upstream's pod strategy.
+    The values come from the pod's own `labels`, and `spec` is changed in place, so the scheduler
+    needs only the selectors. Source: `mutatePodAffinity` and `mutateTopologySpreadConstraints` of
+    upstream's pod strategy.
     """
     for part in _terms(spec):
         selector = part.get("labelSelector")
@@ -247,7 +248,10 @@ def select_own_labels(spec: Object, labels: Mapping[str, str]) -> None:
 
 
 def _add(selector: Object, requirement: Object) -> None:
-    """Add a requirement to a selector unless it is there: a creation may be prepared twice."""
+    """Append `requirement` to a label selector's `matchExpressions`, unless already there.
+
+    A pod may be prepared for creation twice.
+    """
     there = selector.get("matchExpressions", [])
     if requirement not in there:
         selector["matchExpressions"] = [*there, requirement]

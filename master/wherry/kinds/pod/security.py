@@ -43,7 +43,7 @@ def validate_host_users(path: str, spec: Object) -> list[Cause]:
 
 
 def each_container(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
-    """Yield init, app and ephemeral containers with their paths."""
+    """Yield (field path, container) for a pod spec's init, app and ephemeral containers."""
     for field in _LISTS:
         for index, container in enumerate(spec.get(field, ())):
             yield f"{path}.{field}[{index}]", container

@@ -1,4 +1,7 @@
-"""Rules for a whole pod spec: core `ValidatePodSpec`, its DNS and ephemeral containers; templates."""
+"""Validates a whole pod spec, with its DNS settings and ephemeral containers, and templates.
+
+Source: kubernetes core `ValidatePodSpec`.
+"""
 
 from collections.abc import Collection, Sequence
 from typing import Any
@@ -68,7 +71,7 @@ def validate_endless_template(path: str, template: Object, owner: str) -> list[C
 
 
 def validate_pod(path: str, spec: Object, meta: Object) -> list[Cause]:
-    """Return everything that is wrong with the spec of a pod, which has more rules than a template's."""
+    """Return the errors in a Pod's spec, including the checks that a template is spared."""
     wrong = validate_spec(path, spec, meta)
     if not spec.get("serviceAccountName"):
         wrong += _tokens(path, spec)
@@ -111,12 +114,12 @@ def _tokens(path: str, spec: Object) -> list[Cause]:
 
 
 def validate_spec(path: str, spec: Object, meta: Object | None = None) -> list[Cause]:
-    """Return everything that is wrong with a pod spec (defaults are in), in upstream's order.
+    """Return the errors in the defaulted spec of a pod or template, in Kubernetes' order.
 
     Args:
-        path: Where it stands.
-        spec: It.
-        meta: The metadata of its pod, None where it is a template's.
+        path: The spec's field path, for errors.
+        spec: The pod spec.
+        meta: The pod's metadata; None for a pod template.
     """
     volumes, wrong = validate_volumes(f"{path}.volumes", spec.get("volumes", []), meta)
     claims = _resource_claims(f"{path}.resourceClaims", spec.get("resourceClaims", []), wrong)
@@ -347,12 +350,12 @@ _NOT_EPHEMERAL = (
 def validate_ephemeral(
     path: str, ephemeral: list[Object], pod: Surroundings, others: Collection[str]
 ) -> list[Cause]:
-    """Return everything wrong with the ephemeral containers.
+    """Return the errors in a pod's `ephemeralContainers`.
 
     Args:
-        path: Where they stand.
-        ephemeral: All of them.
-        pod: What they can refer to.
+        path: The list's field path, for errors.
+        ephemeral: The pod's ephemeral containers.
+        pod: The pod's volumes, claims and other settings that containers depend on.
         others: Names of the pod's other containers.
     """
     wrong: list[Cause] = []

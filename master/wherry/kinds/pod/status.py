@@ -1,4 +1,4 @@
-"""Updates of a pod's status: core `ValidatePodStatusUpdate`."""
+"""Validates and defaults updates of a pod's status (core `ValidatePodStatusUpdate`)."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -58,7 +58,7 @@ def validate_status(new: Object, old: Object) -> list[Cause]:
 
 
 def default_addresses(status: Object) -> None:
-    """Keep `podIP` and `podIPs` the same; the older field wins."""
+    """Make a pod's `podIP` and `podIPs[0]` agree; if they differ, `podIP` wins."""
     ip, first = status.get("podIP"), status.get("podIPs", [{}])[0].get("ip")
     if ip and ip != first:
         status["podIPs"] = [{"ip": ip}]
@@ -90,7 +90,7 @@ def _nominated(path: str, node: str, spec: Object) -> list[Cause]:
 
 
 def _addresses(path: str, addresses: list[Object]) -> list[Cause]:
-    """Check that there is one address of each family at most."""
+    """Check a pod's `podIPs` or `hostIPs`: valid addresses, at most one for each IP family."""
     texts = [each.get("ip", "") for each in addresses]
     wrong = [c for index, ip in enumerate(texts) for c in check_ip(f"{path}[{index}]", ip)]
     if not wrong and len({":" in ip for ip in texts}) < len(texts):
@@ -140,7 +140,10 @@ def _restarted(sort: str, status: Object, was: Object, spec: Object) -> list[Cau
 
 
 def _restarts(container: Object, pod_policy: str, exit_code: int) -> bool:
-    """Tell whether a rule of the container, its own policy or else the pod's starts it again."""
+    """Tell whether a container that exited with `exit_code` is to be restarted.
+
+    Its `restartPolicyRules` decide first, then its own `restartPolicy`, and else `pod_policy`.
+    """
     for rule in container.get("restartPolicyRules", ()):
         codes = rule.get("exitCodes", {})
         if (exit_code in codes.get("values", ())) == (codes.get("operator") == "In"):

@@ -17,7 +17,7 @@ _FORBIDDEN = (
 
 
 def validate_update(new: Object, old: Object) -> list[Cause]:
-    """Refuse changes of immutable fields."""
+    """Return the errors in a change of a pod's spec, most of whose fields are immutable."""
     for field in ("containers", "initContainers"):
         now, was = new.get(field, ()), old.get(field, ())
         if len(now) != len(was):
@@ -110,7 +110,11 @@ def _without_seconds(toleration: Object) -> frozenset[tuple[str, str]]:
 
 
 def _fixed(spec: Object, old: Object) -> Object:
-    """Return the immutable part of a pod's spec; scheduling gates in `old` leave more of it free."""
+    """Return the part of a pod's `spec` that an update may not change, for comparison.
+
+    While the stored spec `old` has `schedulingGates`, `nodeSelector` and node affinity are left
+    out.
+    """
     fixed = {
         k: v
         for k, v in spec.items()

@@ -1,4 +1,4 @@
-"""Rules for volumes: core `ValidateVolumes`.
+"""Validates a pod's `volumes`, as core `ValidateVolumes` does in Kubernetes.
 
 Sources that a PersistentVolume can have as well stand in `volume_source`.
 """
@@ -50,11 +50,11 @@ _SPELLED = {"cephfs": "cephFS", "downwardAPI": "downwarAPI"}
 def validate_volumes(
     path: str, volumes: list[Object], meta: Object | None
 ) -> tuple[dict[str, Object], list[Cause]]:
-    """Return the volumes by name, for the mounts to refer to, and what is wrong with them.
+    """Return a pod's valid volumes by name, and the errors of the others.
 
     Args:
-        path: Where they stand.
-        volumes: All of them; one that is wrong cannot be mounted.
+        path: The field path of `volumes`, for errors.
+        volumes: The pod's volumes. A `volumeMounts` entry may refer only to a valid one.
         meta: The pod's metadata, None in a template.
     """
     pod_name = meta.get("name", "") if meta else ""

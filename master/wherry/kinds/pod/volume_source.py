@@ -145,7 +145,7 @@ def _iscsi(unknown: str, *more: Row) -> Rules:
 
 
 def check_portal(path: str, name: str, source: Object) -> list[Cause]:
-    """Check that a volume's name and its iSCSI portal are short enough together."""
+    """Check that `<volume name>:<targetPortal>` fits 64 bytes if iSCSI has `initiatorName`."""
     portal = source.get("targetPortal", "")
     if "initiatorName" not in source or len(f"{name}:{portal}".encode()) <= _MAX_PORTAL:
         return []

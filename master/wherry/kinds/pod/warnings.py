@@ -48,7 +48,7 @@ _NODE_LABELS: Final = {
 
 
 def warn_of_pod(obj: Object) -> list[str]:
-    """Return the warnings for a pod."""
+    """Return the API warnings for a pod: deprecated fields and probable mistakes."""
     meta = obj.get("metadata", {})
     name = meta.get("name", "")
     reasons = names.dns1123_label(name) if name else ()
@@ -57,7 +57,7 @@ def warn_of_pod(obj: Object) -> list[str]:
 
 
 def warn_of_template(path: str, template: Object) -> list[str]:
-    """Return the warnings for a workload with this template at `path`."""
+    """Return the API warnings for the pod `template` of a workload, located at `path`."""
     return _warn(f"{path}.", template.get("metadata", {}), template.get("spec", {}))
 
 

@@ -1,4 +1,4 @@
-"""`windowsOptions`: no node of Wherry reads them, but a manifest is refused as Kubernetes refuses it."""
+"""Validates `windowsOptions` as Kubernetes does, although no Wherry node reads them."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -22,7 +22,10 @@ def _credentials(path: str, text: str) -> list[Cause]:
 
 
 def _faults_of_user(name: str) -> Iterator[str]:
-    """Yield what is wrong with a user's name, which may have a domain and a backslash before it."""
+    """Yield the errors in a Windows `runAsUserName`: a user, optionally after a domain.
+
+    Each error is the end of a sentence that begins with "runAsUserName".
+    """
     domain, separator, user = name.rpartition("\\")
     if not name:
         yield " cannot be an empty string"
@@ -66,7 +69,7 @@ def _host_process(holder: Object) -> bool | None:
 def validate_host_process(
     path: str, spec: Object, containers: Iterable[tuple[str, Object]]
 ) -> list[Cause]:
-    """Check that all containers are host processes or none is, and that these use the host's network."""
+    """Require Windows `hostProcess` for all containers or none, and with it `hostNetwork`."""
     of_pod, wrong, chosen = _host_process(spec), [], set()
     for at, container in containers:
         own = _host_process(container)

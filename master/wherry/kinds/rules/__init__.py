@@ -1,1 +1,1 @@
-"""Checks that many kinds share: names, numbers, addresses, selectors, metadata; and defaults."""
+"""Validation and defaulting that kinds share: names, numbers, addresses, selectors, metadata."""

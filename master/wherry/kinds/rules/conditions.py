@@ -1,4 +1,4 @@
-"""Conditions of the general form: metav1 `ValidateConditions`."""
+"""Validates lists of standard `metav1.Condition`, as `ValidateConditions` does upstream."""
 
 import re
 
@@ -19,7 +19,7 @@ _REASON_TEXT = (
 
 
 def validate_conditions(path: str, conditions: list[Object]) -> list[Cause]:
-    """Check every condition, and that there is one of a type."""
+    """Check each `metav1.Condition` in a list, and that no `type` occurs twice."""
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, condition in enumerate(conditions):

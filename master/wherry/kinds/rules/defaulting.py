@@ -13,14 +13,14 @@ Scalar = str | int | bool
 
 
 class Defaults:
-    """The defaults of one struct type.
+    """A table of the default values for the fields of one API struct.
 
     Args:
         empty: field -> value, set where the field is absent or has its zero value.
         absent: field -> value, set only where the field is absent.
         made: field -> table of a struct that is created where it is absent.
         within: field -> table of a struct, or of each struct of a list, that may be there.
-        then: What no table can say; called last with the struct.
+        then: A function for defaults that depend on other fields; called last with the struct.
     """
 
     __slots__ = ("_absent", "_empty", "_made", "_then", "_within")
@@ -41,7 +41,7 @@ class Defaults:
         self._then = then
 
     def apply(self, obj: Object) -> None:
-        """Fill in what `obj` leaves out, in place."""
+        """Set the default of each field that `obj` leaves out, in place."""
         for field, value in self._empty:
             if not obj.get(field):
                 obj[field] = value
@@ -57,7 +57,7 @@ class Defaults:
             self._then(obj)
 
     def each(self, found: Object | list[Object]) -> None:
-        """Fill in a struct, or every struct of a list."""
+        """Apply the defaults in place to `found`, a struct or a list of structs."""
         if type(found) is list:
             for one in found:
                 self.apply(one)
@@ -70,7 +70,7 @@ NOTHING = Defaults()
 
 
 def drop_unused(new: Object, old: Object, *fields: str) -> None:
-    """Drop the fields of a feature that is off, unless the stored struct `old` has them."""
+    """Remove feature-gated `fields` from `new`, except those that the stored `old` has."""
     for field in fields:
         if field not in old:
             new.pop(field, None)

@@ -1,4 +1,4 @@
-"""Causes of a refusal, one for each wrong field, with the messages of `util/validation/field`.
+"""Builds field errors (the `causes` of a 422 Status), worded as in `util/validation/field`.
 
 A list of a million empty entries takes three bytes an entry, and a cause for each a hundred times
 as much. So `collect` ends the checks after `MAX_CAUSES` causes.
@@ -23,7 +23,7 @@ class _EnoughError(Exception):
 
 
 def collect(*checks: Callable[[], list[Cause]]) -> list[Cause]:
-    """Return what all checks find, or the first `MAX_CAUSES` causes where there are more."""
+    """Run the validation `checks` and return their field errors, stopping at `MAX_CAUSES`."""
     found: list[Cause] = []
     token = _found.set(found)
     try:
@@ -45,17 +45,17 @@ def _cause(reason: str, message: str, field: str) -> Cause:
 
 
 def required(field: str, detail: str = "") -> Cause:
-    """Say that the field must be set."""
+    """Return a `FieldValueRequired` error: `field` must be set."""
     return _cause("FieldValueRequired", _with("Required value", detail), field)
 
 
 def invalid(field: str, value: Any, detail: str) -> Cause:
-    """Report a field's value as invalid."""
+    """Return a `FieldValueInvalid` error for `field`, quoting its `value`."""
     return _cause("FieldValueInvalid", _with(f"Invalid value: {_quote(value)}", detail), field)
 
 
 def type_invalid(field: str, value: Any, detail: str) -> Cause:
-    """Say that the value has another type or format than its schema."""
+    """Return a `FieldValueTypeInvalid` error: `value` lacks the schema's type or format."""
     return _cause("FieldValueTypeInvalid", f"Invalid value: {_quote(value)}: {detail}", field)
 
 
@@ -65,7 +65,7 @@ def invalid_whole(field: str, detail: str) -> Cause:
 
 
 def duplicate(field: str, value: Any, detail: str = "") -> Cause:
-    """Say that another entry has this value, which must be unique."""
+    """Return a `FieldValueDuplicate` error: `value` must be unique, but occurs twice."""
     return _cause("FieldValueDuplicate", _with(f"Duplicate value: {_quote(value)}", detail), field)
 
 
@@ -77,22 +77,22 @@ def unsupported(field: str, value: Any, allowed: Iterable[str]) -> Cause:
 
 
 def forbidden(field: str, detail: str) -> Cause:
-    """Say that the field may not be set, or not changed."""
+    """Return a `FieldValueForbidden` error: `field` may not be set, or not be changed."""
     return _cause("FieldValueForbidden", _with("Forbidden", detail), field)
 
 
 def too_long(field: str, most: int) -> Cause:
-    """Say that the text is longer than `most` bytes."""
+    """Return a `FieldValueTooLong` error: `field` is longer than `most` bytes."""
     return _cause("FieldValueTooLong", f"Too long: may not be more than {most} bytes", field)
 
 
 def too_many(field: str, count: int, most: int) -> Cause:
-    """Say that the list is longer than `most`."""
+    """Return a `FieldValueTooMany` error: `field` has `count` items, more than `most`."""
     return _cause("FieldValueTooMany", f"Too many: {count}: must have at most {most} items", field)
 
 
 def not_found(field: str, value: Any, detail: str = "") -> Cause:
-    """Report that a field refers to something that does not exist."""
+    """Return a `FieldValueNotFound` error: `field` refers to something that does not exist."""
     return _cause("FieldValueNotFound", _with(f"Not found: {_quote(value)}", detail), field)
 
 

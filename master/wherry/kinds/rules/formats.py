@@ -43,7 +43,7 @@ _PERCENT_TEXT: Final = (
 
 
 def not_negative(path: str, obj: Object, *names_: str) -> list[Cause]:
-    """Refuse negative values in these fields of `obj`; absent fields pass."""
+    """Refuse a negative value in each field of `obj` named in `names_`; absent fields pass."""
     return [
         fields.invalid(f"{path}.{name}", obj[name], NOT_NEGATIVE_TEXT)
         for name in names_
@@ -52,7 +52,7 @@ def not_negative(path: str, obj: Object, *names_: str) -> list[Cause]:
 
 
 def in_range(path: str, value: int, least: int, most: int) -> list[Cause]:
-    """Check a number against both ends of its range."""
+    """Return a field error unless `least <= value <= most`."""
     if least <= value <= most:
         return []
     return [fields.invalid(path, value, f"must be between {least} and {most}, inclusive")]
@@ -70,7 +70,7 @@ def check_token_lifetime(path: str, seconds: int) -> list[Cause]:
 
 
 def check_id(path: str, obj: Object, *names_: str) -> list[Cause]:
-    """Check user and group ids."""
+    """Check that the user or group ids in the fields `names_` of `obj` are 0 to 2^31 - 1."""
     return [
         fields.invalid(f"{path}.{name}", obj[name], _ID_TEXT)
         for name in names_
@@ -79,7 +79,7 @@ def check_id(path: str, obj: Object, *names_: str) -> list[Cause]:
 
 
 def choice(path: str, obj: Object, field: str, allowed: Collection[str]) -> list[Cause]:
-    """Check that a field that must be there has one of the allowed values."""
+    """Check that the required `field` of `obj` has one of the `allowed` values."""
     value = obj.get(field, "")
     if value in allowed:
         return []
@@ -88,7 +88,7 @@ def choice(path: str, obj: Object, field: str, allowed: Collection[str]) -> list
 
 
 def option(path: str, obj: Object, field: str, allowed: Collection[str]) -> list[Cause]:
-    """Check that a field, if it is there, has one of the allowed values."""
+    """Check that the optional `field` of `obj`, if set, has one of the `allowed` values."""
     value = obj.get(field)
     if value is None or value in allowed:
         return []
@@ -96,13 +96,13 @@ def option(path: str, obj: Object, field: str, allowed: Collection[str]) -> list
 
 
 def need(path: str, obj: Object, *names_: str) -> list[Cause]:
-    """Check that fields are there and not empty."""
+    """Return a "Required value" error for each of `names_` that is absent or empty in `obj`."""
     dot = f"{path}." if path else ""
     return [fields.required(f"{dot}{name}") for name in names_ if not obj.get(name)]
 
 
 def unchanged(path: str, new: Object, old: Object, *names_: str) -> list[Cause]:
-    """Refuse changes of these fields; an empty value equals an absent one."""
+    """Refuse changes of the immutable fields `names_`; an empty value equals an absent one."""
     dot = f"{path}." if path else ""
     return [
         fields.invalid(f"{dot}{name}", new.get(name), fields.IMMUTABLE)
@@ -112,7 +112,7 @@ def unchanged(path: str, new: Object, old: Object, *names_: str) -> list[Cause]:
 
 
 def check_int_or_percent(path: str, value: Any, most_percent: int | None = None) -> list[Cause]:
-    """Check a number that is not negative, or a percentage."""
+    """Check an IntOrString: a non-negative integer, or a percentage up to `most_percent`."""
     if isinstance(value, int):
         return [] if value >= 0 else [fields.invalid(path, value, NOT_NEGATIVE_TEXT)]
     if not _PERCENT.fullmatch(value):
@@ -128,7 +128,7 @@ def is_zero(value: Any) -> bool:
 
 
 def check_port(path: str, port: int) -> list[Cause]:
-    """Check a port number."""
+    """Return a field error unless `port` is between 1 and 65535."""
     return [] if 1 <= port <= 65535 else [fields.invalid(path, port, PORT_RANGE)]
 
 
@@ -140,7 +140,10 @@ def check_port_or_name(path: str, port: int | str) -> list[Cause]:
 
 
 def parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    """Return the address, or None. Go knows no zones (`fe80::1%eth0`)."""
+    """Parse an IP address; return None if it is invalid or has a zone (`fe80::1%eth0`).
+
+    Go's parser accepts no zones.
+    """
     try:
         return None if "%" in text else ipaddress.ip_address(text)
     except ValueError:
@@ -148,12 +151,12 @@ def parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
 
 
 def is_mapped(address: ipaddress.IPv4Address | ipaddress.IPv6Address | None) -> bool:
-    """Tell whether it is an IPv4 address written as IPv6, which would pass checks of either."""
+    """Tell whether `address` is IPv4-mapped IPv6, which could pass as either IP family."""
     return isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None
 
 
 def check_ip(path: str, text: str) -> list[Cause]:
-    """Check an IP address."""
+    """Return a field error unless `text` is an IP address that is not IPv4-mapped IPv6."""
     address = parse_ip(text)
     if address is None:
         return [fields.invalid(path, text, IP_TEXT)]
@@ -168,7 +171,7 @@ def check_no_ip(path: str, host: str) -> list[Cause]:
 
 
 def check_endpoint_ip(path: str, text: str) -> list[Cause]:
-    """Check an address that traffic is sent to: not loopback, link-local or multicast."""
+    """Check an endpoint's IP: not unspecified, loopback, link-local or link-local multicast."""
     if _USUAL_ENDPOINT.fullmatch(text):
         return []
     address = parse_ip(text)
@@ -187,7 +190,7 @@ def check_endpoint_ip(path: str, text: str) -> list[Cause]:
 
 
 def parse_cidr(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
-    """Return the network, host bits cleared, or None."""
+    """Parse a CIDR into a network with its host bits cleared; return None if it is invalid."""
     if "/" not in text or "%" in text or not text.rpartition("/")[2].isdecimal():
         return None
     try:
@@ -197,7 +200,7 @@ def parse_cidr(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | Non
 
 
 def check_cidr(path: str, text: str) -> list[Cause]:
-    """Check an address range."""
+    """Return a field error unless `text` is a CIDR that is not IPv4-mapped IPv6."""
     if parse_cidr(text) is None:
         return [fields.invalid(path, text, CIDR_TEXT)]
     mapped = is_mapped(parse_ip(text.rpartition("/")[0]))
@@ -205,13 +208,13 @@ def check_cidr(path: str, text: str) -> list[Cause]:
 
 
 def check_families(path: str, texts: Sequence[str], shown: Sequence[Any], what: str) -> list[Cause]:
-    """Check that several addresses or ranges, each good by itself, are of different families.
+    """Check that a dual-stack list of valid IPs or CIDRs has at most one for each IP family.
 
     Args:
-        path: Where the list stands.
+        path: The list's field path, for errors.
         texts: The addresses.
-        shown: The entries of the list that hold them.
-        what: What upstream calls them: IP or CIDR.
+        shown: The list's entries, as errors quote them.
+        what: The word for the error message: "IP" or "CIDR".
     """
     if len(texts) < 2:
         return []
@@ -228,7 +231,10 @@ def check_families(path: str, texts: Sequence[str], shown: Sequence[Any], what: 
 
 
 def quantities(path: str, resources: Mapping[str, Any], wrong: list[Cause]) -> dict[str, Fraction]:
-    """Return the amounts that can be read; add to `wrong` those that cannot, or are negative."""
+    """Parse a map of resource quantities, and return the parsed amounts by name.
+
+    An error is appended to `wrong` for each quantity that is negative or cannot be parsed.
+    """
     parsed = {}
     for name, text in resources.items():
         try:
@@ -250,7 +256,7 @@ def amount_of(text: Any) -> Fraction:
 
 
 def check_domain_path(path: str, text: str) -> list[Cause]:
-    """Check a name such as `acme.io/foo`."""
+    """Check a domain-prefixed path such as `acme.io/foo`."""
     domain, slash, rest = text.partition("/")
     if not domain or not slash or not rest:
         detail = 'must be a domain-prefixed path (such as "acme.io/foo")'

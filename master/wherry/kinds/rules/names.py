@@ -1,6 +1,7 @@
-"""Names, labels and the rest of `metadata`: apimachinery `util/validation` and `api/validation`.
+"""Validates names, labels and the rest of `metadata`, as apimachinery does.
 
-A `NameRule` returns the reasons why a name is not one; () means it is.
+A `NameRule` returns the reasons why a name is invalid; the result is empty for a valid name.
+Source: apimachinery `util/validation` and `api/validation`.
 """
 
 import re
@@ -69,7 +70,10 @@ _STANDARD_FINALIZERS = ("kubernetes", "orphan", "foregroundDeletion")
 
 
 def _regex(message: str, pattern: str, *examples: str) -> str:
-    """Word a rule as upstream's `RegexError` does, with its two spaces before "or"."""
+    """Format the error message for a name that must match `pattern`, with `examples`.
+
+    The text follows upstream's `RegexError`, including its two spaces before "or".
+    """
     shown = " or ".join(f"'{example}', " for example in examples)
     return f"{message} (e.g. {shown}regex used for validation is '{pattern}')"
 
@@ -138,7 +142,10 @@ def _verdict(name: str, most: int, pattern: re.Pattern[str], text: str) -> tuple
 
 @_remembered
 def dns1123_label(name: str) -> Sequence[str]:
-    """At most 63 of [a-z0-9-]: container, volume and namespace names."""
+    """Return the reasons why `name` is not an RFC 1123 label (at most 63 of `a-z0-9-`).
+
+    Names of containers, volumes and namespaces follow this rule.
+    """
     only_dots = "." in name and _SUBDOMAIN_RE.fullmatch(name)
     return _verdict(name, 63, _LABEL_RE, _DOTS_TEXT if only_dots else _LABEL_TEXT)
 
@@ -150,7 +157,10 @@ def dns1035_label(name: str) -> Sequence[str]:
 
 @_remembered
 def dns1123_subdomain(name: str) -> Sequence[str]:
-    """Labels joined by dots, at most 253 characters: most object names."""
+    """Return the reasons why `name` is not an RFC 1123 subdomain, as most object names are.
+
+    A subdomain is DNS labels joined by dots, with at most 253 characters.
+    """
     return _verdict(name, 253, _SUBDOMAIN_RE, _SUBDOMAIN_TEXT)
 
 
@@ -166,13 +176,13 @@ def path_segment(name: str) -> Sequence[str]:
 
 
 def dns_search(name: str) -> Sequence[str]:
-    """A domain that names are looked up in: a subdomain whose labels may have underscores."""
+    """Return the reasons why `name` is not a DNS search domain; underscores are allowed."""
     return _verdict(name, 253, _SEARCH_RE, _SEARCH_TEXT)
 
 
 @_remembered
 def qualified_name(name: str) -> Sequence[str]:
-    """A label or annotation key: `[dns-prefix/]name`."""
+    """Return the reasons why `name` is not a valid label or annotation key, `[prefix/]name`."""
     prefix, slash, last = name.rpartition("/")
     wrong: list[str] = []
     if "/" in prefix:
@@ -193,12 +203,12 @@ def qualified_name(name: str) -> Sequence[str]:
 
 @_remembered
 def label_value(value: str) -> Sequence[str]:
-    """Return the reasons why this is no label value."""
+    """Return the reasons why `value` is not a valid label value; empty if it is valid."""
     return _verdict(value, 63, _LABEL_VALUE_RE, LABEL_VALUE_TEXT)
 
 
 def config_key(key: str) -> Sequence[str]:
-    """A key of a ConfigMap or Secret: also a file name."""
+    """Return the reasons why `key` is not a valid ConfigMap or Secret key (also a file name)."""
     wrong = list(_verdict(key, 253, _CONFIG_KEY_RE, _CONFIG_KEY_TEXT))
     if key in (".", ".."):
         wrong.append(f"must not be '{key}'")
@@ -208,24 +218,24 @@ def config_key(key: str) -> Sequence[str]:
 
 
 def env_name(name: str) -> Sequence[str]:
-    """Anything printable but `=` can name an environment variable."""
+    """Return why `name` is not a valid environment variable name: printable ASCII except `=`."""
     if not name:
         return ("environment variable name must be non-empty",)
     return () if _ENV_RE.fullmatch(name) else (_ENV_TEXT,)
 
 
 def header_name(name: str) -> Sequence[str]:
-    """Return the reasons why this cannot name an HTTP header."""
+    """Return the reasons why `name` is not a valid HTTP header name; empty if it is valid."""
     return () if _HEADER_RE.fullmatch(name) else (_HEADER_TEXT,)
 
 
 def wildcard_subdomain(name: str) -> Sequence[str]:
-    """`*.example.com`."""
+    """Return the reasons why `name` is not a wildcard DNS name such as `*.example.com`."""
     return _verdict(name, 253, _WILDCARD_RE, _WILDCARD_TEXT)
 
 
 def port_name(name: str) -> Sequence[str]:
-    """Return the reasons why this cannot name a port (IANA service name)."""
+    """Return the reasons why `name` is not a valid port name (an IANA service name)."""
     wrong = ["must be no more than 15 characters"] if len(name) > 15 else []
     if not _PORT_NAME_RE.fullmatch(name):
         wrong.append("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)")
@@ -248,7 +258,7 @@ def warn_of_host_name(obj: Mapping[str, Any]) -> list[str]:
 
 
 def check(path: str, value: str, rule: NameRule) -> list[Cause]:
-    """Return a cause for each reason that `rule` finds against `value`."""
+    """Apply the name `rule` to `value`; return a field error at `path` for each violation."""
     reasons = rule(value)
     return [fields.invalid(path, value, reason) for reason in reasons] if reasons else []
 
@@ -263,7 +273,7 @@ def check_labels(path: str, labels: Mapping[str, str]) -> list[Cause]:
 
 
 def check_annotations(path: str, annotations: Mapping[str, str]) -> list[Cause]:
-    """Check keys (case does not matter) and the size of the whole."""
+    """Check the keys of `annotations`, ignoring case, and that all together fit in 256 KiB."""
     wrong: list[Cause] = []
     size = 0
     for key, value in annotations.items():
@@ -277,7 +287,10 @@ def check_annotations(path: str, annotations: Mapping[str, str]) -> list[Cause]:
 def validate_metadata(
     meta: dict[str, Any], name_rule: NameRule, *, namespaced: bool, any_finalizer: bool = False
 ) -> list[Cause]:
-    """Return everything wrong with the metadata of an object, which has its name by now."""
+    """Return the errors in an object's `metadata`, after `generateName` has given it a name.
+
+    `name_rule` checks the name. `any_finalizer` allows finalizers without a domain.
+    """
     wrong: list[Cause] = []
     generate = meta.get("generateName")
     if generate:

@@ -1,4 +1,4 @@
-"""Lets an update keep a fault that the stored object has already. Pure.
+"""Validation ratcheting: an update may keep an error that the stored object has. Pure.
 
 An earlier release may have stored what a rule refuses. If every update of such an object were
 refused, no controller could remove its finalizer, and it could never be deleted. As in Kubernetes
@@ -59,7 +59,10 @@ _LATER: Final = re.compile("|".join(_PATTERNS))
 
 
 def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[Cause]:
-    """Return the causes of an update without those that the checks find in the stored object."""
+    """Return an update's field errors `causes` without those that the stored object has too.
+
+    `of_old` are the checks of the stored object. Only errors of ratcheted rules are dropped.
+    """
     # After `MAX_CAUSES` causes the checks have ended, and the rest of the object was not looked at.
     if len(causes) >= fields.MAX_CAUSES or not any(map(_is_ratcheted, causes)):
         return causes

@@ -1,4 +1,4 @@
-"""Label selectors, as fields of objects: metav1 `ValidateLabelSelector`."""
+"""Validates and compiles the `LabelSelector` fields of objects (`ValidateLabelSelector`)."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ Object = dict[str, Any]
 
 
 def validate_label_selector(path: str, selector: Object) -> list[Cause]:
-    """Return everything wrong with `matchLabels` and `matchExpressions`."""
+    """Return the errors in a label selector's `matchLabels` and `matchExpressions`."""
     wrong = names.check_labels(f"{path}.matchLabels", selector.get("matchLabels", {}))
     for index, requirement in enumerate(selector.get("matchExpressions", ())):
         wrong += _requirement(f"{path}.matchExpressions[{index}]", requirement)
@@ -37,7 +37,7 @@ def _requirement(path: str, requirement: Object) -> list[Cause]:
 
 
 def compile_selector(selector: Object) -> LabelSelector:
-    """Return the matcher of a valid selector."""
+    """Compile a validated label selector into a `LabelSelector`, which matches label sets."""
     expressions = [
         (e.get("key", ""), e.get("operator", ""), e.get("values", []))
         for e in selector.get("matchExpressions", ())

@@ -1,4 +1,4 @@
-"""Rules as a table: one row a field, in the order in which upstream complains. Pure.
+"""Validation rules as a table: one row for each field, in Kubernetes' order of errors. Pure.
 
     Rules(
         ("spec.controller", REQUIRED, check_domain_path),
@@ -6,10 +6,10 @@
         ("spec.rules[]", _one_backend),
     )
 
-A row is the path of a field and its checks, each `(path, value) -> causes`; a table is a check, too.
-Without a path it is about the whole struct: what depends on several fields is a function there.
-Rows that begin alike are asked together: of each entry of `rules` first its host, then the whole.
-In a table that checks a list, paths begin with `[]`.
+A row is the path of a field and its checks, each `(path, value) -> causes`; a table is a check,
+too. Without a path it is about the whole struct: what depends on several fields is a function
+there. Rows with one prefix run together: for each entry of `rules`, first its host, then the whole
+entry. In a table that checks a list, paths begin with `[]`.
 
     host             a field that is absent is not checked, nor what would be in it
     host?            nor is one that is empty
@@ -39,7 +39,7 @@ _Seen = set[tuple[str, Any]]
 
 
 class Test:
-    """A check made of a quick test of the value, and a function that builds the errors."""
+    """A validation check in two parts: the fast predicate `passes`, and `refuse` for the errors."""
 
     def __init__(self, passes: Callable[[Any], Any], refuse: Check) -> None:
         self.passes = passes
@@ -69,18 +69,18 @@ class Few(Test):
 
 
 class Zero:
-    """In a row of rules: the value to check if the field is absent."""
+    """Marks a validation rule that checks an absent field as if it had the zero `value`."""
 
     def __init__(self, value: Any) -> None:
         self.value = value
 
 
 class Unique:
-    """In a row of rules: refuses a value that an earlier entry of the list has."""
+    """Marks a validation rule that refuses a value which an earlier list entry has too."""
 
 
 class _Absent:
-    """Stands for a required field that is missing; it is false."""
+    """A falsy placeholder for a required field that is missing."""
 
     def __bool__(self) -> bool:
         return False
@@ -108,7 +108,10 @@ _Step = Callable[[str, Any, list[Cause], _Seen], None]
 
 
 class Rules:
-    """A table, compiled to functions: one for the fields of a struct, one for each struct in it."""
+    """A table of validation rules, compiled into a check of one API struct.
+
+    Each row is a field path followed by that field's checks.
+    """
 
     def __init__(self, *rows: Row) -> None:
         split = [(path.split("."), parts) for path, *parts in rows]
@@ -116,7 +119,7 @@ class Rules:
         self._names = _names(split)
 
     def __call__(self, path: str, struct: Any) -> list[Cause]:
-        """Return what is wrong with the struct that stands at `path`; "" is the object itself."""
+        """Return the field errors of `struct`, located at `path` ("" for the whole object)."""
         wrong: list[Cause] = []
         if self._names and self._names.isdisjoint(struct):
             return wrong
@@ -128,9 +131,9 @@ class Rules:
 
 
 def _names(rows: Sequence[_Split]) -> frozenset[str]:
-    """Return the fields these rules need: if none is set, they can be skipped.
+    """Return the fields that `rows` check; a struct that has none of them needs no checking.
 
-    Empty: never skip.
+    The result is empty if the rules must always run, as when a field is required.
     """
     names_: set[str] = set()
     for (head, *below), parts in rows:
@@ -167,7 +170,7 @@ def _begins(row: _Split) -> str:
 
 
 class _Field:
-    """One compiled row of rules: a field's name, a quick test, and the checks that report errors."""
+    """One compiled validation rule: a field's name, a fast test, and the checks for errors."""
 
     def __init__(self, name: str, parts: Sequence[Part]) -> None:
         checks = [part for part in parts if not isinstance(part, Zero)]
@@ -184,7 +187,7 @@ class _Field:
 
 
 def _all(tests: Sequence[Callable[[Any], Any]]) -> Callable[[Any], Any]:
-    """Combine tests into one that passes if all of them pass."""
+    """Combine validation predicates into one that passes if all of them pass."""
     first, *others = tests
     if not others:
         return first
@@ -280,7 +283,7 @@ def name(rule: names.NameRule) -> Test:
 
 
 def one_of(*allowed: str) -> Test:
-    """Return a test that accepts only the `allowed` values."""
+    """Return a field check that accepts only the `allowed` values."""
     return Test(
         frozenset(allowed).__contains__,
         lambda path, value: [fields.unsupported(path, value, allowed)],
@@ -292,17 +295,17 @@ def _refusing(passes: Callable[[Any], bool], detail: str) -> Test:
 
 
 def at_least(least: int, detail: str) -> Test:
-    """Return a test that refuses numbers below `least`."""
+    """Return a field check that refuses numbers below `least` with the message `detail`."""
     return _refusing(lambda value: value >= least, detail)
 
 
 def at_most(most: int, detail: str) -> Test:
-    """Return a test that refuses numbers above `most`."""
+    """Return a field check that refuses numbers above `most` with the message `detail`."""
     return _refusing(lambda value: value <= most, detail)
 
 
 def short(most: int) -> Test:
-    """Return a test that refuses strings longer than `most`."""
+    """Return a field check that refuses strings of more than `most` characters."""
     return Test(lambda text: len(text) <= most, lambda path, _: [fields.too_long(path, most)])
 
 
@@ -313,7 +316,7 @@ def alone(what: str) -> Test:
 
 
 def said(detail: str = "") -> Test:
-    """Return a test that requires a string with more than white space."""
+    """Return a validation test that reports a blank string as a missing required value."""
     return Test(str.strip, lambda path, _: [fields.required(path, detail)])
 
 

@@ -1,4 +1,4 @@
-"""The schemas of all types: which field of which kind holds what. Pure.
+"""The OpenAPI schemas of all API types, and type checking of objects against them. Pure.
 
     definitions   the generated table (`scripts/schema`), by name and address
     own           writes the schema of a kind that Kubernetes does not have

@@ -1,4 +1,4 @@
-"""Checks and normalises objects: definitions compiled into functions, once for each type.
+"""Type-checks and normalises objects, with a function compiled from each OpenAPI type.
 
 `Check = (value, path, report) -> value`. A compiled check returns the value as it is to be
 stored and notes in the report what it found on the way: wrong types (`problems`) and fields
@@ -55,7 +55,7 @@ Entry = tuple[type | None, Check]
 
 
 class Compiler:
-    """Compiles definitions; types are compiled when first met, and once."""
+    """Compiles OpenAPI definitions into type checks, each once and at its first use."""
 
     def __init__(self, definitions: Definitions, zeros: ZeroTable | None) -> None:
         self._definitions = definitions
@@ -64,7 +64,10 @@ class Compiler:
         self._structs: dict[tuple[str, str], Check] = {}
 
     def named(self, name: str, owner: str = "") -> Check:
-        """Return the check of a named definition; messages name `owner`, the struct that holds it."""
+        """Return the type check for the OpenAPI definition `name`.
+
+        Error messages name `owner`, the Go struct that has a field of this type.
+        """
         known = self._structs.get((name, owner))
         if known is None:
             known = self._structs[name, owner] = self._compile_named(name, owner)
@@ -97,7 +100,10 @@ class Compiler:
         return _object if is_object else _anything
 
     def entry(self, schema: dict[str, Any], owner: str) -> Entry:
-        """Compile the schema of a field of the struct `owner`."""
+        """Compile a field's OpenAPI `schema` into (Python type that needs no check, check).
+
+        `owner` is the Go struct that has the field, for error messages.
+        """
         if "$ref" in schema:
             return None, self.named(schema["$ref"], owner)
         kind = schema.get("type")
@@ -145,7 +151,10 @@ def _map(values: Entry, zero: Any, wrong: Check) -> Check:
 
 
 def _null(zero: Any, check: Check) -> Any:
-    """Return a zero value; a struct is a new one, with the fields that are always written."""
+    """Return the Go zero value that replaces a JSON null.
+
+    For a struct it is a new dict, with the fields that Go always writes.
+    """
     return check(zero, None, Report()) if type(zero) is dict else zero
 
 
@@ -160,7 +169,10 @@ def _struct(  # every value of every write passes here: no calls to spare
     fields: dict[str, Entry] = {}
 
     def entry(name: str) -> Entry:
-        """Compile a field at its first use: most kinds use a tenth of their types."""
+        """Compile and cache the type check of the struct's field `name`.
+
+        Fields are compiled at their first use, because most kinds use only a tenth of their types.
+        """
         found = fields[name] = compiler.entry(properties[name], owner)
         return found
 
@@ -267,7 +279,7 @@ def _quantity(value: Any, _path: Path, report: Report) -> Any:
 
 
 def _rounded_quantity(value: Any, path: Path, report: Report) -> Any:
-    """Check an amount of a ResourceList, which upstream's defaulting rounds up to `1m`."""
+    """Check a quantity in a ResourceList, and round it up to a multiple of `1m` as upstream."""
     amount = _quantity(value, path, report)
     return amount if report.problems else scalar.whole_millis(amount)
 
@@ -324,11 +336,11 @@ class Schema:
         return cls(Definitions.load())
 
     def knows(self, kind: Kind | GVK) -> bool:
-        """Tell whether there is a definition of this kind."""
+        """Tell whether the schema has an OpenAPI definition for `kind`."""
         return self.definitions.name(kind) is not None
 
     def named(self, name: str) -> Check:
-        """Return the check of a named definition."""
+        """Return the function that type-checks and normalises values of the definition `name`."""
         return self._compiler.named(name)
 
     def normalize(
@@ -341,16 +353,16 @@ class Schema:
         refuse: "Refuse | None" = None,
         check: Check | None = None,
     ) -> tuple[dict[str, Any], list[str]]:
-        """Return the object as it is to be stored, and warnings; `obj` is left as it is.
+        """Type-check `obj`, and return a normalised copy for storage and a list of warnings.
 
         Args:
-            kind: The kind whose definition holds.
+            kind: The kind whose OpenAPI definition applies.
             obj: The decoded body, or the result of a patch.
             field_validation: Strict refuses unknown fields, Warn (and "") drops them with a
                 warning, Ignore drops them.
-            found: What was found wrong already and Strict refuses too.
-            refuse: How to refuse; a body that cannot be decoded is a bad request.
-            check: Of a custom kind, which has no definition here.
+            found: Earlier decoding complaints, which Strict refuses too.
+            refuse: Builds the error to raise; by default a 400 Bad Request.
+            check: The type check for a custom resource, which has no definition here.
 
         Raises:
             StatusError: A value has the wrong type, or a field is unknown under Strict.

@@ -1,4 +1,4 @@
-"""The definitions of all types, as OpenAPI writes them, found by name or by address.
+"""The OpenAPI definitions of all API types, by name or by group, version and kind.
 
 A definition is a dict with `type`, `properties`, `required`, `items`,
 `additionalProperties`, `format`, `$ref` (here a bare name) and Kubernetes' own `x-kubernetes-...`
@@ -40,7 +40,7 @@ def gvk_of(kind: Kind | GVK) -> GVK:
 
 @dataclass(frozen=True, slots=True)
 class Definitions:
-    """All types; `names` holds those that have an address of their own."""
+    """The OpenAPI definitions by name; `names` maps a group, version and kind to such a name."""
 
     version: str
     types: dict[str, dict[str, Any]]
@@ -54,7 +54,7 @@ class Definitions:
         return cls(data["version"], {}, {}).with_types(data["definitions"])
 
     def with_types(self, types: Mapping[str, dict[str, Any]]) -> "Definitions":
-        """Return a copy that also has these definitions."""
+        """Return a copy that also has the OpenAPI definitions in `types`."""
         names = {
             (gvk["group"], gvk["version"], gvk["kind"]): name
             for name, definition in types.items()
@@ -63,17 +63,20 @@ class Definitions:
         return Definitions(self.version, {**self.types, **types}, self.names | names)
 
     def name(self, kind: Kind | GVK) -> str | None:
-        """Return the definition's name; DeleteOptions is known in every group and version."""
+        """Return the name of the OpenAPI definition of `kind`, or None if it is unknown.
+
+        DeleteOptions is known in every group and version.
+        """
         gvk = gvk_of(kind)
         return self.names.get(gvk) or (DELETE_OPTIONS if gvk[2] == "DeleteOptions" else None)
 
     def of(self, kind: Kind | GVK) -> dict[str, Any] | None:
-        """Return the definition of a kind, if it is known."""
+        """Return the OpenAPI definition of `kind`, or None if it is unknown."""
         name = self.name(kind)
         return None if name is None else self.types[name]
 
     def resolve(self, schema: dict[str, Any] | None) -> dict[str, Any]:
-        """Follow a reference; what is unknown has no structure (`{}`)."""
+        """Follow `$ref` until a definition is reached; return {} for None or an unknown name."""
         while schema is not None and "$ref" in schema:
             schema = self.types.get(schema["$ref"])
         return schema or {}

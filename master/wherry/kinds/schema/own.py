@@ -14,34 +14,37 @@ Definition = dict[str, Any]
 
 
 def string(description: str) -> Definition:
-    """Describe a field of text."""
+    """Return the OpenAPI schema of a string field."""
     return {"type": "string", "description": description}
 
 
 def integer(description: str) -> Definition:
-    """Describe an int32 field."""
+    """Return the OpenAPI schema of an int32 field."""
     return {"type": "integer", "format": "int32", "description": description}
 
 
 def boolean(description: str) -> Definition:
-    """Describe a field that is true or false."""
+    """Return the OpenAPI schema of a boolean field."""
     return {"type": "boolean", "description": description}
 
 
 def reference(name: str, description: str) -> Definition:
-    """Describe a field whose type is the definition `name`."""
+    """Return the OpenAPI schema of a field that is a `$ref` to the definition `name`."""
     return {"$ref": name, "description": description}
 
 
 def record(description: str, fields: dict[str, Definition]) -> Definition:
-    """Describe an object with named fields."""
+    """Return the OpenAPI schema of an object whose properties are `fields`."""
     return {"type": "object", "description": description, "properties": fields}
 
 
 def own_schema(
     kind: Kind, description: str, fields: dict[str, Definition]
 ) -> dict[str, Definition]:
-    """Return the definitions of a kind and its list, by name: `io.wherry.v1.SubnetLease`."""
+    """Return the OpenAPI definitions of one of Wherry's own kinds and of its list kind.
+
+    The keys are definition names such as `io.wherry.v1.SubnetLease`.
+    """
     name = ".".join([*reversed(kind.group.split(".")), kind.version, kind.kind])
 
     def top_level(title: str, about: str, own: dict[str, Definition], **more: Any) -> Definition:

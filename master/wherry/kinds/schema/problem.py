@@ -13,9 +13,10 @@ Path = tuple[Any, Any] | None
 
 
 class Problem(NamedTuple):
-    """What Go's decoder says about a value of the wrong type.
+    """A type error in a request body, worded as by Go's JSON decoder.
 
-    `converted` is what the converter says that decodes strategic merge patches, where that differs.
+    `converted` is the wording for a strategic merge patch, where that differs: Kubernetes decodes
+    those with its unstructured converter.
     """
 
     message: str
@@ -45,7 +46,7 @@ def _steps(path: Path) -> list[Any]:
 
 
 def format_path(path: Path) -> str:
-    """Return `spec.containers[0].image`."""
+    """Format a chain of (parent, key) pairs as a field path: `spec.containers[0].image`."""
     text = "".join(f"[{s}]" if isinstance(s, int) else f".{s}" for s in _steps(path))
     return text.removeprefix(".")
 
@@ -57,9 +58,10 @@ def _go_path(path: Path) -> str:
 def mismatch(
     report: Report, value: Any, path: Path, owner: str, go_type: str, *, unmarshaler: bool = False
 ) -> None:
-    """Report a value that Go cannot decode into a field of that type of the struct `owner`.
+    """Add to `report` Go's error for decoding `value` into a `go_type` field of `owner`.
 
-    An `unmarshaler` is a type that decodes itself, such as a time. The converter passes on its message.
+    `unmarshaler` marks a Go type that decodes itself, such as a time. Kubernetes' unstructured
+    converter passes on the message of such a type.
     """
     what = scalar.json_type(value)
     if go_type.startswith(("int", "float")) and what == "number":

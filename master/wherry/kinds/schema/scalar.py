@@ -61,7 +61,7 @@ def json_type(value: Any) -> str:
 
 @lru_cache(maxsize=4096)
 def quantity(text: str) -> str:
-    """Return the canonical form: `0.5` is `500m`, `1024Mi` is `1Gi`, `1000m` is `1`.
+    """Return a quantity in canonical form: `0.5` is `500m`, `1024Mi` is `1Gi`, `1000m` is `1`.
 
     Source: apimachinery `resource.Quantity.CanonicalizeBytes`.
     """
@@ -80,7 +80,10 @@ def quantity(text: str) -> str:
 
 
 def whole_millis(text: str) -> str:
-    """Round a canonical quantity away from zero to thousandths: `1500u` is `2m`, `100e-6` is `1e-3`."""
+    """Round a canonical quantity away from zero to a multiple of `1m`: `1500u` becomes `2m`.
+
+    Exponent notation is kept: `100e-6` becomes `1e-3`.
+    """
     if text[-1] not in "un" and "e-" not in text:
         return text
     millis = math.ceil(abs(parse_quantity(text)) * 1000)
@@ -104,7 +107,7 @@ def _decimal(value: Fraction, *, exponent: bool) -> str:
 
 
 def time(text: str) -> str | None:
-    """Return a metav1.Time: UTC, whole seconds."""
+    """Normalise an RFC 3339 time to metav1.Time (UTC, seconds); None for Go's zero time."""
     if len(text) == 20 and text[19] == "Z" and text[10] == "T" and text[:4] > "0001":
         _parsed(text)
         return text
@@ -112,7 +115,10 @@ def time(text: str) -> str | None:
 
 
 def micro_time(text: str) -> str | None:
-    """Return a metav1.MicroTime: UTC, six digits (fewer are accepted, Go clients need six)."""
+    """Normalise an RFC 3339 time to metav1.MicroTime (UTC); None for Go's zero time.
+
+    The result has the six fractional digits that Go clients need; the input may have fewer.
+    """
     return _written(_parsed(text, _MICRO_LAYOUT), "microseconds")
 
 

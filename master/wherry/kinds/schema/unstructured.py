@@ -13,7 +13,7 @@ _CONVERTIBLE = frozenset({("int64", "string"), ("float64", "int32"), ("float64",
 
 
 def refusal(value: Any, go_type: str) -> str:
-    """Say why a decoded JSON value cannot become a value of a Go type."""
+    """Return the unstructured converter's error for a JSON `value` that is not a `go_type`."""
     kind = _kind(value)
     if go_type.startswith("[]"):
         return f"cannot restore slice from {kind}"

@@ -1,4 +1,4 @@
-"""What Go's types do with zero values, which the OpenAPI definitions do not say.
+"""Which zero values Go omits or always writes in JSON, which OpenAPI does not say.
 
 A Go client that reads an object and writes it back must not change it. So an object is stored as Go
 would write it:
@@ -32,14 +32,17 @@ class Zeros(NamedTuple):
 
 
 class ZeroTable:
-    """The `Zeros` of each definition; a line is parsed when its type is first met."""
+    """How Go serializes zero values, for each API type; entries are parsed at their first use."""
 
     def __init__(self, text: str = "") -> None:
         lines = (line.partition(":") for line in text.splitlines() if not line.startswith("#"))
         self._lines: Mapping[str, str] = {name: words for name, _, words in lines}
 
     def of(self, name: str) -> Zeros:
-        """Return the `Zeros` of a definition; they are empty for a type that is not from Go."""
+        """Return which fields of the API type `name` Go omits when empty, or always writes.
+
+        Both sets are empty for a type that does not come from Go.
+        """
         words = self._lines.get(name.removeprefix("io.k8s."), "").split()
         return Zeros(
             frozenset(word[:-1] for word in words if word[-1] == "?").difference(

@@ -1,1 +1,1 @@
-"""From the table to running HAProxy processes: its files, their archive, and the script of the pods."""
+"""Turns the routing table into running HAProxy: its files, their archive, and the pods' script."""

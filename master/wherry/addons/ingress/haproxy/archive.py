@@ -24,14 +24,14 @@ _GZIP: Final = 16 + zlib.MAX_WBITS
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """A gzipped tar file; `run.sh` logs the `version` when HAProxy serves it."""
+    """HAProxy's configuration files as a gzipped tar; `run.sh` logs `version` once it is live."""
 
     data: bytes
     version: str
 
 
 def pack(table: Table, setup: Setup) -> Archive:
-    """Render a table."""
+    """Render a routing table as HAProxy's files, and pack them into a versioned tar archive."""
     rendered = {"actions.lua": _ACTIONS} | render(table, setup)
     version = digest("".join(rendered.values()))[:12]
     output = io.BytesIO()
@@ -44,7 +44,7 @@ def pack(table: Table, setup: Setup) -> Archive:
 
 
 def default_certificate(now_s: float) -> str:
-    """Return certificate and key for hosts that have none; no client trusts it."""
+    """Generate the PEM certificate and key for TLS hosts without one; no client trusts it."""
     subject = Subject("Wherry default certificate", hosts=("ingress.invalid",), server=True)
     pair = issue(create_ca("wherry-ingress", now_s=now_s), subject, now_s=now_s)
     return (pair.certificate + pair.key).decode()

@@ -1,4 +1,4 @@
-"""Renders an action as the lines of a backend. Pure."""
+"""Renders a routing rule's action as a `backend` section of HAProxy's configuration. Pure."""
 
 import re
 from collections.abc import Iterator
@@ -43,7 +43,10 @@ _ESCAPED_AGAIN: Final = (
 
 
 def backend(name: str, owner: str, action: Action) -> Iterator[str]:
-    """Yield the section for an action of `owner`."""
+    """Yield the lines of HAProxy's `backend` section for a routing `action`.
+
+    `owner` identifies the Ingress or HTTPRoute that the action comes from.
+    """
     yield f"backend {name}"
     steps = [session.read(action.session)] if action.session else []
     steps += [_guards(owner, action), _changes(action)]
@@ -52,7 +55,7 @@ def backend(name: str, owner: str, action: Action) -> Iterator[str]:
 
 
 def userlist(auth: BasicAuth) -> Iterator[str]:
-    """Yield the section with those users whose hashes HAProxy checks itself."""
+    """Yield HAProxy's `userlist` section for basic auth, without hashes that need Lua."""
     yield f"userlist {digest(repr(auth.users))}"
     for user, hashed in auth.users:
         if not _NEEDS_LUA.match(hashed):
@@ -174,7 +177,11 @@ def _changes(action: Action) -> Iterator[str]:
 
 
 def _rewrite(rewrite: Rewrite) -> Iterator[str]:
-    """Rewrite the client's own spelling if the pattern matches that, and else the decoded path."""
+    """Yield the HAProxy lines that rewrite a request's path and query.
+
+    The path is rewritten as the client escaped it if the pattern matches that, and else in decoded
+    form.
+    """
     pattern = regex(rewrite.pattern)
     yield f"acl rewritable path -m reg -- {pattern}"
     yield "acl decoded var(txn.decoded) -m found"
@@ -213,7 +220,7 @@ def _header(change: HeaderChange) -> str:
 
 
 def servers(action: Action) -> Iterator[str]:
-    """Yield the lines that say where requests go, and how."""
+    """Yield a HAProxy backend's `server` lines, with timeouts, TLS and session affinity."""
     yield "http-request disable-l7-retry unless METH_GET"
     if action.connect_ms:
         yield f"timeout connect {action.connect_ms}"
@@ -243,7 +250,11 @@ def servers(action: Action) -> Iterator[str]:
 
 
 def _outside(endpoint: Endpoint, options: str) -> Iterator[str]:
-    """Resolve for each request: HAProxy would not check the address of a server that has a name."""
+    """Yield the HAProxy lines for a backend outside the cluster, given as (host, port).
+
+    A name is resolved for each request, so that forbidden addresses can be refused: HAProxy would
+    not check the address of a `server` that is given by name.
+    """
     host, port = endpoint
     if outside.is_address(host):
         yield f"server outside {word(host)}:{port}{options}"

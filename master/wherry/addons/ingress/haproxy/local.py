@@ -1,4 +1,4 @@
-"""Runs `run.sh` beside the controller, for `wherry ingress`."""
+"""Runs HAProxy, through `run.sh`, in the same pod as the controller of `wherry ingress`."""
 
 import asyncio
 import os
@@ -24,7 +24,10 @@ _START_S: Final = 60.0
 
 
 class LocalHaproxy:
-    """HAProxy on this host. After a restart it serves the archive that is left in `directory`."""
+    """Runs and configures HAProxy on this host.
+
+    After a restart, HAProxy serves the configuration archive that was left in `directory`.
+    """
 
     def __init__(self, directory: Path, setup: Setup) -> None:
         self._directory = directory
@@ -34,7 +37,7 @@ class LocalHaproxy:
 
     @property
     def pid(self) -> int | None:
-        """Return the process that accepts connections, if there is one."""
+        """Return the pid of the HAProxy process that accepts connections; None if none runs."""
         with suppress(OSError, ValueError):
             pid = int((self._directory / "haproxy.pid").read_text())
             return pid if Path(f"/proc/{pid}/exe").exists() else None
@@ -46,7 +49,7 @@ class LocalHaproxy:
         return self._read("serving")
 
     async def run(self) -> None:
-        """Serve until cancelled, then let connections end.
+        """Run HAProxy until cancelled, and then let it drain its connections.
 
         Raises:
             ConfigError: HAProxy is missing, or a port that is always needed is in use.
@@ -79,7 +82,10 @@ class LocalHaproxy:
             await process.wait()
 
     async def deliver(self, table: Table, secrets: Mapping[str, Secret]) -> Delivery:
-        """Return when HAProxy serves the table, but for the ports that other programs have."""
+        """Give HAProxy the routing `table`, and return once HAProxy serves it.
+
+        Ports that other programs occupy are left out, and are listed as refused in the result.
+        """
         del secrets
         ports = {each for each in table if isinstance(each, Port)}.difference(STANDARD_PORTS)
         held = {each.number for each in self._ports or self._ports_of_last_run(ports)}

@@ -1,4 +1,4 @@
-r"""Renders the table as HAProxy's files. Pure.
+r"""Renders the ingress routing table as HAProxy's configuration files. Pure.
 
 A port is a frontend, a rule a line `use_backend`, and an action a backend:
 
@@ -110,7 +110,7 @@ _FORWARDED: Final = """
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setup:
-    """What the files need besides the table; the defaults are those of a pod.
+    """The HAProxy settings that are not in the routing table; the defaults suit a pod.
 
     Attributes:
         default_pem: Certificate and key for hosts that have none.
@@ -127,7 +127,10 @@ class Setup:
 
 
 def render(table: Table, setup: Setup) -> dict[str, str]:
-    """Return the files by name; the configuration, which changes most often, is the last."""
+    """Render a routing table as HAProxy's files, and return their contents by file name.
+
+    `haproxy.cfg`, which changes most often, comes last.
+    """
     files = {"default.pem": setup.default_pem}  # for run.sh
     rules = [each for each in table if isinstance(each, Rule)]
     proxies = [r for each in table if isinstance(each, TrustedProxies) for r in each.ranges]
@@ -152,7 +155,10 @@ def render(table: Table, setup: Setup) -> dict[str, str]:
 
 
 def _backend_names(rules: Iterable[Rule]) -> dict[tuple[str, Action], str]:
-    """Name backends after their objects, for logs and metrics."""
+    """Return a HAProxy backend name for each (owner, action), such as `Ingress_shop_web_0`.
+
+    The name shows the object in logs and metrics.
+    """
     names, counts = {}, Counter[str]()
     for owner, action in dict.fromkeys((each.owner, each.action) for each in rules):
         name = re.sub("[^a-zA-Z0-9.-]", "_", owner)
@@ -179,7 +185,7 @@ def _status(setup: Setup) -> Iterator[str]:
 
 
 def _auth(backends: Iterable[tuple[str, Action]]) -> Iterator[str]:
-    """Yield the frontend and backends through which `actions.lua` reaches the `auth-url` servers."""
+    """Yield the HAProxy sections through which `actions.lua` reaches the `auth-url` servers."""
     yield "frontend auth"
     yield "  bind unix@auth.sock"
     yield f"  use_backend auth_%[req.fhdr({AUTH_BACKEND})]"
@@ -191,9 +197,9 @@ def _auth(backends: Iterable[tuple[str, Action]]) -> Iterator[str]:
 
 
 def _frontend(port: Port, setup: Setup, proxies: Sequence[str]) -> Iterator[str]:
-    """Yield a frontend without its rules.
+    """Yield HAProxy's `frontend` section for `port`, without the routing rules.
 
-    A process that has been replaced hands further requests of its open connections to its successor,
+    After a reload, the old process hands further requests of its open connections to its successor
     through a Unix socket, so that no request is routed by an outdated table.
     """
     number = port.number
@@ -220,7 +226,10 @@ def _frontend(port: Port, setup: Setup, proxies: Sequence[str]) -> Iterator[str]
 
 
 def _behind(proxies: Sequence[str]) -> Iterator[str]:
-    """Take the client from the right end of X-Forwarded-For: it may have written the rest itself."""
+    """Yield HAProxy lines that take client address and scheme from trusted `proxies`' headers.
+
+    X-Forwarded-For is read from its right end, since the client may have written the rest itself.
+    """
     yield from (f"acl proxy src {word(each)}" for each in proxies)
     secure = "proxy { req.hdr(x-forwarded-proto,-1) -m str -i https wss }"
     yield f"http-request set-header X-Forwarded-Port {HTTPS} if {secure} {{ var(txn.scheme) -m str http }}"
@@ -232,7 +241,11 @@ def _behind(proxies: Sequence[str]) -> Iterator[str]:
 
 
 def _certificates(port: Port, table: Table, default_pem: str) -> dict[str, str]:
-    """Return the crt-list and its files. Its first line is the default, and a host's first wins."""
+    """Return HAProxy's crt-list for a TLS `port`, and the PEM files, by file name.
+
+    The list's first line is the default certificate. If several objects name a host, the first
+    wins.
+    """
     found = [each for each in table if isinstance(each, Certificate) and each.port == port.number]
     unnamed = [each.pem for each in found if not each.host]
     owners = {each.host: each.owner for each in reversed(found)}
@@ -248,7 +261,7 @@ def _certificates(port: Port, table: Table, default_pem: str) -> dict[str, str]:
 
 
 def _switching(rules: Sequence[Rule], backends: Mapping[tuple[str, Action], str]) -> Iterator[str]:
-    """Yield a line for each rule.
+    """Yield HAProxy's `acl` and `use_backend` lines that route requests by `rules`.
 
     A regular expression that gives up does not match, and a later rule would get a request that this
     one is to protect. So a second line refuses the request unless the opposite expression matches.

@@ -1,4 +1,4 @@
-"""Renders sessions. Pure.
+"""Renders an HTTPRoute's `sessionPersistence` as HAProxy configuration. Pure.
 
 The client holds the whole session, so every HAProxy of every node knows it, also after a reload:
 
@@ -23,7 +23,7 @@ the future."""
 
 
 def valid(session: Session) -> Iterator[str]:
-    """Yield the tests that a request passes if it has a token of this backend that has not expired."""
+    """Yield HAProxy ACL tests that hold if a request has an unexpired token of `session`."""
     yield f"'{_token(session)}' -m len gt 0"
     for part, most_ms in ((3, session.absolute_ms), (4, session.idle_ms)):
         if most_ms:
@@ -31,14 +31,17 @@ def valid(session: Session) -> Iterator[str]:
 
 
 def _token(session: Session) -> str:
-    """Return the sample of the token, or of "". A client may send several cookies of one name."""
+    """Return the HAProxy sample expression for a request's session token, or "" without one.
+
+    It searches the whole header, because a client may send several cookies of one name.
+    """
     token = f"{session.backend}[.][0-9A-F]{{12}}(?:[.][0-9]{{13}}){{2}}"
     header = session.name if session.header else "cookie"
     return rf'req.fhdr({header}),regsub("^(?:.*?({token}))?.*",\1)'
 
 
 def read(session: Session) -> Iterator[str]:
-    """Yield the lines that keep a valid token, before a filter can remove its header."""
+    """Yield HAProxy lines that save a valid session token before a filter drops its header."""
     when = " ".join(f"{{ {each} }}" for each in valid(session))
     yield f"http-request set-var(txn.session) '{_token(session)}' if {when}"
     yield "http-request set-var(txn.began) var(txn.now)"
@@ -46,7 +49,10 @@ def read(session: Session) -> Iterator[str]:
 
 
 def keep(session: Session, servers: Sequence[str]) -> Iterator[str]:
-    """Yield the lines that choose the token's server, and give the client a token that has changed."""
+    """Yield HAProxy lines that route to the session token's server, and send new tokens.
+
+    A response carries the token only if it has changed.
+    """
     for name in servers:
         hashed = hashlib.sha1(name.encode(), usedforsecurity=False).hexdigest()[:12].upper()
         yield f"use-server {word(name)} if {{ var(txn.session),field(2,.) -m str {hashed} }}"

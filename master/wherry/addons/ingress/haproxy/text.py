@@ -1,4 +1,4 @@
-"""Text of users as arguments in HAProxy's configuration. Pure."""
+"""Escapes user-supplied text for use as arguments in HAProxy's configuration. Pure."""
 
 import hashlib
 import re
@@ -23,18 +23,18 @@ _SAMPLES: Final = {
 
 
 def word(text: str | bytes) -> str:
-    """Return text as one argument, in which no quote, space, `#` or `$` means anything."""
+    """Escape `text` as one HAProxy argument, so that quotes, spaces, `#` and `$` are literal."""
     data = text if isinstance(text, bytes) else text.encode()
     return re.sub(rb"[^\w/.:*-]", lambda found: b"\\x%02x" % found[0][0], data).decode()
 
 
 def literal(text: str) -> str:
-    """Return text as an argument that is a log format, where `%` would begin an expression."""
+    """Escape `text` as a HAProxy log-format argument, in which `%` would begin an expression."""
     return word(text.replace("%", "%%"))
 
 
 def template(text: str) -> str:
-    """Return the result of `variables.template` as a log format."""
+    """Convert text with `${name}` nginx variables to an escaped HAProxy log-format argument."""
 
     def sample(found: re.Match[str]) -> str:
         header = found[1].removeprefix("http_").replace("_", "-")
@@ -44,7 +44,7 @@ def template(text: str) -> str:
 
 
 def regex(pattern: str, steps: int = MAX_STEPS) -> str:
-    """Return an anchored regular expression that gives up after so many steps, or on a long text.
+    """Return `pattern` as an anchored HAProxy regex that fails after `steps` or on long text.
 
     HAProxy serves nobody else during a match, and its watchdog ends it after two seconds.
     """

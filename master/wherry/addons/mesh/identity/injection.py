@@ -51,7 +51,7 @@ _MAX_EVENTS: Final = 50
 
 
 class BindingController:
-    """Keeps the bindings of the sidecar injection policy, unless a real Istio is installed."""
+    """Maintains the sidecar injection policy's bindings, unless a real Istio is installed."""
 
     name = "mesh-injection"
     indices = ()
@@ -61,7 +61,7 @@ class BindingController:
         self._stands_back = stands_back
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Write or delete the bindings."""
+        """Apply the sidecar injection policy's bindings, or delete them beside a real Istio."""
         policy: Meta | None = env.caches[_POLICY].get(key)
         if policy is None:
             return NOTHING
@@ -96,7 +96,7 @@ def _all_namespaces(caches: Caches, _old: Meta | None, _new: Meta | None) -> lis
 
 
 class MissingSidecarController:
-    """Gives a Warning to each pod of a labelled namespace that is outside the mesh."""
+    """Emits a warning Event for each pod without a sidecar in a namespace with injection on."""
 
     name = "mesh-injection"
     indices = ()
@@ -107,7 +107,7 @@ class MissingSidecarController:
         """When each pod was last warned, by namespace and then by uid."""
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Look at the pods of one namespace."""
+        """Emit `SidecarMissing` Events for the pods of the namespace `key` that lack a sidecar."""
         before = self._told_at.pop(key, {})
         namespace: Meta | None = env.caches[kinds.NAMESPACE].get(key)
         if namespace is None or namespace.metadata.labels.get(mesh.NAMESPACE_LABEL) != "enabled":

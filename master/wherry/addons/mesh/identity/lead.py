@@ -1,4 +1,4 @@
-"""Runs the controllers of root, certificates and injection."""
+"""Runs the mesh's controllers for its root CA, pod certificates and sidecar injection."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -21,7 +21,10 @@ from wherry.control.driver import Driver
 async def lead(
     api: Api, clock: Clock, rng: Random, stands_back: Callable[[], Awaitable[bool]]
 ) -> None:
-    """Run until cancelled; `stands_back` tells whether the cluster has a real Istio."""
+    """Run the mesh's root CA, certificate signer and injection controllers until cancelled.
+
+    `stands_back` tells whether a real Istio is installed.
+    """
     views: dict[kinds.Kind, type[View]] = {
         kinds.POD_CERTIFICATE_REQUEST: CertificateRequest,
         kinds.CLUSTER_TRUST_BUNDLE: TrustBundle,

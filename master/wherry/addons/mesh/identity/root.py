@@ -40,7 +40,7 @@ _MAX_RETIRED: Final = 4
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Root:
-    """The signing root, and for a while the earlier ones; all PEM."""
+    """The mesh's root CA certificate and key, and for a while the earlier roots; all in PEM."""
 
     certificate: bytes
     key: bytes
@@ -71,17 +71,17 @@ class Root:
 
     @property
     def retires_at(self) -> float:
-        """When no certificate of an earlier root is valid any more."""
+        """When all certificates of the previous root have expired, in epoch seconds."""
         return self.begins_at + _ROOT_BACKDATE_S + LEAF_S
 
     @property
     def bundle(self) -> str:
-        """The roots that pods trust."""
+        """The PEM trust bundle for pods: the current root CA and any retired ones."""
         return (self.certificate + self.retired).decode()
 
 
 def create_root(now: float, old: Root | None = None) -> Root:
-    """Create a root; `old` signs it and stays trusted, unless it is not valid now."""
+    """Create a new root CA for the mesh; `old`, if still valid, cross-signs and stays trusted."""
     pem = create_key()
     key, serial = _private(pem), x509.random_serial_number()
     name = x509.Name(
@@ -100,14 +100,21 @@ def create_root(now: float, old: Root | None = None) -> Root:
 
 
 def next_root(root: Root | None, now: float, *, asked: bool) -> Root:
-    """Return the root that is to be in use now; `asked` is an administrator's wish for a new one."""
+    """Return the mesh's root CA for `now`: a new one if `root` is missing or about to expire.
+
+    `asked` is an administrator's request for a new root. Earlier roots are dropped once no valid
+    certificate needs them.
+    """
     if root is None or asked or now >= root.ends_at - REPLACE_S:
         return create_root(now, root)
     return Root(root.certificate, root.key) if now >= root.retires_at else root
 
 
 def issue(root: Root, identity: str, key: PublicKey, begin: float, end: float) -> str:
-    """Return the chain of an X.509-SVID: its only name is the URI `identity`."""
+    """Sign an X.509-SVID for `key` with the SPIFFE id `identity`; return its PEM chain.
+
+    `begin` and `end` are its validity in epoch seconds. The URI is the certificate's only name.
+    """
     uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(identity)])
     builder = (

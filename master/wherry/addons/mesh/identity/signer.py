@@ -1,4 +1,6 @@
-"""The signer `wherry.io/mesh`: keeps its root in a Secret, publishes it, and answers requests. Pure.
+"""The signer `wherry.io/mesh`: keeps its root CA, and signs PodCertificateRequests. Pure.
+
+The root is stored in a Secret and published as a ClusterTrustBundle.
 
 NodeRestriction has checked that a request comes from the pod's node and names the pod's
 ServiceAccount, so the signer only has to write that name into the certificate.
@@ -47,7 +49,7 @@ _LOOK_S: Final = 1800.0
 
 
 class Secret(View, frozen=True, kw_only=True):
-    """The root's Secret."""
+    """The Secret `kube-system/wherry-mesh-ca`, which holds the mesh's root CA."""
 
     metadata: ObjectMeta = ObjectMeta()
     data: dict[str, bytes] = msgspec.field(default_factory=dict)
@@ -64,7 +66,7 @@ class Secret(View, frozen=True, kw_only=True):
 
 
 class RootController:
-    """Creates and replaces the root, and keeps the ClusterTrustBundle equal to it."""
+    """Creates and rotates the mesh's root CA, and publishes it in a ClusterTrustBundle."""
 
     name = "mesh-root"
     indices = ()
@@ -74,7 +76,10 @@ class RootController:
         self._secret = secret
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Take the next step; each write wakes the controller again."""
+        """Return the next write of the root CA's Secret or its ClusterTrustBundle.
+
+        Each write triggers another pass.
+        """
         del key
         actions = reconcile_root(
             self._secret(), env.caches[CLUSTER_TRUST_BUNDLE].get(BUNDLE), env.now
@@ -83,7 +88,11 @@ class RootController:
 
 
 def reconcile_root(secret: Secret | None, bundle: TrustBundle | None, now: float) -> list[Action]:
-    """Return the write of the Secret, or else that of the bundle, and the Events."""
+    """Return the actions that create or rotate the mesh's root CA, or else publish it.
+
+    The Secret is written first, and the ClusterTrustBundle in a later pass. The actions include
+    Events.
+    """
     if secret is None:
         data = {key: text for key, text in _data(roots.create_root(now)).items() if text}
         body = {"metadata": {"name": NAME}, "type": "kubernetes.io/tls", "data": data}
@@ -139,7 +148,7 @@ class SigningController:
         self._secret = secret
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Answer one request; without a valid root it waits for `RootController`."""
+        """Sign the PodCertificateRequest `key`; retry each second while no root CA is valid."""
         request: CertificateRequest | None = env.caches[POD_CERTIFICATE_REQUEST].get(key)
         if request is None or request.spec.signer_name != mesh.SIGNER:
             return NOTHING
@@ -156,7 +165,7 @@ class SigningController:
 
 
 def answer(request: CertificateRequest, root: Root, now: float) -> Json:
-    """Return the status of a request."""
+    """Return a PodCertificateRequest's status: Issued with a SPIFFE certificate, or Denied."""
     spec = request.spec
 
     def condition(type_: str, reason: str, message: str) -> Json:

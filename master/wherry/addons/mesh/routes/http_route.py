@@ -45,7 +45,7 @@ class _Retry(Strict, frozen=True, kw_only=True):
 
 
 def translate(objects: Objects, route: HttpRoute) -> Translation:
-    """Return the routes in the order of the rules; sort them by `precedence`."""
+    """Translate an HTTPRoute to Envoy routes in rule order; callers sort by `precedence`."""
     found, namespace = Translation(), route.metadata.namespace
     for index, rule in enumerate(route.spec.rules):
         clusters = [_cluster(objects, found, namespace, each) for each in rule.backend_refs]
@@ -63,7 +63,7 @@ def translate(objects: Objects, route: HttpRoute) -> Translation:
 
 
 def precedence(route: Json) -> tuple[int, ...]:
-    """Sort the most specific match first: exact path, expression, longest prefix, method, headers."""
+    """Return an Envoy route's sort key: exact path, regex, longest prefix, method, headers."""
     match = route["match"]
     method = any(each["name"] == ":method" for each in match["headers"])
     return (

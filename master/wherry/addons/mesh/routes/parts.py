@@ -1,4 +1,7 @@
-"""What routes of both kinds are made of. Text of users is checked here, or Envoy would refuse it. Pure."""
+"""Envoy route parts that VirtualService and HTTPRoute share, with checks of user text. Pure.
+
+Envoy would refuse a configuration with invalid text.
+"""
 
 import re
 from collections.abc import Iterable
@@ -25,7 +28,7 @@ _LONGEST_S: Final = 365 * 86400
 
 
 class Target(NamedTuple):
-    """A port of a Service, or of one of its subsets. As text it is the name of a cluster."""
+    """A port of a Service or of one of its subsets; `str()` gives its Envoy cluster's name."""
 
     service: str
     port: int
@@ -49,7 +52,7 @@ class Target(NamedTuple):
 
 @dataclass(slots=True)
 class Translation:
-    """The routes of one object for one port.
+    """The Envoy routes of one VirtualService or HTTPRoute, for one Service port.
 
     Attributes:
         routes: Each is named `KIND/NAMESPACE/NAME/RULE`.
@@ -62,11 +65,14 @@ class Translation:
     unresolved: list[str] = field(default_factory=list)
 
     def is_void(self, rules: int) -> bool:
-        """Tell whether all of the object's rules are invalid: it is then not accepted, and unused."""
+        """Tell whether all of a route object's `rules` (a count) are invalid, so it is unused."""
         return 0 < rules == len(self.invalid)
 
     def cluster(self, objects: Objects, target: Target, written: str = "") -> str:
-        """Return the cluster of a destination, which is `written` so; take note if there is none."""
+        """Return the Envoy cluster name for `target`; if it does not resolve, record why.
+
+        The result is then `UNRESOLVED`. `written` is the destination as the user wrote it.
+        """
         service, rule = objects.service(target.service), destination_rule(objects, target.service)
         if service is None:
             why = "is not found"
@@ -86,22 +92,25 @@ class Translation:
 
 
 def route_name(kind: Kind, meta: ObjectMeta, rule: int) -> str:
-    """Return the name by which `wherry why` finds the object behind a route."""
+    """Return an Envoy route's name, `KIND/NAMESPACE/NAME/RULE`, which `wherry why` parses."""
     return f"{kind.kind}/{meta.key}/{rule}"
 
 
 def tcp_ports(service: Service) -> list[int]:
-    """Return the ports that sidecars handle."""
+    """Return the numbers of a Service's TCP ports, the only ones that sidecars handle."""
     return [each.port for each in service.spec.ports if each.protocol == "TCP"]
 
 
 def destination_rule(objects: Objects, service: str) -> DestinationRule | None:
-    """Return the oldest DestinationRule of a Service."""
+    """Return the spec of the oldest DestinationRule for the Service key `service`, or None."""
     return next((each.spec for each in objects.oldest_first(DESTINATION_RULE.kind, service)), None)
 
 
 def action(shares: list[Json], *, missing: str = "SERVICE_UNAVAILABLE") -> Json:
-    """Return a route's action for clusters with weights, without a timeout and with safe retries."""
+    """Return an Envoy route action to the weighted clusters `shares`, with safe retries.
+
+    It has no timeout. `missing` is the response for a cluster that does not exist.
+    """
     plain = len(shares) == 1 and shares[0].keys() == {"name", "weight"}
     to = {"cluster": shares[0]["name"]} if plain else {"weighted_clusters": {"clusters": shares}}
     retry = retry_policy(2, SAFE_RETRIES)
@@ -109,7 +118,7 @@ def action(shares: list[Json], *, missing: str = "SERVICE_UNAVAILABLE") -> Json:
 
 
 def retry_policy(attempts: int, on: str, statuses: Iterable[int] = ()) -> Json:
-    """Return retries, which prefer an endpoint that has not failed yet."""
+    """Return an Envoy retry policy, which prefers endpoints that have not been tried yet."""
     codes = list(statuses)
     other_host = "retry.host.previous_hosts.v3.PreviousHostsPredicate"
     return {
@@ -123,7 +132,9 @@ def retry_policy(attempts: int, on: str, statuses: Iterable[int] = ()) -> Json:
 
 
 def with_repeats(route: Json) -> list[Json]:
-    """Put a copy before a route with the default retries, which also repeats a GET that was cut off.
+    """Return an Envoy `route`, preceded by a copy that also retries GET and HEAD on a reset.
+
+    Only a route with the default retry policy gets the copy.
 
     A pod's sidecar ends right after its application, and with it the idle connections of its callers.
     A request that was just sent on one of them cannot be told from one that was served.
@@ -137,10 +148,10 @@ def with_repeats(route: Json) -> list[Json]:
 
 
 def seconds(text: str) -> str:
-    """Return a duration as protobuf writes it.
+    """Convert a duration such as `1m30s` to protobuf's JSON form, `90.000s`.
 
     Raises:
-        ValueError: it is none, or out of range.
+        ValueError: `text` is no duration, or is neither 0 nor between 1 ms and a year.
     """
     value = parse_duration(text)
     if value and not 0.001 <= value <= _LONGEST_S:
@@ -149,7 +160,7 @@ def seconds(text: str) -> str:
 
 
 def regex(text: str) -> Json:
-    """Return a regular expression.
+    """Validate the RE2 expression `text`, and return it as an Envoy regex matcher.
 
     Raises:
         ValueError: RE2 refuses it, or it is too large.
@@ -167,7 +178,7 @@ def regex(text: str) -> Json:
 
 
 def token(name: str) -> str:
-    """Return the name of a header or of a query parameter.
+    """Return `name` after checking that it can name an HTTP header or query parameter.
 
     Raises:
         ValueError: HTTP does not allow it.
@@ -178,7 +189,7 @@ def token(name: str) -> str:
 
 
 def line(text: str) -> str:
-    """Return the value of a header, a path or a host.
+    """Return `text` after checking that it can be a header's value, a path or a host.
 
     Raises:
         ValueError: it has a control character, or is too long.
@@ -189,14 +200,14 @@ def line(text: str) -> str:
 
 
 def literal(text: str) -> str:
-    """Return the format string that gives this text."""
+    """Escape `%` in `text`, so that Envoy's format strings treat it literally."""
     return text.replace("%", "%%")
 
 
 def header_changes(
     side: str, set_: Iterable[tuple[str, str]], add: Iterable[tuple[str, str]], remove: list[str]
 ) -> Json:
-    """Return the fields that change the headers of a `request` or a `response`.
+    """Return the Envoy route fields that change headers; `side` is "request" or "response".
 
     Values are Envoy's format strings; see `literal`.
 

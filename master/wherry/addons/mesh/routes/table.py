@@ -1,4 +1,4 @@
-"""Which objects give a port of a Service its routes. Pure.
+"""Chooses the VirtualService or HTTPRoutes that give a Service port its Envoy routes. Pure.
 
 The oldest VirtualService comes before HTTPRoutes, which are merged. A request that no rule matches
 gets 404. An object none of whose rules is valid is left out. A port that is declared as nothing counts
@@ -16,7 +16,7 @@ from wherry.xds.resource import Json
 
 
 def why_no_listener(service: Service) -> str:
-    """Say why sidecars leave the calls to a Service alone; "" if they do not."""
+    """Return why sidecars do not intercept calls to `service`, or "" if they do."""
     if service.spec.cluster_ip in ("", "None"):
         return "has no cluster IP, so its callers choose a pod themselves"
     if service.spec.internal_traffic_policy == "Local":
@@ -25,7 +25,10 @@ def why_no_listener(service: Service) -> str:
 
 
 def attaches(ref: Reference, service: Service, port: ServicePort) -> bool:
-    """Tell whether a route with this parent is for the port; without a number or name, by `takes_routes`."""
+    """Tell whether an HTTPRoute with the parentRef `ref` applies to this Service `port`.
+
+    If `ref` has neither `port` nor `sectionName`, `takes_routes` decides.
+    """
     if ref.port or ref.section_name:
         is_named = ref.port in (0, port.port) and ref.section_name in ("", port.name)
         return is_named and not envoy.is_opaque(port)
@@ -33,7 +36,10 @@ def attaches(ref: Reference, service: Service, port: ServicePort) -> bool:
 
 
 def takes_routes(service: Service, port: ServicePort) -> bool:
-    """Tell whether routes for a whole Service are for this port."""
+    """Tell whether routes that name no port apply to this `port` of `service`.
+
+    They do if it is HTTP, or is the Service's only port and declares no other protocol.
+    """
     undeclared = not port.app_protocol and not envoy.is_opaque(port)
     return envoy.is_http(port) or (len(service.spec.ports) == 1 and undeclared)
 
@@ -41,7 +47,7 @@ def takes_routes(service: Service, port: ServicePort) -> bool:
 def virtual_service_of(
     objects: Objects, service: Service, port: ServicePort
 ) -> tuple[Config, parts.Translation] | None:
-    """Return the VirtualService that holds for a port, and its routes."""
+    """Return the VirtualService in effect for a Service port, and its Envoy routes; or None."""
     if takes_routes(service, port):
         for each in objects.oldest_first(VIRTUAL_SERVICE.kind, service.metadata.key):
             found = virtual_service.translate(objects, each, port.port)
@@ -51,7 +57,7 @@ def virtual_service_of(
 
 
 def routes(objects: Objects, service: Service, port: ServicePort) -> list[Json] | None:
-    """Return the port's routes in the order in which they are tried; None if it is plain TCP."""
+    """Return a Service port's Envoy routes in the order they are tried; None for plain TCP."""
     key = service.metadata.key
     if holder := virtual_service_of(objects, service, port):
         return holder[1].routes

@@ -35,7 +35,7 @@ send the environment or the files of the caller's sidecar to whoever wrote the r
 
 
 def translate(objects: Objects, config: Config, port: int) -> Translation:
-    """Return the routes for requests to that port of the VirtualService's hosts."""
+    """Translate a VirtualService to the Envoy routes for requests to `port` of its hosts."""
     found = Translation()
     for index, rule in enumerate(config.spec.http):
         matches = []

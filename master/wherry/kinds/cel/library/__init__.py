@@ -70,10 +70,12 @@ DECLARED: Final = {name: each for name, each in FUNCTIONS.items() if "@" not in 
 
 
 def call(name: str, arguments: Sequence[Any], unwrap: Callable[[Any], Any]) -> Any:
-    """Call the overload that takes these arguments; `unwrap` turns a handle into its `Opaque`.
+    """Call the overload of the CEL function `name` that fits `arguments`; return its result.
+
+    `unwrap` turns the engine's handle for an opaque value, such as a quantity, into the `Opaque`.
 
     Raises:
-        ValueError: there is none, or it refuses their values.
+        ValueError: no overload fits, or the function refuses the values.
     """
     values = [unwrap(each) for each in arguments]
     for overload in FUNCTIONS[name]:

@@ -1,4 +1,4 @@
-"""CEL functions that build an authorization check step by step, and make it. Pure."""
+"""CEL's `authorizer` library: functions that build an authorization check and run it. Pure."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -10,7 +10,10 @@ from wherry.kinds.rules import names
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A question to the authorizer. `decide` answers it: whether it is allowed, and why."""
+    """An authorization check that a CEL expression is building with `authorizer`.
+
+    `decide` takes the check and a verb, and returns whether the request is allowed and the reason.
+    """
 
     decide: Callable[["Check", str], tuple[bool, str]]
     account: tuple[str, str] | None = None

@@ -31,7 +31,7 @@ _CLASSES: Final = {
 
 
 class Opaque(NamedTuple):
-    """A value of a type that the engine does not have, such as `Quantity`."""
+    """A CEL value of a type that only Python implements, such as `Quantity` or `IP`."""
 
     type: str
     value: Hashable
@@ -39,7 +39,7 @@ class Opaque(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Overload:
-    """A signature, parsed. A method takes its receiver first."""
+    """The parsed signature of a CEL function; a method's receiver is first in `takes`."""
 
     signature: str
     name: str
@@ -59,7 +59,7 @@ class Overload:
         return len(arguments) == len(self.takes) and all(map(_is_a, arguments, self.takes))
 
     def typed(self, result: Any) -> Any:
-        """Return an implementation's result, as `Opaque` where its type is."""
+        """Wrap a function's `result` in `Opaque` if the return type is not built into CEL."""
         name = (self.gives.params[0] if self.gives.name == "optional_type" else self.gives).name
         return result if result is None or name in _CLASSES else Opaque(name, result)
 
@@ -100,7 +100,7 @@ def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
 
 
 def comparisons(name: str) -> Table:
-    """Return the methods that compare the values of an ordered type."""
+    """Return CEL's `isLessThan`, `isGreaterThan` and `compareTo` for the type `name`."""
     return {
         f"<{name}>.isLessThan({name}) bool": lambda a, b: a < b,
         f"<{name}>.isGreaterThan({name}) bool": lambda a, b: a > b,

@@ -1,4 +1,4 @@
-"""Lists and maps as `format` writes them in cel-go: `["a", 1.500000, {"k":null}]`. Pure."""
+"""Prints lists and maps as cel-go's `format` does: `["a", 1.500000, {"k":null}]`. Pure."""
 
 import math
 import re

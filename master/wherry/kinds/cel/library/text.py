@@ -16,7 +16,10 @@ from wherry.kinds.rules import names
 
 
 def _find_all(text: str, pattern: str, most: int = -1) -> list[str]:
-    """Return the matches. Python's `re` can take exponential time, so the engine's RE2 marks them."""
+    """Return up to `most` matches of the regex `pattern` in `text`; all if `most` is negative.
+
+    The CEL engine's RE2 does the matching, because Python's `re` can take exponential time.
+    """
     used = set(text)
     mark = next(each for each in map(chr, count(0xE000)) if each not in used)
     try:

@@ -1,4 +1,7 @@
-"""CEL functions for URLs: absolute ones and absolute paths, as Go's `ParseRequestURI` takes. Pure."""
+"""CEL functions for URLs, which must be absolute or an absolute path, as in Go. Pure.
+
+The model is Go's `ParseRequestURI`.
+"""
 
 import re
 from typing import Final, NamedTuple
