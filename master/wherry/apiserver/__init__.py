@@ -2,7 +2,7 @@
 
 A request passes these parts in order, as one `ApiRequest` (`verbs.py`):
 
-    rest, grpc    the listeners, which parse a path or a message; `bodies` decodes objects and patches
+    rest, grpc    the listeners, which parse paths and messages; `bodies` decodes objects, patches
     access        authentication and authorization
     filters       impersonation, `audit` and `flowcontrol`, in the same order for both listeners
     registry      creates, changes, deletes and reads objects; each write is one `plan`

@@ -1,8 +1,9 @@
 """Runs long computations so that other requests are answered meanwhile.
 
 Work that has natural steps (items of a list, CEL rules) awaits `asyncio.sleep(0)` between them.
-Work on one large value runs in a thread, from which the interpreter switches to the event loop every
-few milliseconds. There is one such thread: each further one would take as much from the loop again.
+Work on one large value runs in a thread, from which the interpreter switches to the event loop
+every few milliseconds. There is one such thread: each further one would take as much from the loop
+again.
 
 What runs in the thread may only touch values of its own request, and no CEL: that library does not
 promise to be thread-safe.

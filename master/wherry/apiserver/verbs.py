@@ -31,7 +31,7 @@ _MAX_MANAGER_BYTES = 128
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """The authenticated user."""
+    """An authenticated user: name, groups, uid and extra fields."""
 
     name: str
     groups: tuple[str, ...] = ()
@@ -147,7 +147,7 @@ class ApiRequest(msgspec.Struct):
         self.annotations[key] = value
 
     def advise(self, text: str) -> None:
-        """Add a Warning header once; unlike other warnings, strict validation does not refuse it."""
+        """Add a Warning header, once, that strict field validation does not turn into an error."""
         if text not in self.warnings:
             self.warnings.append(text)
             self.advice.append(text)

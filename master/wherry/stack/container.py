@@ -32,7 +32,7 @@ _REFUSED: Final = {
 
 
 def seconds(keys: Keys, key: str, default: int = 0) -> int:
-    """Return a duration such as `1m30s`, rounded up."""
+    """Return the Compose duration at `key`, like `1m30s`, in seconds rounded up, or `default`."""
     text = keys.take(key)
     return default if text is None else math.ceil(parse_duration(text))
 

@@ -64,7 +64,7 @@ class _Pod:
 
 
 def convert(project: Project) -> Stack:
-    """Translate a project. The result must not be applied if it has refusals."""
+    """Translate a Compose project into a `Stack`; a stack with `refusals` must not be applied."""
     stack = Stack(project.name)
     top = Keys(project.model, "", stack)
     top.take("name")

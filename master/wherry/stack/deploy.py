@@ -3,7 +3,7 @@
 A deploy keeps no state of its own, so one that was interrupted is completed by the next:
 
 1. It refuses to touch objects without the stack's label, and has the API server check the others.
-   It also refuses to change a service's storage (`storage.py`), and what nodes cannot do (`nodes.py`).
+   It also refuses storage changes (`storage.py`), and pods that no node can run (`nodes.py`).
 2. It prunes, and waits until those pods are gone: a renamed service may use the same claim or port.
 3. It applies each workload when those that it depends on are ready (`waiting.py`).
 """

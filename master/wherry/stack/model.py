@@ -140,8 +140,8 @@ class Stack:
         notes: Decisions that the user should know, as `KEY: TEXT`.
         refusals: The reasons why the stack cannot be deployed, in the same form.
         unfilled: By claim name, a refusal that applies unless that claim exists already.
-        earlier: By claim name, the names under which other versions of the Compose file would
-            have stored the same folder or volume.
+        earlier: By claim name, the names under which other versions of the Compose file would have
+            stored the same folder or volume.
     """
 
     name: str

@@ -8,7 +8,7 @@ of the operating system. The path and what lies there decide; the first row that
     /dev, /var/log and such; a file outside the project the path of the pod's node
     a missing file of the project                       refused
     a file of the project, or a read-only folder        a ConfigMap
-    any other folder                                    a claim, filled once with the project's files
+    any other folder                                    a claim, filled once from the project
 
 A ConfigMap's or Secret's name contains a hash of its content. A changed file therefore replaces
 the pods, and a rollback finds the earlier content.

@@ -116,7 +116,7 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
 
 
 def _overrides(files: Sequence[Path]) -> list[Path]:
-    """Return the override files that Compose would add by itself, and that are not among `files`."""
+    """Return the override files that Compose would add by itself, and that `files` lacks."""
     folders = {file.parent for file in files if _DEFAULT_NAME.fullmatch(file.name)}
     found = [folder / name for folder in sorted(folders) for name in _OVERRIDES]
     return [path for path in found if path not in files and os.path.isfile(path)]  # noqa: PTH113

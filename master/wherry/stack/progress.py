@@ -101,7 +101,7 @@ def keep_shared_addresses(stack: Stack, actual: Iterable[Object]) -> None:
 
 
 def counts(workload: Object) -> tuple[int, int]:
-    """Return how many pods are available, or have succeeded, and how many should."""
+    """Return a workload's (available, desired) pods; a Job counts ready and succeeded pods."""
     spec, status = workload["spec"], workload.get("status", {})
     if workload["kind"] == "Job":
         return status.get("succeeded", 0) + status.get("ready", 0), spec.get("completions", 1)

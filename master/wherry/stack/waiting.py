@@ -276,7 +276,7 @@ def _pod_troubles(pod: Object, events: Sequence[Object]) -> Iterator[_Trouble]:
 
 
 def _container_troubles(pod: Object, own: Sequence[Object]) -> Iterator[_Trouble]:
-    """Yield what keeps a pod's containers from running; `own` are the pod's Events."""
+    """Yield the problems that keep a pod's containers from running; `own` are the pod's Events."""
     for container in statuses(pod):
         waiting = container.get("state", {}).get("waiting", {})
         reason, message = waiting.get("reason", ""), waiting.get("message", "")

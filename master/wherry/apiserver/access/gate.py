@@ -56,7 +56,7 @@ NO_OPINION: Final = Decision(allowed=False)
 
 
 class Gate(Protocol):
-    """Authentication and authorization, as the listeners use them."""
+    """The authentication and authorization interface that the REST and gRPC listeners call."""
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
         """Return the user of a client certificate (verified by TLS) or bearer token.
@@ -228,7 +228,7 @@ class Impersonation:
 
 
 def impersonation(headers: Iterable[tuple[str, str]]) -> Impersonation | None:
-    """Return the impersonation in the headers (names in lower case), None if there is none.
+    """Parse the Impersonate-* headers (names in lower case); None if there are none.
 
     Raises:
         BadRequestError: the headers name groups, a uid or extra fields, but no user.

@@ -44,7 +44,7 @@ class Operation(StrEnum):
 
 
 class Attempt(msgspec.Struct):
-    """One attempt to perform a request. A write that loses a race is admitted again.
+    """One admission attempt for a request. A write that loses a race is admitted again.
 
     Attributes:
         operation: The verb, as webhooks and policies name it.
@@ -113,7 +113,7 @@ class Plugin:
         """Change `attempt.object`, raise a `StatusError`, or add guards; may be called twice."""
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Raise a `StatusError` to refuse the request, or add guards."""
+        """Raise a `StatusError` to refuse the request, or add conditions to `attempt.guards`."""
 
 
 class DynamicPlugin(Plugin):

@@ -20,7 +20,7 @@ from wherry.kinds.cel.values import encode_json
 
 
 class Expressions:
-    """The expressions of one policy or webhook, each compiled at its first use."""
+    """The CEL expressions of one admission policy or webhook, each compiled at first use."""
 
     def __init__(self, spec: Object) -> None:
         self._spec = spec

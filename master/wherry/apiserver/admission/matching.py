@@ -1,7 +1,7 @@
 """Decides whether a webhook or policy applies to a request, and in which API version.
 
-A rule for `autoscaling/v1` also matches a request to `autoscaling/v2`, unless `matchPolicy` is Exact.
-The webhook or policy then gets the objects in v1, the version that it knows.
+A rule for `autoscaling/v1` also matches a request to `autoscaling/v2`, unless `matchPolicy` is
+Exact. The webhook or policy then gets the objects in v1, the version that it knows.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,4 @@
-"""`View`: the interface by which admission plugins read other objects; the registry implements it."""
+"""`View`: the registry's interface by which admission plugins read other objects."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeVar

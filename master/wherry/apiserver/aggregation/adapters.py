@@ -53,7 +53,7 @@ async def list_metric(aggregator: Aggregator, request: ApiRequest, options: List
     Raises:
         NotFoundError: no adapter is registered.
         UnclassifiedError: the adapter fails. Its own status code is not passed on, since the client
-        would blame this API server.
+            would blame this API server.
     """
     kind = request.resource.kind
     segments = [request.namespace, kind.plural, request.name, request.subresource]

@@ -1,7 +1,8 @@
 """`Aggregator`: follows the APIServices, checks their servers, and forwards requests to them.
 
-Every API server checks every aggregated server itself and routes by its own result, so a master that
-cannot reach a node takes the API away from no other master. The status shows the latest result.
+Every API server checks every aggregated server itself and routes by its own result, so a master
+that cannot reach a node takes the API away from no other master. The status shows the latest
+result.
 """
 
 import asyncio
@@ -88,7 +89,7 @@ class Aggregator(Collector):
         self._remote: Sequence[Api] = ()
 
     def collect(self) -> Iterable[Metric]:
-        """Return the availability of each APIService that has a Service."""
+        """Return the `aggregator_unavailable_apiservice` metrics of the non-local APIServices."""
         name = "aggregator_unavailable_apiservice"
         now = Metric(name, "1 while an APIService is not available.", "gauge")
         lost = Metric(name, "How often it has become unavailable.", "counter")

@@ -54,7 +54,7 @@ class Discovered:
 
     @property
     def path(self) -> str:
-        """`apis/GROUP/VERSION`."""
+        """The API's URL path without a leading slash: `apis/GROUP/VERSION`."""
         return f"apis/{self.group}/{self.version}"
 
 
@@ -99,7 +99,7 @@ class MergedOpenApi(OpenApi):
         self._apis = apis
 
     def root(self) -> Document:
-        """Return `/openapi/v3`."""
+        """Return the index `/openapi/v3`, with the paths of the aggregated APIs added."""
         return _merged(super().root(), self._apis(), _add_openapi)
 
 

@@ -7,7 +7,7 @@ kind and metadata, as by client-go's metadata client.
 An aggregated server is a third-party program, so its failures are mapped to keep clients from
 misreading them:
 
-    no answer, 401, 503      500, because the client would doubt this API server or its own certificate
+    no answer, 401, 503      500, or the client would blame this API server or its own certificate
     404 that names nothing   500, because the client would conclude that the object is gone
     a resourceVersion that   0; an informer then lists again after each watch
     is no number

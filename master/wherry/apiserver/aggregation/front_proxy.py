@@ -33,7 +33,7 @@ _ALTERED: Final = re.compile(r"[\x00-\x1f\x7f]|^ | $")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FrontProxyFlags:
-    """The flags for the client certificate towards aggregated servers, named as kube-apiserver's."""
+    """The `--proxy-client-*` and `--requestheader-*` flags, named as kube-apiserver's."""
 
     proxy_client_cert_file: Annotated[
         Path | None, FILE, "Client certificate towards aggregated API servers."

@@ -4,8 +4,8 @@ A node is a member of the set if it is empty or has the child ".":
 
     {"f:a": {}, "f:b": {".": {}, "f:c": {}}}      a, b, b.c         {"f:b": {"f:c": {}}}   b.c
 
-The root is no path, so it is never a member: `{}` is the empty set. Kinds of steps: `f:name` a field,
-`k:{...}` the element of a list with these keys, `v:...` this value in a set, `i:n` an index.
+The root is no path, so it is never a member: `{}` is the empty set. Kinds of steps: `f:name` a
+field, `k:{...}` the element of a list with these keys, `v:...` this value in a set, `i:n` an index.
 """
 
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ _KINDS = ("f:", "k:", "v:", "i:")
 
 
 def is_member(node: Node) -> bool:
-    """Tell whether the path of a node is in the set."""
+    """Tell whether a FieldsV1 node's own path is in the set: it is empty, or has a "."."""
     return not node or SELF in node
 
 

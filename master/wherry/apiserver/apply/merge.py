@@ -2,8 +2,9 @@
 
 Other patches are in `bodies/patch.py` and `bodies/strategic.py`.
 
-A field that the applier owned and does not name any more is removed, unless another manager owns it.
-Null is a value: it replaces a scalar, and adds nothing to a map or a list that has owners inside.
+A field that the applier owned and does not name any more is removed, unless another manager owns
+it. Null is a value: it replaces a scalar, and adds nothing to a map or a list that has owners
+inside.
 
 Source: structured-merge-diff `typed/merge.go`, `merge/update.go`.
 """
@@ -104,7 +105,7 @@ def prune(merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: Type) ->
 
 
 def _with_structs(fields: Node, typ: Type) -> Node:
-    """Add to a field set every struct field that has a member below it."""
+    """Return a field set in which each struct field with an owned descendant is owned too."""
     out: Node = {}
     for step, node in fields.items():
         named = step.startswith("f:")

@@ -83,7 +83,7 @@ class _Walk:
 
 
 def _keyless(item: Any, typ: Type) -> str:
-    """Say why an element of an associative list has no key."""
+    """Return the error message for an element of an associative list that has no usable key."""
     if typ.shape is Shape.SET:
         return "associative list without keys has an element that's a map type"
     if item is None:

@@ -111,7 +111,7 @@ def fields_of(obj: dict[str, Any], typ: Type) -> FieldSet:
 
 
 def _said(value: Any, typ: Type) -> Node | None:
-    """Return the field set below a configured value, without the value itself; None if empty."""
+    """Return the field set below a value of an applied configuration; None if there is none."""
     if _is_struct(value, typ):
         return _said_fields(value, typ)
     if _is_elements(value, typ) and typ.element is not None:
@@ -186,7 +186,7 @@ class _Comparison:
     def fields(
         self, old: dict[str, Any], new: dict[str, Any], typ: Type, changed: Node, removed: Node
     ) -> None:
-        """Compare two structs or maps."""
+        """Add the fields that differ between two structs or maps to `changed` and `removed`."""
         known, differs = typ.fields.get, self._differs
         for name, value in new.items():
             before = old.get(name, _ABSENT)

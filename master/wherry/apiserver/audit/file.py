@@ -54,7 +54,6 @@ class RotatedFile:
             self._append(b"\n" + lines if self._torn else lines)
 
     def close(self) -> None:
-        """Close the file."""
         os.close(self._fd)
 
     def _append(self, data: bytes) -> None:

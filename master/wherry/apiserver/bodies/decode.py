@@ -164,7 +164,7 @@ _TYPE_META = (
 
 
 def _interpreted(error: UnreadableError, content_type: str) -> str:
-    """Word a decoding error as Kubernetes does, which has a prefix for JSON bodies only."""
+    """Return a body's decoding error in Kubernetes' wording, which has a prefix for JSON."""
     known = error.message.startswith(_NO_KIND) or _media(content_type) not in JSON_TYPES
     return error.message if known else f"{_NO_KIND}{error.message}"
 

@@ -79,7 +79,7 @@ def _fields(value: Any) -> int:
 
 
 def summary(data: bytes) -> str:
-    """Return the beginning of a body for a message, binary ones in hex."""
+    """Return a body's first 30 bytes for an error message: as text if JSON, else in hex."""
     if not data:
         return "<empty>"
     more = " ..." if len(data) > _SUMMARY_BYTES else ""

@@ -59,7 +59,7 @@ class Entries:
         self.size_bytes = sum(len(entry.object) for entry in self._sorted)
 
     def get(self, key: bytes) -> Entry | None:
-        """Return the entry at `key`."""
+        """Return the entry at the store key `key`, or None."""
         return self._by_key.get(key)
 
     def all(self) -> list[Entry]:
@@ -81,7 +81,7 @@ class Entries:
         return old
 
     def pop(self, key: bytes) -> Entry | None:
-        """Remove and return the entry at `key`."""
+        """Remove and return the entry at the store key `key`; None if there is none."""
         old = self._by_key.pop(key, None)
         if old is not None:
             at = bisect_left(self._keys, key)
@@ -277,7 +277,7 @@ class WatchCache:
     # -- reading --------------------------------------------------------------------------
 
     def get(self, key: bytes) -> Entry | None:
-        """Return one object as the cache has it."""
+        """Return the cached entry at the store key `key`, or None."""
         return self.entries.get(key)
 
     def scan(self, namespace: str = "", start: bytes = b"", most: int | None = None) -> list[Entry]:
@@ -394,7 +394,7 @@ class WatchCache:
         return [watcher for group in groups for watcher in group.watchers]
 
     def bookmark(self, *, initial_events_end: bool = False) -> WatchEvent:
-        """Return a bookmark with the cache's revision."""
+        """Return a BOOKMARK watch event with the cache's current revision."""
         metadata: dict[str, Any] = {"resourceVersion": str(self.revision)}
         if initial_events_end:
             metadata["annotations"] = {"k8s.io/initial-events-end": "true"}

@@ -58,7 +58,7 @@ class Selection:
                 self._banned.setdefault(one.key, []).append(one)
 
     def matches(self, entry: Entry) -> bool:
-        """Tell whether the object is selected."""
+        """Tell whether a cached object matches the namespace, label and field selectors."""
         index = entry.index
         meta = index.metadata
         if self.namespace and meta.namespace != self.namespace:

@@ -42,11 +42,11 @@ _FIELD_UNSET = {
 
 
 class _Struct(msgspec.Struct, frozen=True, gc=False):
-    """The base of indexed parts: frozen and acyclic, so the garbage collector can skip them."""
+    """The base of the watch cache's index structs: frozen and acyclic, so the GC skips them."""
 
 
 class Owner(_Struct, frozen=True, gc=False):
-    """The part of an owner reference that is indexed."""
+    """The part of an ownerReference that the watch cache indexes: the uid."""
 
     uid: str = ""
 

@@ -49,7 +49,7 @@ class Watcher:
             self._woken.set()
 
     def push(self, events: Sequence[WatchEvent]) -> bool:
-        """Deliver or queue live events; return False if the watch has ended or was cut off as too slow."""
+        """Deliver or queue live events; return False if the watch has ended or is too slow."""
         if self._ended:
             return False
         if self._push is not None:

@@ -67,7 +67,7 @@ class Discovery:
         return self._grouped
 
     def core(self, address: str) -> Document:
-        """Return legacy `/api`; clients reach the API servers at `address` (`host:port`)."""
+        """Return the APIVersions document of `/api`, with `address` as the `serverAddress`."""
         body = {
             "kind": "APIVersions",
             "versions": list(self._groups.get("", ())),

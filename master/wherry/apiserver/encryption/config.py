@@ -25,7 +25,7 @@ _KEY_NAME: Final = re.compile(rf"[ -9;-~]{{1,{_LONGEST_NAME}}}")
 
 
 class _Strict(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """The base of the file's structs, which refuse unknown fields."""
+    """The base of EncryptionConfiguration structs, which refuse unknown fields."""
 
 
 class _Key(_Strict, frozen=True):

@@ -1,4 +1,4 @@
-"""Makes requests wait for their seats, by the FlowSchemas and priority levels in the watch caches."""
+"""Makes requests wait for seats, by the cached FlowSchemas and PriorityLevelConfigurations."""
 
 import asyncio
 import logging

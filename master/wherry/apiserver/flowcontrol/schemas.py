@@ -1,4 +1,4 @@
-"""Finds the FlowSchema of a request: the one with the lowest precedence that matches. Pure.
+"""Finds a request's FlowSchema: the matching one with the lowest `matchingPrecedence`. Pure.
 
 Source: apiserver `util/flowcontrol/rule.go`.
 """

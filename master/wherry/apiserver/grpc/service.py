@@ -95,7 +95,7 @@ class ClusterService(ClusterServicer):
             task.cancel()
 
     async def Get(self, message: pb.GetRequest, context: Call) -> pb.ObjectReply:
-        """Return one object."""
+        """Return one object by resource, namespace and name."""
 
         async def perform(request: ApiRequest) -> pb.ObjectReply:
             raw = await self._reads(request).get(request)

@@ -71,7 +71,10 @@ class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-ar
         return checked
 
     def _stream(self, perform: Callable[[Any, Any], Awaitable[None]]) -> Any:
-        """Wrap a streaming method: it answers the messages before an undecodable one, then fails."""
+        """Wrap a streaming gRPC method, so that it fails at the first undecodable message.
+
+        The messages before that one are still answered.
+        """
 
         async def checked(requests: AsyncIterator[Any], context: Any) -> None:
             stopped = False

@@ -74,7 +74,10 @@ class TooSmallError(Exception):
 
 
 class Type(IntEnum):
-    """The type of a recorded change; `FOUND` is added if the recorder did not see the write."""
+    """The type of a history change: added, modified or deleted.
+
+    The flag `FOUND` is added if the recorder found the change by comparison, and not in a watch.
+    """
 
     ADDED = 0
     MODIFIED = 1
@@ -146,7 +149,7 @@ class Tables:
         return msgspec.json.decode(self._one(f"{_ROWS} ({query})", *values), type=list[Row])
 
     def state(self) -> State:
-        """Return the recorder's state."""
+        """Return the history recorder's saved progress; an empty `State` for a new database."""
         return msgspec.json.decode(self._one("SELECT json FROM state") or "{}", type=State)
 
     def at(self, time: int, first: str, end: str, limit: int = -1, floor: int = 0) -> list[Row]:

@@ -1,4 +1,4 @@
-"""The bounds of the history, which `wherry up` passes on to `wherry apiserver`."""
+"""The flags that limit the history's age and size, which `wherry up` passes to the API server."""
 
 from dataclasses import dataclass
 from typing import Annotated, Final

@@ -73,7 +73,10 @@ class Window:
 
 
 class _Versions:
-    """Unpacks the versions of rows, each block once, in the database's thread."""
+    """Reads the object versions of history rows, unpacking each block only once.
+
+    It is used in the database's thread.
+    """
 
     def __init__(self, recorder: Recorder, tables: Tables) -> None:
         self._encryption = recorder.encryption
@@ -137,7 +140,10 @@ class Past:
         return Moment(self, min(time, state.until))
 
     async def changes(self, request: ApiRequest, window: Window) -> Changes:
-        """Return the changes of the objects that had the request's name."""
+        """Return a page of the recorded changes of the object that `request` names.
+
+        Earlier objects of the same name are included.
+        """
         resource = request.resource
         stored = BUILT_IN[resource.stored_as] if resource.stored_as else resource
         check_recorded(stored)

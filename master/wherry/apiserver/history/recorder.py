@@ -82,7 +82,7 @@ _decode_index = msgspec.json.Decoder(Index).decode
 
 
 class _ClockError(Exception):
-    """The clock is behind the recorded times, as on a machine without a battery until NTP answers."""
+    """The clock is behind the history's recorded times, as after a boot before NTP answers."""
 
 
 @dataclass(slots=True)
@@ -95,7 +95,7 @@ class _OpenBlock:
 
 
 class _Packer:
-    """Collects changes into a `Batch`; `last` is the time of the latest."""
+    """Packs store changes into a `Batch` for the history; `last` is the latest change's time."""
 
     def __init__(self, encryption: Encryption, last: int) -> None:
         self._encryption = encryption
@@ -189,7 +189,7 @@ class Recorder:
         self._next_round = asyncio.Event()
 
     def now(self) -> int:
-        """Return the time in microseconds."""
+        """Return the current Unix time in microseconds."""
         return int(self._clock.now() * 1e6)
 
     async def catch_up(self, timeout_s: float) -> None:

@@ -217,7 +217,7 @@ class ServiceAllocator:
         asked: str | None,
         allocation: Allocation,
     ) -> str:
-        """Return an address of the first ServiceCIDR that has one, "" if none has."""
+        """Return a cluster IP from the first ServiceCIDR in `further` that has one, else ""."""
         if further is None:
             raise _NeedsServiceCIDRsError
         for cidr in further:

@@ -128,7 +128,10 @@ def set_deadline(meta: Object, grace_s: int, now: float) -> None:
 
 
 def warnings(kind: Kind, options: DeleteOptions) -> tuple[str, ...]:
-    """Warn that deleting a Job without a propagation policy orphans its pods."""
+    """Return the warning for deleting a Job without `propagationPolicy`, which orphans its pods.
+
+    For other deletions the result is empty.
+    """
     return (_ORPHANS_PODS,) if kind == kinds.JOB and not options.propagation else ()
 
 

@@ -107,7 +107,10 @@ def _has_gated(spec: Object) -> bool:
 
 
 def _is_completed(pod: Object, spec: Object) -> bool:
-    """Tell whether a new pod may get selectors from `matchLabelKeys`, or profiles from annotations."""
+    """Tell whether the server may add fields to a new pod's spec.
+
+    It adds label selectors for `matchLabelKeys`, and AppArmor profiles from annotations.
+    """
     if "affinity" in spec or "topologySpreadConstraints" in spec:
         return True
     annotations = pod["metadata"].get("annotations")

@@ -44,7 +44,7 @@ _SIGNING_REQUEST: Final[dict[str, FieldSet]] = {
 
 
 class Edited(msgspec.Struct, frozen=True):
-    """An object as a write has changed it.
+    """An object after a client's update, patch or apply, before defaults and admission.
 
     `managers` are the result of a server-side apply; `sent` is the client's own `managedFields`.
     `refuse` makes the error if the object does not fit its schema, which differs for a patch.
@@ -120,7 +120,7 @@ def on_change(
 
 
 def of_review(kind: Kind, review: Object, manager: str, *, now: float) -> Object:
-    """Add `managedFields` to a review whose response repeats the sender's spec."""
+    """Add `managedFields` to a TokenReview or access review, whose response repeats its spec."""
     if kind.kind in ("SelfSubjectReview", "SelfSubjectRulesReview"):
         return review
     tracker = Tracker((kind.group, kind.version, kind.kind), manager, format_time(now))
@@ -142,7 +142,7 @@ def apply(request: ApiRequest, old: Object, config: Object, *, now: float) -> Ed
 
 
 def check_absent(request: ApiRequest, config: Object) -> None:
-    """Refuse to create an object from a configuration that was meant for a deleted one.
+    """Refuse a server-side apply that would create an object although it names a uid.
 
     Raises:
         ConflictError: the configuration has a uid.

@@ -1,7 +1,9 @@
 """Prepares an object for the store: metadata, defaults, validation. No I/O.
 
-    create:  schema -> metadata filled -> strategy.prepare_create -> defaults -> (admission) -> validate
-    update:  schema -> metadata carried over -> strategy.prepare_update -> defaults -> (admission) -> validate
+    create:  schema -> metadata filled -> strategy.prepare_create -> defaults
+             -> (admission) -> validate
+    update:  schema -> metadata carried over -> strategy.prepare_update -> defaults
+             -> (admission) -> validate
     status:  everything but the status carried over -> validate_status
 
 Admission comes before validation because it may change the object; the registry calls it.
@@ -40,7 +42,7 @@ _NEVER_EMPTY = ("labels", "annotations", "finalizers", "ownerReferences")
 
 
 def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) -> Object:
-    """Return a copy of the object in the form of its kind's schema, and add warnings to the request.
+    """Return a copy of `obj` normalised by its kind's schema; add warnings to `request`.
 
     With strict field validation, unknown and repeated fields are refused. A new object also gets
     the warnings of its kind's strategy.
@@ -194,7 +196,9 @@ def begin_update(request: ApiRequest, new: Object, old: Object) -> Object:
 
 
 def check_preconditions(request: ApiRequest, new: Object, old: Object) -> None:
-    """Refuse a write that was made for another resourceVersion; a PUT has passed `check_uid` too.
+    """Refuse an update whose resourceVersion is stale, or is missing although required.
+
+    The uid of a PUT is checked before, by `check_uid`.
 
     Raises:
         ConflictError: resourceVersion is not the stored one's.
@@ -234,7 +238,7 @@ def check_part(request: ApiRequest, sent: Object, old: Object) -> None:
         BadRequestError: the object contradicts the URL.
         ConflictError: its resourceVersion is not the stored one's.
         InvalidError: its uid is not the stored one's, or it has no resourceVersion and its kind
-        needs one.
+            needs one.
     """
     check_address(request, sent)
     check_preconditions(request, sent, old)

@@ -217,7 +217,7 @@ class Reader:
 
         Raises:
             TimeoutStatusError: the caches did not reach it in time; the revision may be from the
-            future.
+                future.
         """
         if await self._feed.wait_for(revision, self._fresh_timeout_s):
             return

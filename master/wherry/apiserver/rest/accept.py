@@ -90,7 +90,9 @@ def not_acceptable() -> NotAcceptableError:
 
 @lru_cache(maxsize=256)
 def accepts(accept: str, parameter: str, value: str) -> str | None:
-    """Return the `v=` of the first JSON clause in which `parameter` is `value`, None without one.
+    """Return the `v=` of the first JSON clause in `accept` whose `parameter` is `value`.
+
+    Return None if there is no such clause, or a JSON clause without `parameter` comes first.
 
     For aggregated discovery: `as=APIGroupDiscoveryList;v=v2;g=apidiscovery.k8s.io`.
     """

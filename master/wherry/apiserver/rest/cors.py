@@ -53,7 +53,7 @@ class Cors:
         self._origins = origins
 
     async def __call__(self, request: Request) -> Reply:
-        """Answer a CORS preflight, or pass the request on and add the CORS headers to its response."""
+        """Answer a CORS preflight, or pass the request on and add CORS headers to the reply."""
         origin = request.headers.get("origin", "")
         if not origin or not any(pattern.search(origin) for pattern in self._origins):
             return await self._handler(request)

@@ -60,7 +60,7 @@ def split(path: str) -> tuple[str, ...]:
 
 
 class Paths:
-    """A cache of parsed paths: clients ask for the same ones again and again."""
+    """Parses URL paths into routes, with an LRU cache, since clients repeat the same paths."""
 
     def __init__(self, catalogue: Catalogue) -> None:
         self._catalogue = catalogue

@@ -1,4 +1,4 @@
-"""Converts query parameters to options, with apimachinery's conversions."""
+"""Parses query parameters into list, watch, write and delete options, as apimachinery does."""
 
 from typing import Any
 
@@ -147,8 +147,8 @@ def watch_options(query: Query) -> WatchOptions:
 
     Raises:
         BadRequestError: resourceVersion is not a number; this is checked before streaming.
-        InvalidError: sendInitialEvents without resourceVersionMatch=NotOlderThan, or the
-            other way round (apimachinery `ValidateListOptions`).
+        InvalidError: sendInitialEvents without resourceVersionMatch=NotOlderThan, or the other way
+            round (apimachinery `ValidateListOptions`).
     """
     initial = bool(query.texts("sendInitialEvents"))
     query.number("limit")  # of a list, and an error here too where it is no number
@@ -226,7 +226,7 @@ def delete_options(query: Query, body: dict[str, Any]) -> tuple[DeleteOptions, b
 
 
 def _typed(obj: dict[str, Any], types: dict[str, tuple[str, str]], struct: str) -> dict[str, Any]:
-    """Return the fields that are not null, and refuse a wrong type as Go's decoder does."""
+    """Return the non-null fields of DeleteOptions; refuse a wrong JSON type with Go's message."""
     given = {field: value for field, value in obj.items() if value is not None}
     for field, (wanted, go_type) in types.items():
         value = given.get(field)

@@ -1,4 +1,4 @@
-"""Encodes answers in the form that the client asked for.
+"""Encodes responses as the client asked: JSON, YAML, Table or PartialObjectMetadata.
 
 Objects arrive as bytes, and mostly leave as the same bytes in an envelope. Only tables and YAML are
 decoded.
@@ -247,7 +247,7 @@ class WatchRenderer:
 
 
 class LiveLines:
-    """Caches the rendered lines of the newest batch of events, which all its watchers share."""
+    """Caches the JSON lines of the newest batch of watch events, for all its watchers."""
 
     def __init__(self) -> None:
         self._batch: Sequence[WatchEvent] = ()

@@ -1,6 +1,7 @@
 """`InProcessApi`: the features of the gRPC API, for a component in the API server's process.
 
-Beyond `LocalApi` it has field managers, metrics, aggregated APIs and reviews. It does not authorize.
+Beyond `LocalApi` it has field managers, metrics, aggregated APIs and reviews. It does not
+authorize.
 """
 
 import orjson

@@ -1,8 +1,9 @@
 """Publishes the names in this API server's certificate, so no node gets a certificate for them.
 
 Each master has a certificate of its own, and the controller manager that signs may run on any of
-them. So each API server keeps its own key in one ConfigMap, which `controllers/certificates/approving.py`
-reads. The key stays when the API server stops: its clients still trust these names.
+them. So each API server keeps its own key in one ConfigMap, which
+`controllers/certificates/approving.py` reads. The key stays when the API server stops: its clients
+still trust these names.
 """
 
 import asyncio

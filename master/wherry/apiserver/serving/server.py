@@ -128,13 +128,12 @@ class ApiServer:
         registry: The verbs over that store.
         gate: Authentication and authorization.
         clock: The time.
-        bootstrap: Creates the first objects (namespaces, the kubernetes Service); it is
-            run beside the listeners and retries by itself. Its event is set once the server is
-            ready.
+        bootstrap: Creates the first objects (namespaces, the kubernetes Service); it is run beside
+            the listeners and retries by itself. Its event is set once the server is ready.
         dialer: Connects to agents; by TLS unless a test or a simulated world brings its own.
         metrics: Counters.
-        rng: Randomizes watch timeouts, chooses among endpoints of a proxied Service, and
-            names requests (`Audit-Id`); without one, watches last as long as their clients.
+        rng: Randomizes watch timeouts, chooses among endpoints of a proxied Service, and names
+            requests (`Audit-Id`); without one, watches last as long as their clients.
         audit: Gets every request of both listeners.
         warning: Why writes fail, for `/readyz`; None if they do not.
         intercept: Wraps the verbs that the REST listener performs, after authorization.

@@ -48,9 +48,9 @@ def open_store(
 
     Args:
         endpoints: `memory://` alone; or `unix:///PATH` and `HOST:PORT` of Wherry's stores, the
-            nearest first, where `file:///PATH` stands for a list of such lines, which is read
-            again when a store fails; or `etcd://HOST:PORT` of a real etcd's members, where
-            `etcd://` may stand before the first one only. On loopback an etcd may be without TLS
+            nearest first, where `file:///PATH` stands for a list of such lines, which is read again
+            when a store fails; or `etcd://HOST:PORT` of a real etcd's members, where `etcd://` may
+            stand before the first one only. On loopback an etcd may be without TLS
             (`etcd://127.0.0.1:2379`), elsewhere it is not.
         tls: The client certificate and CA for stores on other hosts.
         clock: The clock of an in-memory store.

@@ -1,4 +1,4 @@
-"""Streaming subresources of pods: finds the pod's agent, forwards the request, returns the answer."""
+"""Forwards a pod's log, exec, attach and portforward requests to its node's agent."""
 
 import asyncio
 from collections.abc import AsyncGenerator

@@ -1,4 +1,4 @@
-"""metrics.k8s.io/v1beta1, for `kubectl top` and autoscalers: current usage, requested from the agents.
+"""Serves metrics.k8s.io/v1beta1 for `kubectl top` and autoscalers, by asking the agents.
 
     client -> apiserver -> GET /stats/summary of each agent, over mTLS -> NodeMetrics, PodMetrics
 
@@ -52,8 +52,8 @@ class NodeUsage:
         gate: Authorization.
         dialer: Connects to agents.
         answer_s: How long a node may take to answer.
-        keep_s: How long a node's summary, or its failure, is cached: many autoscalers
-            have pods on the same nodes.
+        keep_s: How long a node's summary, or its failure, is cached: many autoscalers have pods on
+            the same nodes.
     """
 
     def __init__(

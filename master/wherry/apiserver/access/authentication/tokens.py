@@ -1,8 +1,8 @@
 """ServiceAccount tokens: JSON web tokens signed with ES256, bound to a pod, node or Secret.
 
-Claims as kube-apiserver's: iss, sub `system:serviceaccount:NAMESPACE:NAME`, aud, iat, nbf,
-exp, jti, and `kubernetes.io` with namespace, serviceaccount{name, uid} and, where bound,
-pod{name, uid} and its node{name, uid}. ES256 is half the size of RS256 and signs in a tenth of the time.
+Claims as kube-apiserver's: iss, sub `system:serviceaccount:NAMESPACE:NAME`, aud, iat, nbf, exp,
+jti, and `kubernetes.io` with namespace, serviceaccount{name, uid} and, where bound, pod{name, uid}
+and its node{name, uid}. ES256 is half the size of RS256 and signs in a tenth of the time.
 """
 
 import hashlib

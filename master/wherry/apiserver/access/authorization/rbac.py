@@ -43,7 +43,7 @@ class Rbac:
         self._answers = Memo(self._answer)
 
     def add(self, obj: Object) -> None:
-        """Index a role or binding; its former version must have been removed."""
+        """Add a role or binding to the index, after `remove` of its old version."""
         self._answers.clear()
         if "roleRef" not in obj:
             self._roles[_key(obj)] = rules_of(obj)

@@ -97,7 +97,7 @@ def uncovered(wanted: Sequence[Rule], held: Sequence[Rule]) -> Iterator[Rule]:
 
 
 def _gaps(fields: Sequence[_Field], held: Sequence[Rule]) -> Iterator[list[tuple[Any, ...]]]:
-    """Yield values for each field such that no held rule matches any combination of them.
+    """Yield the combinations of RBAC rule values in `fields` that no rule in `held` matches.
 
     A rule with 1,000 groups, resources and verbs fits into a request and has a billion
     combinations. So values that the same held rules match are examined together.

@@ -1,4 +1,4 @@
-"""Admission of certificate requests and trust bundles: requester, subject, and rights on the signer.
+"""Admission of certificate requests and ClusterTrustBundles: requester, subject, signer rights.
 
 Source: kubernetes `plugin/pkg/admission/certificates`.
 """

@@ -29,7 +29,7 @@ class LimitRanger(Plugin):
     """Applies the defaults and bounds of a namespace's LimitRanges to pods and PVCs."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Apply to new and resized pods, and writes of claims."""
+        """Apply to new and resized pods, and to writes of PersistentVolumeClaims."""
         if kind == kinds.PERSISTENT_VOLUME_CLAIM:
             return not subresource and operation is not Operation.DELETE
         created = operation is Operation.CREATE and not subresource

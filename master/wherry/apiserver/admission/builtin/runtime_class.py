@@ -20,7 +20,7 @@ _RUNTIME_CLASS: Final = BUILT_IN[kinds.RUNTIME_CLASS]
 
 
 class RuntimeClass(Plugin):
-    """Applies a pod's RuntimeClass."""
+    """Gives a new pod the overhead and scheduling rules of its RuntimeClass."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Apply to new pods."""

@@ -92,7 +92,10 @@ class ServiceAccount(Plugin):
 
 
 def wants_token(spec: Object, account: Object) -> bool:
-    """Tell whether to mount the token: the pod's `automountServiceAccountToken`, else the account's."""
+    """Tell whether to mount the token, by the pod's or account's `automountServiceAccountToken`.
+
+    The pod's value takes precedence; the default is true.
+    """
     field = "automountServiceAccountToken"
     return bool(spec.get(field, account.get(field, True)))
 

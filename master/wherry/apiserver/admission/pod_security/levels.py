@@ -100,7 +100,7 @@ class Configuration(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_
         self.policy()
 
     def policy(self) -> Policy:
-        """Return the policy of a namespace without labels."""
+        """Return the default Pod Security policy, for a namespace without Pod Security labels."""
         labels = {PREFIX + key: value for key, value in self.defaults.items() if value}
         policy, wrong = read_policy({f"{PREFIX}warn": "privileged"} | labels, Policy())
         if wrong:

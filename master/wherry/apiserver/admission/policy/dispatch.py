@@ -47,7 +47,7 @@ class Binding:
 
 @dataclass(frozen=True, slots=True)
 class Denial:
-    """Why a policy refuses a request."""
+    """An admission policy's refusal of a request: policy, binding, message and Status reason."""
 
     policy: Policy
     binding: Binding | None
@@ -93,7 +93,10 @@ class PolicyPlugin(DynamicPlugin):
         return kind not in params.KINDS
 
     async def select(self, attempt: Attempt, view: View) -> tuple[list[Invocation], list[Denial]]:
-        """Return the policies to run, and the denials of misconfigured policies that fail closed."""
+        """Return the policy runs for a request, and denials for misconfigured policies.
+
+        A misconfigured policy denies only if its `failurePolicy` is Fail.
+        """
         bound: dict[str, list[Binding]] = {}
         for binding in view.parsed(self.configured_by, Binding):
             bound.setdefault(binding.spec["policyName"], []).append(binding)

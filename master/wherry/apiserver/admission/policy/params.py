@@ -82,7 +82,7 @@ async def collect(
 
 
 class ParamAccess(Plugin):
-    """The author of a policy or binding must be able to read its parameters.
+    """Requires that the author of an admission policy or binding can read its parameters.
 
     Otherwise a `messageExpression` would show them any Secret.
     """

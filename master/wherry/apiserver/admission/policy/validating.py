@@ -1,4 +1,4 @@
-"""ValidatingAdmissionPolicy: denies, warns of or audits requests for which an expression is false."""
+"""ValidatingAdmissionPolicy: denies, warns of or audits requests that fail a CEL expression."""
 
 from contextlib import suppress
 from dataclasses import dataclass, field

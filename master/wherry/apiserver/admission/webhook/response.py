@@ -69,7 +69,7 @@ class _Review(msgspec.Struct, rename="camel"):
 
 
 class DeniedError(StatusError):
-    """A webhook's refusal, with the code and the reason that it chose.
+    """An admission webhook's denial, with the status code and reason from its response.
 
     It is never a `NotFoundError` or `AlreadyExistsError`, on which the registry would act.
     """

@@ -279,14 +279,14 @@ class Tables:
         self._numbers: dict[str, Numbers] = {}
 
     def message(self, name: str, data: bytes) -> dict[str, Any]:
-        """Decode a message of the definition `name`."""
+        """Decode protobuf `data` into a JSON object of the OpenAPI definition `name`."""
         table = self._messages.get(name)
         if table is None:
             table = self._messages[name] = self._compile(name)
         return _read(table, data)
 
     def numbers(self, name: str) -> Numbers:
-        """Return the field numbers of the definition `name`."""
+        """Return the field names of the OpenAPI definition `name`, by protobuf field number."""
         if name not in self._numbers:
             prefix = next((p for p in _PREFIXES if name.startswith(p)), "")
             line = self._lines.get(name[len(prefix) :], "")

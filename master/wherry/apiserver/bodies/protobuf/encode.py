@@ -96,7 +96,7 @@ def _field(number: int, schema: Object, value: Any) -> bytes:
 
 
 def _entry(schema: Object, value: Any) -> bytes:
-    """Encode the value of a map; a list needs a message around it."""
+    """Encode the value of a protobuf map entry; a list is wrapped in a message."""
     if value is None:
         return b""
     if schema.get("type") == "array":

@@ -23,7 +23,7 @@ _METHODS = {
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
-    """Encode a document made by `v2.document`."""
+    """Encode an OpenAPI v2 document from `v2.document` as gnostic's protobuf."""
     info = document["info"]
     return b"".join(
         (

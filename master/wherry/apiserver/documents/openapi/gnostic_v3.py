@@ -1,7 +1,7 @@
 """An OpenAPI 3.0 document as protobuf: gnostic's `openapi.v3.Document`.
 
-Each message is a table from the key in JSON to the number of its field in gnostic's OpenAPIv3.proto,
-and the encoder of the value. Only keys that our documents can contain are listed.
+Each message is a table from the key in JSON to the number of its field in gnostic's
+OpenAPIv3.proto, and the encoder of the value. Only keys that our documents can contain are listed.
 """
 
 import struct

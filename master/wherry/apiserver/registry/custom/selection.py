@@ -1,7 +1,8 @@
 """Field selectors on the `selectableFields` of custom resources.
 
 Such fields belong to the version of the request, and the watch cache has objects as they are
-stored. So the cache selects by namespace and labels, and these fields are compared after conversion.
+stored. So the cache selects by namespace and labels, and these fields are compared after
+conversion.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -54,7 +54,7 @@ def bound(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> O
 
 
 def _unbindable(name: str, pod: Object) -> str:
-    """Say why the pod cannot be bound; "" where it can."""
+    """Return why a pod cannot be bound to a node, or "" if it can."""
     spec = pod["spec"]
     if pod["metadata"].get("deletionTimestamp"):
         return f"pod {name} is being deleted, cannot be assigned to a host"

@@ -154,7 +154,7 @@ def _ready(pod: Object) -> bool:
 
 
 def _insufficient(status: Object, now: float) -> list[Object]:
-    """Return a budget's conditions with DisruptionAllowed False, after its last allowed eviction."""
+    """Return a PodDisruptionBudget's conditions with DisruptionAllowed set to False."""
     before, old = status.get("conditions", []), _disruption_allowed(status)
     condition = {
         "type": "DisruptionAllowed",

@@ -1,7 +1,8 @@
 """The resize subresource of pods: changes requests and limits of running containers. Pure.
 
 Only cpu and memory can change, no request or limit can be removed, and the pod keeps its QoS class.
-The same holds for pod-level resources, which a resize may also add. Source: core `ValidatePodResize`.
+The same holds for pod-level resources, which a resize may also add. Source: core
+`ValidatePodResize`.
 """
 
 from collections.abc import Iterator

@@ -177,7 +177,7 @@ def port_number(text: str) -> int:
 
 
 def unreachable(why: str) -> ServiceUnavailableError:
-    """Return the error for a target that cannot be reached."""
+    """Return the 503 for a proxy target that cannot be reached."""
     return ServiceUnavailableError(f"error trying to reach service: {why}")
 
 
@@ -232,7 +232,7 @@ def of_slices(
 
 
 def of_endpoints(endpoints: ProxyEndpoints, port: str, namespace: str) -> list[Candidate]:
-    """Return the ready addresses of Endpoints that are pods and have a port of that name."""
+    """Return the ready pod addresses of an Endpoints object, for the port named `port`."""
     return [
         Candidate(address.ip, number, pod)
         for subset in endpoints.subsets
