@@ -74,8 +74,8 @@ ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - the API server connects from othe
 class NodeConfig:
     """Settings of a real node.
 
-    `tls` None starts no server (tests); `host` is the address that it listens on; `resolv_conf` None
-    is the machine's own.
+    `tls` None starts no server (tests); `host` is the address that it listens on; `resolv_conf`
+    None is the machine's own.
     """
 
     identity: NodeIdentity

@@ -9,9 +9,9 @@
     login.override: |                directives for all other names
       rewrite name login.example.com login.auth.svc.cluster.local
 
-Only the syntax must be right. A directive that Wherry does not have is left out with a remark, and the
-others work. A `forward` that cannot be done as written, such as one over TLS, closes its domain: the
-queries must not go to another server, or in plain text.
+Only the syntax must be right. A directive that Wherry does not have is left out with a remark, and
+the others work. A `forward` that cannot be done as written, such as one over TLS, closes its
+domain: the queries must not go to another server, or in plain text.
 """
 
 import re

@@ -3,9 +3,9 @@
     services, slices --informers--> records --> resolver <-- settings <-- ConfigMaps
                                        `--every few seconds, if changed--> file
 
-Queries never wait for an API server. Until both informers have listed, the component answers from its
-file; without a file it answers SERVFAIL for cluster names and not NXDOMAIN, which resolvers would
-cache.
+Queries never wait for an API server. Until both informers have listed, the component answers from
+its file; without a file it answers SERVFAIL for cluster names and not NXDOMAIN, which resolvers
+would cache.
 """
 
 import asyncio

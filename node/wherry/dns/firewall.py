@@ -1,7 +1,7 @@
 """Firewall rules that accept queries on hosts that drop by default. Pure.
 
-The cluster's DNS address is on the host itself, so queries from pods pass the chain INPUT, where ufw and
-other firewalls drop them. NodeLocal DNSCache adds such rules, too.
+The cluster's DNS address is on the host itself, so queries from pods pass the chain INPUT, where
+ufw and other firewalls drop them. NodeLocal DNSCache adds such rules, too.
 """
 
 from collections.abc import Iterable

@@ -4,8 +4,8 @@ Every node answers on the same address, which is therefore on the loopback inter
 (the scheme of NodeLocal DNSCache): packets of pods and of the host itself to it never leave
 the node, and a name resolves as long as the node stands.
 
-The sockets leave port 53 to the host's own programs (`redirect.py`). A process that is stopped removes
-the redirect, because its successor may be an older release, or CoreDNS.
+The sockets leave port 53 to the host's own programs (`redirect.py`). A process that is stopped
+removes the redirect, because its successor may be an older release, or CoreDNS.
 """
 
 import asyncio

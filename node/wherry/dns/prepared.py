@@ -44,7 +44,7 @@ class PreparedReplies:
         may depend on any."""
 
     def get(self, message: bytes) -> Prepared | None:
-        """Return the reply that was kept for this query."""
+        """Return the cached reply to the query `message`, whatever its id, or None."""
         return self._replies.get(message[2:])
 
     def put(self, message: bytes, query: Query, reply: bytes, records: int) -> None:

@@ -1,14 +1,15 @@
 """The nftables table that leads port 53 of the cluster's DNS address to another port. Pure.
 
-Port 53 of the host belongs to its owner, and a socket on 10.96.0.10:53 would exclude dnsmasq or Pi-hole
-on 0.0.0.0:53. DNAT to another port is no remedy: firewalls come after it, and theirs accept port 53.
-The table therefore rewrites the port of each packet where nothing else looks:
+Port 53 of the host belongs to its owner, and a socket on 10.96.0.10:53 would exclude dnsmasq or
+Pi-hole on 0.0.0.0:53. DNAT to another port is no remedy: firewalls come after it, and theirs accept
+port 53. The table therefore rewrites the port of each packet where nothing else looks:
 
     query   conntrack, NAT, firewalls, NetworkPolicies --> 53 becomes 10253 --> socket
     reply   socket --> 10253 becomes 53 --> conntrack, NAT, firewalls
 
-The rules of a `hostPort`, and those of Docker's `-p 53:53`, take the port on every local address, which
-includes this one. A connection is translated only once, so the table first translates it to itself.
+The rules of a `hostPort`, and those of Docker's `-p 53:53`, take the port on every local address,
+which includes this one. A connection is translated only once, so the table first translates it to
+itself.
 """
 
 from collections.abc import Sequence

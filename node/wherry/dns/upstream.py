@@ -71,7 +71,7 @@ class SocketUpstream:
         return bool(self._servers())
 
     async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
-        """Ask one server after the other until one replies, whatever the reply says."""
+        """Send a query to `servers`, or the node's, in turn; return the first reply received."""
         chosen = tuple(servers or self._servers())
         if self._open[chosen] >= _MAX_OPEN:
             raise UnavailableError("too many queries wait for these servers")

@@ -13,7 +13,10 @@ _SHORT_LIVED: Final = 0x01 | 0x08 | 0x20
 
 
 def addresses(route: Any, version: int) -> list[tuple[int, IPv4Interface | IPv6Interface]]:
-    """Return (interface index, address) of the lasting global addresses; `route` is an IPRoute."""
+    """Return (interface index, address) for the host's global addresses of an IP `version`.
+
+    Temporary, deprecated and duplicate IPv6 addresses are left out. `route` is an IPRoute.
+    """
     family, name = (
         (socket.AF_INET, "IFA_LOCAL") if version == 4 else (socket.AF_INET6, "IFA_ADDRESS")
     )

@@ -11,7 +11,7 @@ class File(Protocol):
     """One file that is read and replaced as a whole."""
 
     def load(self) -> bytes | None:
-        """Return the content, or None where there is none to read."""
+        """Return the file's content; None if it is missing or unreadable."""
         ...
 
     def save(self, data: bytes) -> None:
@@ -24,17 +24,17 @@ class File(Protocol):
 
 
 class MemoryFile:
-    """A file that lives as long as this object: tests and the simulated world."""
+    """A `File` that is kept in memory, for tests and simulations."""
 
     def __init__(self, data: bytes | None = None) -> None:
         self.data = data
 
     def load(self) -> bytes | None:
-        """Return the content."""
+        """Return the data that was last saved; None if there is none."""
         return self.data
 
     def save(self, data: bytes) -> None:
-        """Keep `data`."""
+        """Replace the in-memory content by `data`."""
         self.data = data
 
 
@@ -53,7 +53,7 @@ class DiskFile:
             return None
 
     def save(self, data: bytes) -> None:
-        """Write beside the file, sync, rename; makes the directory where it is missing."""
+        """Atomically replace the file's content by `data`, creating its directory if needed."""
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
             atomic_write(self.path, data, mode=self._mode)

@@ -16,7 +16,7 @@ BUILTIN_CHAINS = tuple(Chain(table, name) for table in BUILTIN for name in BUILT
 
 
 class Iptables(Protocol):
-    """The packet filter of one host, for one IP family."""
+    """The interface to a host's iptables rules, for one IP family."""
 
     async def save(self, tables: Sequence[str] = TABLES) -> dict[Chain, list[Rule]]:
         """Return every chain of these tables with its rules.
@@ -27,10 +27,10 @@ class Iptables(Protocol):
         ...
 
     async def read(self, chains: Collection[Chain]) -> dict[Chain, list[Rule]]:
-        """Return only these chains; `save` takes seconds on a host with thousands of Services.
+        """Return the rules of `chains` only, since `save` is slow with thousands of Services.
 
         Raises:
-            HostError: one of them is missing, or iptables failed.
+            HostError: one of the chains is missing, or iptables failed.
         """
         ...
 
@@ -44,7 +44,11 @@ class Iptables(Protocol):
 
 
 async def ensure(iptables: Iptables, desired: RuleSet, *, owned: tuple[str, ...]) -> None:
-    """Write what differs of a few chains; read whole tables only if a chain must come or go."""
+    """Bring a few iptables chains to the `desired` state, writing only the difference.
+
+    Whole tables are read only if a chain must be created or removed. `owned` lists the name
+    prefixes of the caller's chains.
+    """
     actual = None
     with suppress(HostError):
         found = await iptables.read([*BUILTIN_CHAINS, *desired.chains])
@@ -63,7 +67,7 @@ class IptablesCommand:
         self._program = ("ip6tables" if ipv6 else "iptables") + (f"-{variant}" if variant else "")
 
     async def save(self, tables: Sequence[str] = TABLES) -> dict[Chain, list[Rule]]:
-        """Read the tables; a table that was never used has only empty chains."""
+        """Return all chains of `tables` by `iptables-save`; an unused table has empty chains."""
         saved: dict[Chain, list[Rule]] = {
             Chain(table, name): [] for table in tables for name in BUILTIN[table]
         }
@@ -73,7 +77,7 @@ class IptablesCommand:
         return saved
 
     async def read(self, chains: Collection[Chain]) -> dict[Chain, list[Rule]]:
-        """List the chains by the restore program, which takes many `-S` in one process."""
+        """Return the rules of `chains`, using `-S` lines in one `iptables-restore` per table."""
         found: dict[Chain, list[Rule]] = {chain: [] for chain in chains}
         for table in sorted({chain.table for chain in chains}):
             lines = "".join(f"-S {chain.name}\n" for chain in found if chain.table == table)
@@ -84,7 +88,7 @@ class IptablesCommand:
         return found
 
     async def restore(self, text: str) -> None:
-        """Apply an input; waits up to 10 s for another program's lock."""
+        """Run `iptables-restore --noflush` on `text`, waiting up to 10 s for the xtables lock."""
         await self._restore(text)
 
     async def _restore(self, text: str) -> str:

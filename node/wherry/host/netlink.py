@@ -35,19 +35,19 @@ class HostEvents(Protocol):
     """Notifies about changes of the host's network."""
 
     async def changed(self) -> None:
-        """Return after the next change since the last call; many may be one."""
+        """Wait until the host's links, addresses or routes change; changes may be coalesced."""
         ...
 
 
 class NetlinkEvents:
-    """The kernel's multicast groups for links, addresses and IPv4 routes."""
+    """Reports changes of the host's links, addresses and IPv4 routes, by netlink multicast."""
 
     def __init__(self, host: HostThread) -> None:
         self._host = host
         self._socket: socket.socket | None = None
 
     async def changed(self) -> None:
-        """Return after the next change; changes that are queued already count as one."""
+        """Wait for a link, address or route change; queued changes together count as one."""
         if self._socket is None:
             self._socket = await self._host.call(_open)
         loop = asyncio.get_running_loop()
@@ -73,7 +73,7 @@ class NetlinkEvents:
 
 
 def _is_irrelevant(message: bytes) -> bool:
-    """Tell whether a message is about a pod, or about the floating address."""
+    """Tell whether a netlink message concerns only a pod's interface or `--api-address`."""
     kind = int.from_bytes(message[4:6], sys.byteorder)
     if kind in _RTM_ADDR:
         return message[_SCOPE_AT] == _RT_SCOPE_LINK or FLOATING_LABEL.encode() in message

@@ -21,17 +21,20 @@ class Nft(Protocol):
 
 
 class NftCommand:
-    """The host's own `nft`."""
+    """The `Nft` that runs the host's own `nft` program."""
 
     def __init__(self, host: HostThread) -> None:
         self._host = host
 
     async def apply(self, script: str) -> None:
-        """Run the script."""
+        """Run `script` with `nft -f`, as one transaction."""
         await self._host.run(["nft", "-f", "-"], stdin=script, timeout_s=120)
 
     async def read(self, table: str, *, elements: bool = True, numeric: bool = False) -> str:
-        """List the table; `numeric` prints protocols and priorities as numbers."""
+        """Return the output of `nft list table`; "" if the table does not exist.
+
+        With `numeric`, protocols and priorities are printed as numbers.
+        """
         options = ["--stateless"] if elements else ["--stateless", "--terse"]
         options += ["--numeric-protocol", "--numeric-priority"] if numeric else []
         try:

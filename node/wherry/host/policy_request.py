@@ -1,7 +1,8 @@
 """How the agent asks the proxy to enforce NetworkPolicies for a new sandbox. Pure.
 
 The agent writes a `PolicyRequest` as one line of JSON to the socket. The proxy answers with one
-line: `ENFORCED`, or the reason why the pod has to wait. Both files are in the proxy's `--state-dir`.
+line: `ENFORCED`, or the reason why the pod has to wait. Both files are in the proxy's
+`--state-dir`.
 """
 
 from collections.abc import Iterable
@@ -18,7 +19,10 @@ ENFORCED: Final = "ok"
 
 
 class PodIdentity(msgspec.Struct, frozen=True):
-    """All that a NetworkPolicy can refer to; a named port is (name, protocol, number)."""
+    """A pod's names, labels, IPs and named ports, as NetworkPolicies can refer to them.
+
+    A named port is (name, protocol, number).
+    """
 
     namespace: str
     name: str
@@ -34,7 +38,7 @@ class PodIdentity(msgspec.Struct, frozen=True):
 
 
 class PolicyRequest(msgspec.Struct, frozen=True):
-    """A pod whose containers wait.
+    """The agent's request to enforce NetworkPolicies for a pod before its containers start.
 
     Attributes:
         present: The keys of the node's pods in the API.
@@ -50,6 +54,6 @@ class PolicyRequest(msgspec.Struct, frozen=True):
 def identity(
     meta: ObjectMeta, node: str, addresses: Iterable[str], ports: Iterable[ContainerPort]
 ) -> PodIdentity:
-    """Return the identity of a pod with the ports of all its containers."""
+    """Build a pod's `PodIdentity` for NetworkPolicies; only the named `ports` are kept."""
     named = tuple((p.name, p.protocol, p.container_port) for p in ports if p.name)
     return PodIdentity(meta.namespace, meta.name, node, meta.labels, tuple(addresses), named)

@@ -14,7 +14,7 @@ MAX_ERROR: Final = 1024
 
 
 class Program:
-    """A process with pipes."""
+    """A running child process, with pipes to its standard input and output."""
 
     def __init__(self, name: str, process: Process) -> None:
         self._name = name
@@ -43,7 +43,7 @@ class Program:
         return output
 
     async def read(self) -> bytes:
-        """Return the next output of a program that is meant to go on.
+        """Return the next chunk of standard output of a long-running program.
 
         Raises:
             UnavailableError: the program has ended.
@@ -56,7 +56,9 @@ class Program:
 
 @contextlib.asynccontextmanager
 async def running(*command: str, env: Mapping[str, str] | None = None) -> AsyncIterator[Program]:
-    """Start a program, with `env` added to the caller's; kill it and its children in the end.
+    """Run `command` for the duration of the block; kill its process group on exit.
+
+    `env` is added to the caller's environment.
 
     Raises:
         UnavailableError: the program cannot be started.
@@ -87,7 +89,7 @@ async def output_of(
     given: bytes = b"",
     env: Mapping[str, str] | None = None,
 ) -> bytes:
-    """Run a program with the input `given`.
+    """Run `command` with `given` as its standard input, and return its standard output.
 
     Raises:
         UnavailableError: the program failed, or took too long.

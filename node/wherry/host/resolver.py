@@ -1,8 +1,8 @@
 """Finds the host's real name servers, for pods and for the cluster's DNS.
 
-With systemd-resolved, /etc/resolv.conf names only 127.0.0.53, which inside a pod is the pod itself. The
-servers that systemd-resolved asks stand in a file of its own, which kubeadm gives to kubelets too.
-Files are read each time: a machine may get its servers after the process has started.
+With systemd-resolved, /etc/resolv.conf names only 127.0.0.53, which inside a pod is the pod itself.
+The servers that systemd-resolved asks stand in a file of its own, which kubeadm gives to kubelets
+too. Files are read each time: a machine may get its servers after the process has started.
 """
 
 from ipaddress import ip_address
@@ -14,7 +14,7 @@ RESOLVED_CONF: Final = Path("/run/systemd/resolve/resolv.conf")
 
 
 class ResolvConf:
-    """A host's resolv.conf.
+    """Reads the host's resolv.conf, looking past systemd-resolved's stub resolver.
 
     Args:
         path: The file to read whatever it says; None: the host's.
@@ -30,7 +30,7 @@ class ResolvConf:
         self._resolved = resolved
 
     def read(self) -> str:
-        """Return the text, "" where there is no file."""
+        """Return the text of the resolv.conf that applies; "" if there is no such file."""
         if self._path is not None:
             return _text(self._path)
         text = _text(self._etc)

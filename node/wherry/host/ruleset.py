@@ -12,9 +12,9 @@ The difference is a list of `iptables-restore --noflush` inputs:
 3. outdated jumps to our chains are removed, perhaps those of another version;
 4. outdated chains of ours are removed, those that jump to others first.
 
-The rules are consistent after every input: a crash between two of them leaves traffic on the old or on
-the new rules. Inputs are small because iptables-nft needs time that grows with the
-square of their size (5,000 services: a minute in one input, seconds in inputs of 100).
+The rules are consistent after every input: a crash between two of them leaves traffic on the old or
+on the new rules. Inputs are small because iptables-nft needs time that grows with the square of
+their size (5,000 services: a minute in one input, seconds in inputs of 100).
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -27,7 +27,7 @@ CHAINS_PER_INPUT = 500
 
 
 class Chain(NamedTuple):
-    """A chain of a table."""
+    """An iptables chain, identified by its table and name."""
 
     table: str
     name: str
@@ -35,7 +35,10 @@ class Chain(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Jump:
-    """A rule of ours in a chain that is not written as a whole; `first` puts it on top."""
+    """A single iptables rule that Wherry keeps in a chain it does not rewrite, such as INPUT.
+
+    With `first`, the rule is inserted at the top.
+    """
 
     chain: Chain
     rule: Rule
@@ -44,7 +47,7 @@ class Jump:
 
 @dataclass(frozen=True, slots=True)
 class RuleSet:
-    """Chains of ours with their rules, and the jumps that lead to them."""
+    """The iptables chains that Wherry owns, with their rules and the jumps that lead to them."""
 
     chains: Mapping[Chain, tuple[Rule, ...]]
     jumps: tuple[Jump, ...] = ()
@@ -70,7 +73,7 @@ def parse_save(text: str) -> dict[Chain, list[Rule]]:
 
 
 def target(rule: Rule) -> str:
-    """Return what the rule jumps to, "" for none."""
+    """Return the `-j` target of an iptables rule; "" if it has none."""
     _, found, rest = f" {rule}".rpartition(" -j ")
     return rest.partition(" ")[0] if found else ""
 
@@ -128,7 +131,7 @@ def _jump_lines(jumps: Iterable[Jump], actual: Saved) -> Iterator[tuple[str, str
 def _old_jumps(
     desired: RuleSet, actual: Saved, owned: tuple[str, ...]
 ) -> Iterator[tuple[Chain, Rule]]:
-    """Find the rules of built-in chains that lead to ours and are not wanted."""
+    """Yield the rules in foreign chains that jump to `owned` chains and are not `desired`."""
     wanted = {(jump.chain, jump.rule) for jump in desired.jumps}
     for chain, rules in actual.items():
         if not chain.name.startswith(owned) and chain not in desired.chains:
@@ -138,7 +141,7 @@ def _old_jumps(
 
 
 def _depths(chains: Saved) -> dict[Chain, int]:
-    """Return how far each chain's jumps reach down: 0 for a chain that jumps to none."""
+    """Return the longest path of jumps from each iptables chain; 0 if it jumps to no other."""
     depth: dict[Chain, int] = {}
 
     def visit(chain: Chain) -> int:
@@ -164,7 +167,10 @@ def _format(
     rules: Mapping[Chain, Sequence[Rule]],
     lines: Sequence[tuple[str, str]],
 ) -> str:
-    """Write one input: naming a chain makes or empties it, then come its rules, then `lines`."""
+    """Return one `iptables-restore` input that rewrites `chains` with their `rules`.
+
+    `lines` are further (table, command) pairs, which follow the rules of their table.
+    """
     tables = dict.fromkeys([c.table for c in chains] + [table for table, _ in lines])
     text: list[str] = []
     for table in tables:

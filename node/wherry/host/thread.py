@@ -1,10 +1,10 @@
 """A thread inside the network namespace of a host.
 
-A Linux thread can be in another network namespace than its process. Everything that belongs
-to a host (netlink, iptables, /proc/sys/net, sockets bound to its addresses) is done in such
-a thread. A process normally works on the host that it was started on; a test names other hosts, and so
-has many in one process. Sockets keep the namespace in which they were made, and the event loop's
-thread may use them afterwards.
+A Linux thread can be in another network namespace than its process. Everything that belongs to a
+host (netlink, iptables, /proc/sys/net, sockets bound to its addresses) is done in such a thread. A
+process normally works on the host that it was started on; a test names other hosts, and so has many
+in one process. Sockets keep the namespace in which they were made, and the event loop's thread may
+use them afterwards.
 
 It is also the one place where blocking calls are made: pyroute2's synchronous API and
 `iptables-restore` take milliseconds to seconds.
@@ -45,12 +45,12 @@ class HostThread:
         """Run a program to its end and return its standard output.
 
         Raises:
-            HostError: it is missing, fails, or takes longer than `timeout_s`.
+            HostError: the program is missing, fails, or takes longer than `timeout_s`.
         """
         return await self.call(_run, command, stdin, timeout_s)
 
     async def write_sysctl(self, name: str, value: str) -> None:
-        """Set `net/ipv4/ip_forward` or the like.
+        """Set the sysctl `name`, written with slashes as in `net/ipv4/ip_forward`, to `value`.
 
         Raises:
             HostError: the kernel has no such setting or refuses the value.

@@ -17,7 +17,7 @@ _IPV4: Final = re.compile(rf"(?:{_OCTET}\.){{3}}{_OCTET}")  # much faster than I
 
 
 def parse_address(text: str, family: str) -> str:
-    """Return the canonical form, "" for what is no address of that family."""
+    """Return an IP address in canonical form; "" if `text` is not an address of `family`."""
     if family == IPV4:
         return text if _IPV4.fullmatch(text) else ""
     try:
@@ -28,12 +28,12 @@ def parse_address(text: str, family: str) -> str:
 
 
 def parse_addresses(texts: Iterable[str], family: str) -> tuple[str, ...]:
-    """Return the addresses of that family, sorted and each once."""
+    """Return those `texts` that are IP addresses of `family`, sorted and without duplicates."""
     return tuple(sorted({parse_address(text, family) for text in texts} - {""}))
 
 
 def parse_limit(ranges: Iterable[str], family: str) -> tuple[str, ...] | None:
-    """Return the ranges of that family, sorted; None if one of them holds every address."""
+    """Return the valid CIDRs of `family` in `ranges`, sorted; None if a /0 allows everything."""
     found = set()
     for text in ranges:
         if family_of(text) == family and "%" not in text:

@@ -1,4 +1,4 @@
-"""The last known Services, in a file from which the proxy makes its rules while no master answers."""
+"""The checkpoint of Services from which the proxy makes its rules while no master answers."""
 
 import asyncio
 import logging
@@ -15,7 +15,10 @@ log = logging.getLogger(__name__)
 
 
 class LastKnown(msgspec.Struct):
-    """The addresses of our Node, portals by IP family and Service, and the ranges of ServiceCIDRs."""
+    """The proxy's checkpoint: the Node's addresses, Service ports and ServiceCIDR ranges.
+
+    `portals`, the Service ports with their endpoints, are keyed by IP family and Service.
+    """
 
     node_addresses: list[str]
     portals: dict[str, dict[str, list[Portal]]]
@@ -31,7 +34,7 @@ class Checkpoint:
         self._failed = False
 
     def recall(self) -> None:
-        """Read the file; one that cannot be read counts as missing."""
+        """Load the checkpoint file into `known`; an unreadable file counts as missing."""
         if raw := self._file.load():
             try:
                 self.known = msgspec.json.decode(raw, type=LastKnown)
@@ -44,7 +47,10 @@ class Checkpoint:
         node_addresses: list[str],
         service_cidrs: Sequence[str] = (),
     ) -> None:
-        """Save the portals of the Services that changed; a deleted Service has none."""
+        """Merge changed Service ports into the checkpoint, and save it if it differs.
+
+        `changes` is keyed by IP family and Service; a deleted Service has an empty list.
+        """
         before = self.known or LastKnown([], {})
         self.known = LastKnown(node_addresses, {}, list(service_cidrs))
         for family, changed in changes.items():

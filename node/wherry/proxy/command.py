@@ -38,7 +38,10 @@ _STATUS_PORT = 10249
 
 
 def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) -> None:
-    """Clean up and exit. Click calls this before it misses the flags that were not given."""
+    """Handle `--cleanup`: remove the proxy's rules, routes and tunnels, then exit.
+
+    Click calls this before it checks for missing required flags.
+    """
 
     async def main(_runtime: Runtime) -> None:
         from wherry.proxy.link.wireguard import remove_all  # a proxy without links never loads it
@@ -161,7 +164,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
 
 async def _serve_status(health: Health) -> None:
-    """Answer on kube-proxy's port for `/metrics` and `/proxyMode` too, if it is free."""
+    """Also serve `/metrics` and `/proxyMode` on kube-proxy's port 10249, if that is free."""
     with suppress(OSError):
         async with await health.serve(_STATUS_PORT):
             await asyncio.Event().wait()

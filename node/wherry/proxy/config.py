@@ -14,7 +14,7 @@ PRIMARY: Final = "primary"
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """The input of one family's rules besides Services.
+    """The settings, besides Services, from which the proxy's rules for one IP family are made.
 
     Attributes:
         cluster_cidr: The pod network: traffic from elsewhere to a cluster IP is masqueraded.
@@ -47,7 +47,7 @@ class Facts:
         return "127.0.0.0/8" if self.ipv4 else "::1/128"
 
     def node_port_addresses(self, local: Iterable[str]) -> frozenset[str]:
-        """Return those of the host's addresses that are in `node_port_ranges`."""
+        """Return those of the host's addresses, `local`, on which NodePorts answer."""
         if self.node_port_ranges is None:
             return frozenset(local)
         ranges = [ip_network(cidr) for cidr in self.node_port_ranges]
@@ -81,7 +81,11 @@ class ProxyConfig:
     def facts(
         self, family: str, node_addresses: Iterable[str], cidrs_known: Iterable[str] = ()
     ) -> Facts:
-        """Return the facts of a family, for a Node with these addresses and these ServiceCIDRs' ranges."""
+        """Return the proxy's rule settings for one IP `family`.
+
+        `node_addresses` are those of the Node object, and `cidrs_known` the ranges of the
+        ServiceCIDRs.
+        """
         if PRIMARY in self.node_port_addresses:
             ranges = parse_limit(node_addresses, family)
         else:

@@ -1,8 +1,8 @@
-"""Decides who gets an address and port that several Services name. Pure.
+"""Decides which Service gets an address and port that several Services name. Pure.
 
-The API server allocates cluster IPs and node ports, but anybody may write any external IP. A cluster
-IP wins over a load balancer's address, and that over an external IP, so that an external IP cannot
-bypass `loadBalancerSourceRanges`. Among equals the first name wins, on every node alike.
+The API server allocates cluster IPs and node ports, but anybody may write any external IP. A
+cluster IP wins over a load balancer's address, and that over an external IP, so that an external IP
+cannot bypass `loadBalancerSourceRanges`. Among equals the first name wins, on every node alike.
 """
 
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from wherry.proxy.portal import Portal
 
 
 def without_conflicts(portals: Sequence[Portal]) -> Sequence[Portal]:
-    """Return the portals, each without the addresses that belong to another one."""
+    """Return the Service ports without the external and load balancer IPs that others win."""
     claiming = sorted((p for p in portals if p.balancer_ips or p.external_ips), key=lambda p: p.key)
     if not claiming:
         return portals

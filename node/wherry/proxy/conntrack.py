@@ -26,26 +26,26 @@ class Conntrack(Protocol):
     """The host's connection tracking entries. Every method raises `HostError`."""
 
     async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
-        """Return the entries of `udp`, or the unanswered ones of `tcp`."""
+        """Return all UDP conntrack entries, or for `protocol` `tcp` the unanswered ones."""
         ...
 
     async def delete(self, flows: Iterable[Flow]) -> None:
-        """Delete entries; one that does not exist any more is no error."""
+        """Delete the conntrack entries `flows`; an entry that is already gone is no error."""
         ...
 
 
 class NetlinkConntrack:
-    """The table of the host that `host` runs on."""
+    """Reads and deletes conntrack entries by netlink, in the network namespace of `host`."""
 
     def __init__(self, host: HostThread) -> None:
         self._host = host
 
     async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
-        """Dump that part of the table."""
+        """Return all UDP conntrack entries, or for `protocol` `tcp` the unanswered ones."""
         return await self._host.call(_guarded, _dump, family, protocol)
 
     async def delete(self, flows: Iterable[Flow]) -> None:
-        """Delete one by one."""
+        """Delete the conntrack entries `flows`, one netlink request each."""
         for family, group in groupby(flows, lambda flow: family_of(flow.source)):
             await self._host.call(_guarded, _delete, family, tuple(group))
 
@@ -71,7 +71,7 @@ def _dump(table: Any, family: int, protocol: str) -> list[Flow]:
 
 
 def _flow(entry: Any, protocol: str) -> Flow | None:
-    """Return an entry of that protocol, None for any other."""
+    """Convert a netlink conntrack entry to a `Flow`; None if it is not of `protocol`."""
     asked, answer = (
         _tuple(entry, name, protocol) for name in ("CTA_TUPLE_ORIG", "CTA_TUPLE_REPLY")
     )
@@ -81,7 +81,10 @@ def _flow(entry: Any, protocol: str) -> Flow | None:
 
 
 def _tuple(entry: Any, name: str, protocol: str) -> tuple[str, int, str, int] | None:
-    """Return (source, port, destination, port)."""
+    """Return (source, port, destination, port) of a conntrack entry's tuple `name`.
+
+    Return None if the entry is not of `protocol`.
+    """
     part = entry.get_attr(name)
     ports = part.get_attr("CTA_TUPLE_PROTO")
     addresses = part.get_attr("CTA_TUPLE_IP")

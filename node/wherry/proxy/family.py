@@ -17,7 +17,10 @@ log = logging.getLogger(__name__)
 
 
 class FamilyRules:
-    """Remembers the portals that were applied, so that a pass writes only those that changed."""
+    """Programs the Service rules of one IP family, and deletes stale conntrack entries.
+
+    It remembers the Service ports that were applied, so that a pass writes only the changed ones.
+    """
 
     def __init__(self, family: str, proxier: Proxier, conntrack: Conntrack, host: NodeHost) -> None:
         self.family = family
@@ -31,7 +34,7 @@ class FamilyRules:
     async def apply(
         self, changed: Mapping[str, Sequence[Portal]], facts: Facts, *, resync: bool = False
     ) -> None:
-        """Apply the portals of the Services that changed; a deleted Service has none.
+        """Update the rules for the `changed` Services; a deleted Service has no ports.
 
         Raises:
             HostError: the next call reads the rules back, and applies these changes too.

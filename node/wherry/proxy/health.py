@@ -27,7 +27,7 @@ _LIMITS: Final = Limits(body_bytes=1024, connections=100, drain_s=1.0)
 
 @dataclass(frozen=True, slots=True)
 class HealthCheck:
-    """What one Service's port reports."""
+    """The data that a Service's `healthCheckNodePort` reports: its ready local endpoints."""
 
     namespace: str
     name: str
@@ -38,7 +38,10 @@ class HealthCheck:
 def health_check(
     service: Service, slices: Iterable[EndpointSlice], node: str
 ) -> HealthCheck | None:
-    """Return the Service's check, None if it has none. A dual-stack pod counts once."""
+    """Count a Service's ready endpoints on `node`; None without a `healthCheckNodePort`.
+
+    A dual-stack pod counts once.
+    """
     if not (port := health_port(service)):
         return None
     by_family: dict[str, set[str]] = {}
@@ -51,7 +54,10 @@ def health_check(
 
 
 class HealthServers:
-    """An HTTP server for each check and address; `healthy` tells whether the rules are current."""
+    """Runs an HTTP server for each `healthCheckNodePort` and node address.
+
+    `healthy` tells whether the proxy's rules are current.
+    """
 
     def __init__(self, healthy: Callable[[], bool], clock: Clock) -> None:
         self._healthy = healthy
@@ -60,12 +66,12 @@ class HealthServers:
         self._changed = asyncio.Event()
 
     def update(self, checks: Iterable[HealthCheck], addresses: Iterable[str]) -> None:
-        """Answer these checks, and no others, on these addresses."""
+        """Replace the set of `healthCheckNodePort`s to serve, and the addresses to serve on."""
         self._checks = {(at, check.port): check for at, check in product(addresses, checks)}
         self._changed.set()
 
     async def run(self) -> None:
-        """Open and close ports until cancelled."""
+        """Start and stop the health check servers as `update` demands, until cancelled."""
         servers: dict[tuple[str, int], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks:
             while True:

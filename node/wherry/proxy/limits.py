@@ -10,7 +10,7 @@ _NUMBER: Final = click.IntRange(0, 2**31 - 1)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConntrackLimits:
-    """Flags of `wherry proxy`."""
+    """The flags of `wherry proxy` for the conntrack table's size and TCP timeouts."""
 
     conntrack_max_per_core: Annotated[
         int, _NUMBER, "Tracked connections for each CPU core; 0 leaves the limit as it is."
@@ -24,7 +24,7 @@ class ConntrackLimits:
     ] = 3600
 
     def sysctls(self, *, cores: int, actual_max: int, actual_buckets: int) -> dict[str, int]:
-        """Return what to set, by the name after `nf_conntrack_`. The table never shrinks."""
+        """Return the `nf_conntrack_*` sysctls to set, by suffix; the table is never shrunk."""
         per_core = self.conntrack_max_per_core
         size = max(per_core * cores, self.conntrack_min) if per_core else 0
         wanted = {

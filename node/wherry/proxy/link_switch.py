@@ -1,4 +1,6 @@
-"""Runs the gateway of linked clusters while the add-on multicluster is on, and imports it only then.
+"""Runs the gateway of linked clusters while the add-on multicluster is on.
+
+The gateway's code is imported only then.
 
 The add-on has a Service of a fixed name, which the proxy sees without a watch of its own.
 """
@@ -30,7 +32,10 @@ async def follow_switch(
     clock: Clock,
     rng: Random,
 ) -> None:
-    """Run until cancelled. After a restart a gateway goes on at once, without a master."""
+    """Run the link gateway whenever the add-on multicluster is on, until cancelled.
+
+    After a restart, a gateway with a checkpoint resumes at once, without an API server.
+    """
     checkpoint, flipped = state_dir / CHECKPOINT, asyncio.Event()
 
     def changed(old: Any, new: Any) -> None:

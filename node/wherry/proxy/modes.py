@@ -1,4 +1,4 @@
-"""Creates the proxiers of a `--proxy-mode`, and removes the rules of one."""
+"""Creates the `Proxier`s of a `--proxy-mode`, and removes the rules that a mode has left."""
 
 import logging
 import shutil
@@ -24,7 +24,10 @@ PROGRAMS: Final = {"iptables": "iptables", "nftables": "nft"}
 def proxiers(
     host: HostThread, mode: str = "iptables", families: Iterable[str] = (IPV4,), variant: str = ""
 ) -> dict[str, Proxier]:
-    """Return a proxier for each family; `variant` is that of the iptables programs."""
+    """Return a `Proxier` of `mode` for each IP family.
+
+    `variant` selects the iptables programs: "nft", "legacy", or "" for the host's default.
+    """
     if mode == "nftables":
         return {f: NftablesProxier(NftCommand(host), ipv6=f == IPV6) for f in families}
     return {f: IptablesProxier(IptablesCommand(host, variant, ipv6=f == IPV6)) for f in families}
@@ -34,7 +37,7 @@ async def remove_rules(host: HostThread, mode: str) -> None:
     """Remove a mode's rules, of every family and variant of iptables that the host has.
 
     Raises:
-        HostError: some may be left.
+        HostError: some rules may be left.
     """
     if shutil.which(PROGRAMS[mode]) is None:
         return
@@ -46,7 +49,7 @@ async def remove_rules(host: HostThread, mode: str) -> None:
 
 
 async def remove_other_modes(host: HostThread, mode: str) -> None:
-    """Remove what an earlier start with another mode has left."""
+    """Remove the rules of all proxy modes but `mode`, which an earlier start may have left."""
     for other in PROGRAMS.keys() - {mode}:
         try:
             await remove_rules(host, other)
@@ -55,7 +58,10 @@ async def remove_other_modes(host: HostThread, mode: str) -> None:
 
 
 def _in_use(mode: str) -> list[tuple[str, str]]:
-    """Return families and variants; asking iptables-legacy for a table would create it."""
+    """Return the (IP family, iptables variant) pairs that may hold rules of `mode`.
+
+    Legacy tables are detected in /proc, because asking iptables-legacy would create them.
+    """
     found = []
     for family, ip in ((IPV4, "ip"), (IPV6, "ip6")):
         if Path("/proc/sys/net", family.lower()).exists():

@@ -34,23 +34,35 @@ _VIRTUAL: Final = ("bridge", "vxlan", "tun", "dummy")
 
 
 class NodeHost(Protocol):
-    """The host of one proxy. Every method raises `HostError`."""
+    """The addresses, routes and sysctls of the proxy's host.
+
+    Every method raises `HostError`.
+    """
 
     async def local_addresses(self, family: str) -> frozenset[str]:
         """Return all addresses that the host has of a family."""
         ...
 
     async def prepare(self, *service_cidrs: str) -> None:
-        """Make packets to these ranges, all of one family, pass through the rules; idempotent."""
+        """Set the sysctls and routes that send packets for `service_cidrs` through the rules.
+
+        The ranges must be of one IP family. The call is idempotent.
+        """
         ...
 
     async def tune(self, *, localnet: bool) -> None:
-        """Set the sysctls that need the rules: those load conntrack, and guard 127.0.0.1."""
+        """Set the conntrack sysctls, and `route_localnet` if `localnet`.
+
+        Call this after the rules are written: they load conntrack, and guard 127.0.0.1.
+        """
         ...
 
 
 class NetlinkNodeHost:
-    """The host that `host` runs on; `interface` is the underlay, "" for the first that fits."""
+    """The `NodeHost` that works by netlink and /proc/sys, in the namespace of `host`.
+
+    `interface` leads to the other hosts; "" picks the first that fits.
+    """
 
     def __init__(
         self, host: HostThread, interface: str = "", limits: ConntrackLimits | None = None
@@ -61,11 +73,11 @@ class NetlinkNodeHost:
         self._warned: set[str] = set()
 
     async def local_addresses(self, family: str) -> frozenset[str]:
-        """Read the addresses of all interfaces."""
+        """Return the addresses of `family` on all of the host's interfaces."""
         return await self._host.call(_with_route, _local_addresses, family)
 
     async def prepare(self, *service_cidrs: str) -> None:
-        """Set the sysctls and, without a default route, the service routes."""
+        """Turn on IP forwarding and bridge netfilter, and route `service_cidrs` if nothing does."""
         await self._host.write_sysctl("net/ipv4/ip_forward", "1")
         # Without it the answer of an endpoint on the same bridge goes to its client directly, from
         # an address that the client did not connect to. nftables obeys the same sysctl.
@@ -75,7 +87,10 @@ class NetlinkNodeHost:
         await self._host.call(_with_route, _ensure_service_routes, service_cidrs, self._interface)
 
     async def tune(self, *, localnet: bool) -> None:
-        """Set the sysctls; only the machine's first network namespace may size conntrack's table."""
+        """Set the conntrack sysctls, and `route_localnet` if `localnet`.
+
+        Only the machine's first network namespace may size the conntrack table.
+        """
         if localnet:
             await self._host.write_sysctl(ROUTE_LOCALNET, "1")
         if self._limits is not None:
@@ -88,7 +103,7 @@ class NetlinkNodeHost:
                 await self._try_sysctl(_CONNTRACK + name, value, "conntrack keeps its setting")
 
     async def cleanup(self) -> None:
-        """Remove the service routes."""
+        """Remove the routes to the Service ranges that the proxy has added."""
         await self._host.call(_with_route, _remove_service_routes)
 
     async def _try_sysctl(self, name: str, value: int, loss: str) -> None:
@@ -121,7 +136,7 @@ def _local_addresses(route: Any, family: str) -> frozenset[str]:
 
 
 def _routes(route: Any, family: str) -> tuple[list[tuple[str, int]], list[str]]:
-    """Return our routes with their links, and the destinations of all others."""
+    """Return the proxy's routes as (destination, ifindex), and all other destinations."""
     ours, others = [], []
     everywhere = "0.0.0.0" if family == IPV4 else "::"  # noqa: S104  a route, not a listener
     for found in route.get_routes(family=ADDRESS_FAMILIES[family], table=_RT_TABLE_MAIN):

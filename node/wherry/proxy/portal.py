@@ -6,8 +6,8 @@ Pure. Which endpoints count (kube-proxy's rules, `CategorizeEndpoints`):
     Cluster   ready               serving and terminating
     Local     ready and on us     serving, terminating and on us
 
-With policy Cluster, topology hints narrow the ready endpoints to those for our node, or else for our
-zone. Hints count only if every ready endpoint has them, and one is for us.
+With policy Cluster, topology hints narrow the ready endpoints to those for our node, or else for
+our zone. Hints count only if every ready endpoint has them, and one is for us.
 
 An endpoint is ready when its condition says so or is unknown. Pods that are terminating and still
 serve are used when no other endpoint exists.
@@ -29,7 +29,7 @@ _PORTS = range(1, 65536)
 
 
 class Backend(NamedTuple):
-    """An address and port that a connection may be sent to."""
+    """A Service endpoint: an address and port that a connection may be sent to."""
 
     address: str
     port: int
@@ -80,12 +80,12 @@ class Portal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
 
     @property
     def key(self) -> tuple[str, str]:
-        """Return what tells it from the other portals of its family."""
+        """Return (name, protocol), which identifies the Service port within its IP family."""
         return self.name, self.protocol
 
     @property
     def outer_ips(self) -> tuple[str, ...]:
-        """Return its addresses besides the cluster IP."""
+        """Return the Service port's external IPs and load balancer IPs."""
         return self.external_ips + self.balancer_ips
 
     @property
@@ -105,12 +105,12 @@ class Portal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
 
     @property
     def uses_cluster(self) -> bool:
-        """Tell whether some traffic goes to the endpoints in `cluster`."""
+        """Tell whether any traffic goes to the endpoints of the traffic policy Cluster."""
         return bool(self.cluster) and (self.external or not self.internal_local)
 
     @property
     def uses_local(self) -> bool:
-        """Tell whether some traffic goes to the endpoints in `local`."""
+        """Tell whether any traffic goes to the endpoints of the traffic policy Local."""
         return bool(self.local) and (self.internal_local or (self.external and self.external_local))
 
 
@@ -127,7 +127,10 @@ def portals(
     zone: str = "",
     family: str = IPV4,
 ) -> list[Portal]:
-    """Return a Service's portals for our node in its zone; none without a cluster IP of the family."""
+    """Return a `Portal` for each port of a Service, with its endpoints as seen from `node`.
+
+    The list is empty if the Service has no cluster IP of `family`.
+    """
     spec, found = service.spec, []
     cluster_ips = parse_addresses(spec.cluster_ips or [spec.cluster_ip], family)
     if spec.type == "ExternalName" or not cluster_ips:
@@ -200,7 +203,7 @@ def _affinity_s(service: Service) -> int:
 
 
 def _endpoints(port: ServicePort, slices: Iterable[EndpointSlice]) -> dict[Backend, Endpoint]:
-    """Return the endpoints of a service port; the slice port of the same name says where."""
+    """Return a Service port's endpoints, with the port of the same name in each EndpointSlice."""
     found: dict[Backend, Endpoint] = {}
     for one in slices:
         for target in one.ports:
@@ -225,7 +228,7 @@ def _choose(endpoints: Mapping[Backend, Endpoint]) -> tuple[Backend, ...]:
 def _near(
     hints: Mapping[Backend, EndpointHints | None], node: str, zone: str
 ) -> tuple[Backend, ...]:
-    """Return the endpoints that are meant for our node, else for our zone, else all."""
+    """Return the endpoints whose topology hints name `node`, else `zone`, else all endpoints."""
     given = [(backend, each) for backend, each in hints.items() if each is not None]
     if len(given) < len(hints):
         return tuple(hints)

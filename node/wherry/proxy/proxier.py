@@ -1,4 +1,4 @@
-"""The interface of a proxy mode."""
+"""`Proxier`: the interface that the iptables and nftables proxy modes implement."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -8,16 +8,19 @@ from wherry.proxy.portal import Portal
 
 
 class Proxier(Protocol):
-    """The rules of one IP family on one host. Every method raises `HostError`."""
+    """Programs a host's Service rules for one IP family.
+
+    Every method raises `HostError`.
+    """
 
     async def sync(self, portals: Sequence[Portal], facts: Facts) -> None:
-        """Read the host's rules, and write what differs from those of all these portals."""
+        """Read the host's rules, and repair them to match all Service ports in `portals`."""
         ...
 
     async def update(self, old: Sequence[Portal], new: Sequence[Portal], facts: Facts) -> None:
-        """Replace the rules of some portals, without reading.
+        """Replace the rules of the Service ports `old` by those of `new`, without reading back.
 
-        The call before it must have succeeded, with the same facts.
+        The previous call must have succeeded, with the same `facts`.
         """
         ...
 

@@ -7,8 +7,8 @@ failure, the rules are read back, so that what others changed or removed is repa
 least `settle_s` apart, and as far apart as the last one took: a thousand changes a second are a few
 passes a second.
 
-Until all informers have listed, the rules come from the checkpoint; without one, those in the kernel
-stay. The checkpoint is written before the rules, so a restart never goes back to older ones.
+Until all informers have listed, the rules come from the checkpoint; without one, those in the
+kernel stay. The checkpoint is written before the rules, so a restart never goes back to older ones.
 """
 
 import asyncio
@@ -47,7 +47,10 @@ _LIST_S = 3.0
 
 
 class Proxy:
-    """One per node, with a proxier for each IP family. `synced` is set after the first good pass."""
+    """A node's Service proxy, Wherry's kube-proxy, with a `Proxier` for each IP family.
+
+    `synced` is set after the first successful pass.
+    """
 
     def __init__(
         self,
@@ -98,7 +101,10 @@ class Proxy:
         return not self._error or age_s < 2 * self._config.resync_s
 
     def healthz(self) -> tuple[int, str, bytes]:
-        """Return kube-proxy's `/healthz`. Its status is 200 anyway: it tells that the process lives."""
+        """Return (status, content type, body) of kube-proxy's `/healthz`.
+
+        The status is always 200, which shows that the process lives; the body has `healthy`.
+        """
         now, age_s = self._clock.now(), self._clock.monotonic() - self._synced_at
         told = {
             "lastUpdated": format_time(max(now - age_s, 0)),
@@ -108,7 +114,7 @@ class Proxy:
         return 200, "application/json", json.dumps(told).encode()
 
     async def run(self) -> None:
-        """Keep the rules current until cancelled; they stay when the proxy goes."""
+        """Keep the Service rules current until cancelled; they outlive the process."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.services.run(), name="proxy-services")
             tasks.create_task(self.slices.run(), name="proxy-slices")
@@ -193,7 +199,7 @@ class Proxy:
                     await self._wake.wait()
 
     async def _sync(self, *, resync: bool) -> list[str]:
-        """Make one pass and return its errors."""
+        """Checkpoint and program the Services that changed; return the error messages."""
         dirty, self._dirty = self._dirty, set()
         for key in dirty:
             self._note_health_check(key)
@@ -214,7 +220,10 @@ class Proxy:
         *,
         resync: bool = True,
     ) -> list[str]:
-        """Return the errors; a family that fails does not hold up the other."""
+        """Program each IP family's rules and update the health checks; return error messages.
+
+        A family that fails does not hold up the other.
+        """
         errors, addresses = [], set[str]()
         for rules in self._families:
             facts = self._config.facts(rules.family, node_addresses, self._ranges)

@@ -4,10 +4,10 @@ NAT is decided by a connection's first packet. UDP has no connections: a client 
 using one socket keeps its entry alive, and with it an endpoint that is gone, or, where the
 entry was made before there were endpoints, no endpoint at all.
 
-Established TCP connections are left alone, because their pod may still be finishing requests. But a SYN
-without an answer leaves an entry for two minutes. The client's next SYN follows it to the lost
-endpoint, and so does a new connection from the same source port, which Linux chose again after seven
-seconds.
+Established TCP connections are left alone, because their pod may still be finishing requests. But a
+SYN without an answer leaves an entry for two minutes. The client's next SYN follows it to the lost
+endpoint, and so does a new connection from the same source port, which Linux chose again after
+seven seconds.
 """
 
 from collections.abc import Iterable, Sequence
@@ -43,7 +43,7 @@ def stale_flows(
     local_addresses: frozenset[str],
     service_cidrs: Sequence[IpNetwork],
 ) -> list[Flow]:
-    """Return the entries to delete, sorted.
+    """Return the conntrack entries that lead to endpoints no longer in use, sorted.
 
     Args:
         flows: UDP entries, and unanswered TCP entries.

@@ -1,9 +1,10 @@
 """Decides which files are deleted from the container log archive. Pure.
 
-Files beyond the age or the number go first, oldest first. If the rest is too large, the namespace that
-holds the most bytes loses the oldest file of its largest pod, again and again. So a noisy pod loses
-its own beginning and keeps its last lines, and a noisy namespace harms no other. Pod sizes are
-rounded to powers of two: of a CronJob's similar pods the oldest goes, not the one with a line more.
+Files beyond the age or the number go first, oldest first. If the rest is too large, the namespace
+that holds the most bytes loses the oldest file of its largest pod, again and again. So a noisy pod
+loses its own beginning and keeps its last lines, and a noisy namespace harms no other. Pod sizes
+are rounded to powers of two: of a CronJob's similar pods the oldest goes, not the one with a line
+more.
 """
 
 import heapq

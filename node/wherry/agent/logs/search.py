@@ -2,8 +2,8 @@
 
 A pass lists the files, and reads them in blocks, always from the container that is furthest behind.
 Lines before that container's position are final and leave in the order of time. A file is opened
-only when the merge reaches its first record, so a thousand ended Jobs need one descriptor. A followed
-search makes pass after pass, and remembers how far it has read each file.
+only when the merge reaches its first record, so a thousand ended Jobs need one descriptor. A
+followed search makes pass after pass, and remembers how far it has read each file.
 """
 
 import heapq

@@ -3,9 +3,9 @@
     LOG-DIR/NAMESPACE_POD_UID/CONTAINER/ATTEMPT.log[.DATE]      live
     ARCHIVE/NAMESPACE_POD_UID/CONTAINER.ATTEMPT.FIRST.gz        archived
 
-Rotation renames a file, and the archive compresses it, but the time of its first record (FIRST) never
-changes. A reader that goes by this time reads each file once, also one that a killed agent left in
-both places.
+Rotation renames a file, and the archive compresses it, but the time of its first record (FIRST)
+never changes. A reader that goes by this time reads each file once, also one that a killed agent
+left in both places.
 """
 
 import gzip

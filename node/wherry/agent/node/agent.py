@@ -187,7 +187,7 @@ class Agent:
         return [ip for sandbox in sandboxes if sandbox is not None for ip in sandbox.ips]
 
     def active_pods(self) -> list[Pod]:
-        """Return the pods that were admitted and have not ended; terminating ones are among them."""
+        """Return the pods that were admitted and have not ended, terminating ones included."""
         return [
             w.pod
             for w in self._workers.values()

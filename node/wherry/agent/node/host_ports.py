@@ -1,7 +1,8 @@
 """Delays a new pod's sandbox until a force-deleted pod has released the same `hostPort`.
 
-Admission counts the pods of the API. A pod that was deleted by force is no longer among them, so its
-successor is admitted, and waits here: it would find the port bound, or forwarded to the old pod.
+Admission counts the pods of the API. A pod that was deleted by force is no longer among them, so
+its successor is admitted, and waits here: it would find the port bound, or forwarded to the old
+pod.
 """
 
 from collections.abc import Callable, Iterable

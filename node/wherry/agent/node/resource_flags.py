@@ -1,4 +1,7 @@
-"""The agent's flags for reservations, eviction, garbage and logs; names and syntax are the kubelet's."""
+"""The agent's flags for reservations, eviction, garbage collection and logs.
+
+Names and syntax are the kubelet's.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Collection

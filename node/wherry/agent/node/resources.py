@@ -71,7 +71,7 @@ class ResourceSettings:
 
 
 class NodeResources:
-    """Eviction, garbage collection, log rotation, the log archive and device plugins of one agent."""
+    """Runs a node's eviction, garbage collection, log rotation and archive, and device plugins."""
 
     def __init__(
         self,

@@ -3,8 +3,8 @@
 
     admit -> prepare -> sandbox_ready -> edits -> container ... containers have ended -> release
 
-The agent may die between any two calls. A plugin therefore records on disk each step to undo, and it
-expects `edits` and `release` for pods that an earlier agent prepared.
+The agent may die between any two calls. A plugin therefore records on disk each step to undo, and
+it expects `edits` and `release` for pods that an earlier agent prepared.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,7 +35,7 @@ class Rejection:
 
 
 class PrepareError(WherryError):
-    """The pod's sandbox cannot be made yet: the worker records an event with `reason`, and retries."""
+    """The pod's sandbox cannot be made yet; the worker records a `reason` Event and retries."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)

@@ -57,7 +57,10 @@ class PluginHandler(Protocol):
 
 
 class PluginWatcher:
-    """Watches the plugins' sockets; `handlers` are by plugin type, as `CSIPlugin` or `DRAPlugin`."""
+    """Registers kubelet plugins as their sockets appear in `<root>/plugins_registry`.
+
+    `handlers` is keyed by plugin type, such as `CSIPlugin` or `DRAPlugin`.
+    """
 
     def __init__(self, root: Path, handlers: Mapping[str, PluginHandler]) -> None:
         self._directory = root / "plugins_registry"

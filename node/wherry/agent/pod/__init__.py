@@ -1,1 +1,1 @@
-"""One pod: its worker, the decisions of its life cycle, the actions on its containers, its status."""
+"""One pod: its worker, life cycle decisions, actions on its containers, and status."""

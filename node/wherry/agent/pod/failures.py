@@ -48,7 +48,10 @@ class Failures:
 
     @property
     def all(self) -> dict[str, Failure]:
-        """Return a copy of the failures by container name; "" is the sandbox, `resize/ID` a resize."""
+        """Return a copy of the pod's failures by container name.
+
+        The key "" stands for the sandbox, and `resize/ID` for the resize of a container.
+        """
         now = self._clock.now()
         for name, failure in self._by_name.items():
             if failure.retry_at > now + _LONGEST_WAIT_S:  # the clock has been set back since

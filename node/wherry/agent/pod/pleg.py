@@ -1,7 +1,7 @@
 """The pod lifecycle event generator: wakes a pod's worker when the pod's containers change.
 
-The runtime's events do that within milliseconds. Because they can be lost, all pods are also listed:
-every `RELIST_S`, and every second for a while after a sign of trouble.
+The runtime's events do that within milliseconds. Because they can be lost, all pods are also
+listed: every `RELIST_S`, and every second for a while after a sign of trouble.
 """
 
 import asyncio

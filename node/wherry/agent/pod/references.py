@@ -1,8 +1,8 @@
 """Watches the ConfigMaps and Secrets that pods of this node refer to, one by one.
 
-One watch for each object, as the kubelet does: the Node authorizer allows no more, and a change reaches
-the pod at once. While no master answers, the last version seen is used, from memory or from the
-checkpoint.
+One watch for each object, as the kubelet does: the Node authorizer allows no more, and a change
+reaches the pod at once. While no master answers, the last version seen is used, from memory or from
+the checkpoint.
 """
 
 import asyncio

@@ -1,8 +1,8 @@
 """Resizes the containers of one pod, and keeps the pod's cgroup large enough for them.
 
-cgroup v1 refuses a container's cpu quota above its pod's, and a pod's memory limit below its containers'
-would kill them. While a resize is in progress the pod therefore gets the larger of its old and its new
-limits: from 200m and 1Gi to 400m and 512Mi it passes through 400m and 1Gi.
+cgroup v1 refuses a container's cpu quota above its pod's, and a pod's memory limit below its
+containers' would kill them. While a resize is in progress the pod therefore gets the larger of its
+old and its new limits: from 200m and 1Gi to 400m and 512Mi it passes through 400m and 1Gi.
 """
 
 from dataclasses import replace

@@ -1,8 +1,9 @@
 """One pod's worker, in a loop: read the state, decide, report, act, wait.
 
-A change of the pod in the API, an event of the runtime, a probe's result or a timer wakes the worker,
-and it reads the whole state again. Its actions can be interrupted when the pod is deleted (a pull may
-take minutes) or its grace period becomes shorter; the next pass finishes a half-done action.
+A change of the pod in the API, an event of the runtime, a probe's result or a timer wakes the
+worker, and it reads the whole state again. Its actions can be interrupted when the pod is deleted
+(a pull may take minutes) or its grace period becomes shorter; the next pass finishes a half-done
+action.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Looks into a pod's network namespace for `wherry why`: its sockets, and one connection from it."""
+"""Inspects a pod's network namespace for `wherry why`: lists sockets, tests a connection."""
 
 import asyncio
 import socket

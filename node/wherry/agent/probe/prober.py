@@ -1,8 +1,8 @@
 """The probes of one pod: which run now, and their results.
 
-Liveness and readiness probes begin when the startup probe has succeeded. After a restart of the agent,
-a container that was ready according to the pod's status stays ready until a probe fails, so the pod
-stays in its Services.
+Liveness and readiness probes begin when the startup probe has succeeded. After a restart of the
+agent, a container that was ready according to the pod's status stays ready until a probe fails, so
+the pod stays in its Services.
 
 Until a startup or readiness probe has succeeded once, extra probes run between the regular ones.
 Only their success counts: it takes the place of a regular probe, and the next one follows a whole

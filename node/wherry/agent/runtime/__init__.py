@@ -1,1 +1,1 @@
-"""The container runtime: one interface, with containerd (`cri`) or a simulation (`hollow`) behind it."""
+"""The container runtime interface, implemented by containerd (`cri`) and in memory (`hollow`)."""

@@ -302,7 +302,7 @@ class Runtime(Protocol):
         ...
 
     async def start_container(self, container_id: str) -> None:
-        """Start the container; if its command cannot run, the call fails and it is EXITED with 128."""
+        """Start the container; if its command cannot run, raise and leave it EXITED with 128."""
         ...
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:

@@ -1,9 +1,9 @@
 """Reads and follows container log files in the CRI format that containerd writes.
 
-A line is `2026-01-01T00:00:00.000000000Z stdout F text`; tag P marks a part of a line that goes
-on in the next record. One file an attempt, `<container>/<attempt>.log`; a rotated one is
-renamed to `<attempt>.log.<date>`, and the runtime opens a new file. A reader keeps its files open, so
-it reaches the end of each one even after a rename or deletion.
+A line is `2026-01-01T00:00:00.000000000Z stdout F text`; tag P marks a part of a line that goes on
+in the next record. One file an attempt, `<container>/<attempt>.log`; a rotated one is renamed to
+`<attempt>.log.<date>`, and the runtime opens a new file. A reader keeps its files open, so it
+reaches the end of each one even after a rename or deletion.
 """
 
 import asyncio

@@ -1,8 +1,8 @@
 """The agent's server authenticates and authorizes its clients as the kubelet's webhook mode does.
 
 A client shows a certificate of the cluster, or a bearer token that a TokenReview checks. A
-SubjectAccessReview then asks for a subresource of this Node, which depends on the path. The API server
-and administrators need no review, so they get in while every master is dead.
+SubjectAccessReview then asks for a subresource of this Node, which depends on the path. The API
+server and administrators need no review, so they get in while every master is dead.
 """
 
 import hashlib

@@ -1,7 +1,9 @@
-"""`GET /logSearch/NAMESPACE`, the node's side of `wherry logs`; `GET /logSearch` for all namespaces.
+"""Serves `GET /logSearch/NAMESPACE`, the node's side of `wherry logs`.
 
-The parameters and the answer are those of `wherry.api.log_search`. The API server has authorized the
-user, and adds `namespaceCreated`.
+`GET /logSearch` searches all namespaces.
+
+The parameters and the answer are those of `wherry.api.log_search`. The API server has authorized
+the user, and adds `namespaceCreated`.
 """
 
 import asyncio

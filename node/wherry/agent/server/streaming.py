@@ -1,8 +1,8 @@
 """Connects an upgraded connection with the runtime's stream server, byte for byte.
 
-containerd's stream server, on loopback, receives the client's request head with another path. From then
-on the agent copies bytes in both directions, for SPDY and WebSocket alike. `dial` answers 101 itself
-and connects to a pod's address.
+containerd's stream server, on loopback, receives the client's request head with another path. From
+then on the agent copies bytes in both directions, for SPDY and WebSocket alike. `dial` answers 101
+itself and connects to a pod's address.
 """
 
 import asyncio

@@ -7,7 +7,8 @@
     send                          what that agent is asked: export, while the volume is about to move
     list                          the directories of all volumes, and the free space
 
-Each becomes a `wherry.client.interactive.volume_stream`. Files go from node to node, not through a master.
+Each becomes a `wherry.client.interactive.volume_stream`. Files go from node to node, not through a
+master.
 """
 
 import asyncio

@@ -48,7 +48,7 @@ def container_limits(pod: Pod, container: Container) -> dict[str, Quantity]:
 
 
 def pod_requests(pod: Pod) -> Counter[str]:
-    """Return the pod's own requests, else the sum of its containers' requests, plus its overhead."""
+    """Return the pod-level requests, else the sums of the containers' requests, plus `overhead`."""
     own = pod.spec.resources or NO_RESOURCES
     return Counter({**peak_of(pod, requested), **amounts_of(own.requests)}) + amounts_of(
         pod.spec.overhead
@@ -137,7 +137,10 @@ def with_compute(
 
 
 def with_resources(pod: Pod, by_name: Mapping[str, ResourceRequirements | None]) -> Pod:
-    """Return the pod with new cpu and memory by container name; the same object if nothing changes."""
+    """Return `pod` with the cpu and memory in `by_name`, which is keyed by container name.
+
+    The same object is returned if nothing changes.
+    """
     spec = pod.spec
     every = (*spec.containers, *spec.init_containers)
     if all(with_compute(c.resources, by_name.get(c.name)) is c.resources for c in every):

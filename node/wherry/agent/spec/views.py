@@ -337,8 +337,8 @@ _decode = Decoder(Pod)
 def decode_pod(raw: bytes) -> Pod:
     """Decode a pod, and keep its JSON in `raw`.
 
-    The checkpoint holds that JSON, so an agent that is upgraded while every master is dead finds the
-    fields that its predecessor did not know.
+    The checkpoint holds that JSON, so an agent that is upgraded while every master is dead finds
+    the fields that its predecessor did not know.
     """
     return msgspec.structs.replace(_decode(raw), raw=raw)
 

@@ -1,5 +1,8 @@
 # ruff: noqa: ARG002 - the arguments are for the subclass
-"""Measures pods: `Inspector` by the runtime's figures alone, `LinuxInspector` also by kernel and disk."""
+"""Measures pods' resource usage.
+
+`Inspector` uses only the runtime's stats; `LinuxInspector` also reads the kernel and the disk.
+"""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -64,7 +67,7 @@ class Inspector:
         return [replace(p, files=await self.files(p.pod, fresh=fresh)) for p in pods]
 
     async def files(self, pod: Pod, *, fresh: bool = False) -> Files:
-        """Return the disk usage of a pod's volumes and logs; unless `fresh`, perhaps from a cache."""
+        """Return the disk usage of a pod's volumes and logs; cached, perhaps, unless `fresh`."""
         return Files()
 
     async def disk_use(self, cgroups: Sequence[str]) -> Mapping[str, DiskUse]:
@@ -158,7 +161,7 @@ class LinuxInspector(Inspector):
         return self._kernel.cgroup(driver_path(cgroup_of_class("Guaranteed", self._root), driver))
 
     async def image_filesystem(self) -> Filesystem | None:
-        """Read the file system of the runtime's image directory; None if the agent cannot see it."""
+        """Return the file system of the runtime's images; None if the agent cannot see it."""
         self._images = self._images or await self._runtime.image_directory()
         try:
             return filesystem(Path(self._images)) if self._images else None

@@ -70,7 +70,7 @@ def cgroups_of(node: NodeStats) -> list[str]:
 
 
 def cadvisor_metrics(node: NodeStats, disks: Mapping[str, DiskUse]) -> bytes:
-    """Return `/metrics/cadvisor`; the rows of whole pods have empty labels `container` and `image`."""
+    """Return `/metrics/cadvisor`; rows for whole pods have empty `container` and `image` labels."""
     page, info = _Page(node.at), node.info
     machine = {"boot_id": info.boot_id, "machine_id": info.machine_id}
     page.add(

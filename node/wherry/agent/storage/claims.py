@@ -1,8 +1,8 @@
 """Finds the PersistentVolume behind a pod's claim.
 
-A binding cannot change while a pod uses the claim. The agent therefore asks the API once for each pod,
-and keeps the volume's JSON in the pod's directory: a node restarts its database while every master is dead.
-Source of the messages: the kubelet's `volumemanager/populator`.
+A binding cannot change while a pod uses the claim. The agent therefore asks the API once for each
+pod, and keeps the volume's JSON in the pod's directory: a node restarts its database while every
+master is dead. Source of the messages: the kubelet's `volumemanager/populator`.
 """
 
 import asyncio

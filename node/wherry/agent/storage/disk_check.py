@@ -27,7 +27,7 @@ _REMEDIES: Final = {
 
 
 class DiskCheck:
-    """Writes a temporary file in each directory periodically, and reports a failure as a problem."""
+    """Periodically writes a temporary file in each directory, and reports a failure."""
 
     def __init__(self, directories: Sequence[Path]) -> None:
         self._probes = {path: WriteProbe(path, period=6) for path in directories}

@@ -4,9 +4,9 @@
                                 |-> the condition NodeResizeError; tried again
                                 +-> NodeResizeInfeasible; the resizer may take a smaller size now
 
-The first node to grow a ReadWriteMany volume ends the claim's state, so the others go by its capacity.
-A node that restarts compares that with the volume's size at the pod's start, which it has on disk.
-Source: kubernetes `pkg/volume/util/operationexecutor/node_expander.go`.
+The first node to grow a ReadWriteMany volume ends the claim's state, so the others go by its
+capacity. A node that restarts compares that with the volume's size at the pod's start, which it has
+on disk. Source: kubernetes `pkg/volume/util/operationexecutor/node_expander.go`.
 """
 
 import asyncio

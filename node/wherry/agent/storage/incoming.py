@@ -71,7 +71,7 @@ class Incoming:
         sync_directory(self._target.parent)
 
     def replace(self, former: Path) -> None:
-        """Exchange the tree with `target` in one step; what that held is then at `former`."""
+        """Atomically swap the received tree with the target; old content ends up at `former`."""
         make_open_directory(self._target)
         _rename(self.path, former, _NO_REPLACE)
         _rename(former, self._target, _EXCHANGE)

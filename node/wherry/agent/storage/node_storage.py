@@ -119,7 +119,7 @@ class NodeStorage(PodPlugin):
         PodEvents(pod_ref(pod), self._event).pod(type_, reason, message)
 
     async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
-        """Give the container its raw block volumes, and the groups of the pod's PersistentVolumes."""
+        """Return the container's `volumeDevices` and the pod's PV group ids; None if neither."""
         devices, groups = self.volumes.devices(pod, container), self.volumes.groups(pod)
         return ContainerEdits(devices=devices, groups=groups) if devices or groups else None
 

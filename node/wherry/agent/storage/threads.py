@@ -1,8 +1,9 @@
 """Runs the file system calls on volumes, in at most one thread for each volume.
 
 A call on a dead NFS share blocks until the server returns, and nothing interrupts it. Such calls
-therefore stay out of the event loop and out of asyncio's thread pool, which all pods share. Each gets
-a daemon thread, which does not keep the process from exiting; the next call on that volume waits for it.
+therefore stay out of the event loop and out of asyncio's thread pool, which all pods share. Each
+gets a daemon thread, which does not keep the process from exiting; the next call on that volume
+waits for it.
 
 A caller waits as long as the thread makes progress: a walk over a million files reports each one.
 After `BLOCKED_S` without progress it gets an error, and so does every later caller, at once:

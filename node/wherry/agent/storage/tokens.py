@@ -1,7 +1,8 @@
 """ServiceAccount tokens for pods, by TokenRequest, renewed when 80 % of their life is over.
 
 A token's age is measured on two clocks. The monotonic one holds on a node whose date is wrong. The
-date notices a suspended machine, and a clock that was set: a token from the future is not valid yet.
+date notices a suspended machine, and a clock that was set: a token from the future is not valid
+yet.
 """
 
 from dataclasses import dataclass

@@ -3,8 +3,8 @@
 
 The agent is root, and a container may change the tree meanwhile. The walk therefore goes by file
 descriptors, follows no symbolic link and enters no mount point. It compares mount ids, because a
-bind mount of the same disk has the same device number. It neither recurses nor keeps a descriptor for
-each level, so that no tree is too deep for it.
+bind mount of the same disk has the same device number. It neither recurses nor keeps a descriptor
+for each level, so that no tree is too deep for it.
 """
 
 import contextlib
@@ -70,7 +70,10 @@ class _Level:
 
 
 def _walk(directory: Path, only: str = "") -> Iterator[_Entry]:
-    """Yield a directory's entries at any depth, or only the tree named `only`; children come first."""
+    """Yield the entries of `directory` at any depth, children before their parent.
+
+    With `only`, just the subtree of that name is walked.
+    """
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         mount = _mount_id(fd)
@@ -142,7 +145,7 @@ def make_open_directory(path: Path, group: int | None = None, *, durable: bool =
 
 
 def measure(path: Path) -> tuple[int, int]:
-    """Return bytes and inodes in a directory, as `du -x` does; after an error, those seen so far."""
+    """Return (bytes, inodes) below `path`, as `du -x` counts; after an error, the sum so far."""
     used_bytes = inodes = 0
     linked: set[int] = set()
     with contextlib.suppress(OSError):

@@ -164,7 +164,7 @@ class Volumes:
         (own / mark).touch()
 
     async def _show(self, request: Request, path: Path) -> None:
-        """Mount the volume below `--kubelet-dir` too; the pod does not depend on that."""
+        """Bind-mount the volume below `--kubelet-dir` for backup agents; only log a failure."""
         target = self._kubelet_dir / request.directory.relative_to(self._root)
         try:
             await self._threads.call(path, kubelet_paths.show, path, target, self._mounter)
@@ -268,7 +268,7 @@ class Volumes:
     def _own_mounts(
         self, pod: Pod, container: Container, attempt: int, taken: set[str]
     ) -> list[Mount]:
-        """Return the mounts of /etc/hosts and of the termination message, unless they are `taken`."""
+        """Return the mounts of /etc/hosts and the termination message file, unless `taken`."""
         result = []
         hosts = self.pod_dir(pod.metadata.uid) / "etc-hosts"
         if "/etc/hosts" not in taken and hosts.exists():
@@ -337,7 +337,9 @@ class Volumes:
         return result
 
     def counts(self, pods: Iterable[Pod]) -> Counter[tuple[str, str]]:
-        """Count by plugin the volumes that `pods` need and those that are set up, as the kubelet does.
+        """Count by plugin the volumes that `pods` need, and those that are set up.
+
+        The states are the kubelet's `desired_state_of_world` and `actual_state_of_world`.
 
         A claim that is not bound has no plugin yet, and is not counted.
         """

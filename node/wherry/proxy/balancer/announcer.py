@@ -1,4 +1,4 @@
-"""Runs an election on each interface whose subnet has one of the node's candidate addresses.
+"""Announces load balancer IPs by ARP, with an election on each interface in their subnet.
 
 The address is never added to the interface. The proxy's rules translate the Service's ports, and
 nothing else of the node, such as sshd, can be reached by it.
@@ -23,7 +23,9 @@ RESCAN_S: Final = 10.0
 
 
 class Announcer:
-    """Answers ARP for the pool addresses that this node wins; idle while it has no candidates.
+    """Answers ARP for the load balancer IPs whose election this node wins.
+
+    It is idle while the node is a candidate for none.
 
     `host` must be a thread that is not busy with other work.
     """
@@ -39,17 +41,17 @@ class Announcer:
 
     @property
     def announced(self) -> set[IPv4Address]:
-        """Return the addresses that this node answers for now."""
+        """Return the load balancer IPs for which this node currently answers ARP."""
         return {address for _, election in self._links.values() for address in election.announced}
 
     def stand_for(self, addresses: Collection[str]) -> None:
-        """Make this node a candidate for these addresses, and for no others."""
+        """Set the load balancer IPs for which this node takes part in the ARP election."""
         self._addresses = frozenset(map(IPv4Address, addresses))
         self._scan_at = 0.0
         self._wake.set()
 
     async def run(self) -> None:
-        """Announce until cancelled."""
+        """Run the ARP elections and announce the IPs that this node wins, until cancelled."""
         # The sockets are behind an epoll of their own, because one whose link goes down reports an
         # error, which uvloop takes for fatal.
         loop, sockets = asyncio.get_running_loop(), select.epoll()

@@ -11,7 +11,7 @@ _PACKET: Final = struct.Struct("!6sH6s4s6s4s")
 
 
 class Arp(NamedTuple):
-    """A packet; it is gratuitous if `sender` and `target` are the same."""
+    """An ARP packet; it is gratuitous if `sender` and `target` are the same."""
 
     operation: int
     sender_mac: bytes
@@ -26,7 +26,7 @@ class Arp(NamedTuple):
 
 
 def parse(data: bytes) -> Arp | None:
-    """Read a packet, which may be padded; None if it is something else."""
+    """Parse an IPv4-over-Ethernet ARP packet, which may be padded; None for other data."""
     if len(data) < _PACKET.size or not data.startswith(_ETHERNET_IPV4):
         return None
     _, operation, sender_mac, sender, target_mac, target = _PACKET.unpack_from(data)

@@ -1,7 +1,7 @@
-"""Which addresses of the pool this node may announce: those whose traffic it can serve.
+"""Decides which load balancer IPs this node may announce: those whose traffic it can serve.
 
-A proxy that restarts while every master is dead takes them from a file. The file counts for one boot
-only: after a reboot the node's own endpoints are gone, and the other nodes know better.
+A proxy that restarts while every master is dead takes them from a file. The file counts for one
+boot only: after a reboot the node's own endpoints are gone, and the other nodes know better.
 """
 
 import asyncio
@@ -25,7 +25,10 @@ SETTLE_S: Final = 0.1
 
 
 class Candidates:
-    """Reads the caches of `proxy`, and calls `stand_for` whenever the addresses change."""
+    """Computes the load balancer IPs that this node can serve, from the caches of `proxy`.
+
+    `stand_for` is called with the IPs whenever they change.
+    """
 
     def __init__(
         self,
@@ -46,7 +49,7 @@ class Candidates:
             informer.add_listener(self._changed)
 
     async def run(self) -> None:
-        """Follow until cancelled."""
+        """Report the servable load balancer IPs at each change and save them, until cancelled."""
         current = self._recall()
         self._stand_for(current)
         await self._proxy.synced.wait()

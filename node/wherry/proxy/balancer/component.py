@@ -1,4 +1,4 @@
-"""The announcer with its real adapters, as a task of `wherry proxy`."""
+"""Assembles the ARP announcer of load balancer IPs, as a task of `wherry proxy`."""
 
 import asyncio
 from contextlib import closing
@@ -16,7 +16,10 @@ _BOOT_ID: Final = DiskFile(Path("/proc/sys/kernel/random/boot_id"))
 
 
 async def announce(node: str, state_dir: Path, proxy: Proxy, clock: Clock, netns: str = "") -> None:
-    """Run until cancelled, with a thread that never waits for iptables-restore."""
+    """Announce this node's load balancer IPs by ARP, until cancelled.
+
+    The announcer has a thread of its own, so that it never waits for iptables-restore.
+    """
     with closing(HostThread(netns)) as host:
         announcer = Announcer(host, clock)
         checkpoint = DiskFile(state_dir / "announce.json")

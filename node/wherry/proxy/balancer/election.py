@@ -1,4 +1,4 @@
-"""Which node of a network segment answers for an address. Pure.
+"""Elects the node of a network segment that answers ARP for a load balancer IP. Pure.
 
 This is VRRP's state machine without preemption, with gratuitous ARP as the advertisement. The same
 packet thus tells other nodes that the announcer lives, and clients where the address is.
@@ -8,9 +8,9 @@ packet thus tells other nodes that the announcer lives, and clients where the ad
     announcing hears one from a node of lower rank        -> standby
     announcing hears one from a node of higher rank       -> announces at once, to correct clients
 
-A rank is a hash of the address and the node's MAC address. Every node can compute every other's from
-the packet, and the addresses of a dead node spread over the rest. In a partition each side has an
-announcer for its own clients; the first packet after it leaves one.
+A rank is a hash of the address and the node's MAC address. Every node can compute every other's
+from the packet, and the addresses of a dead node spread over the rest. In a partition each side has
+an announcer for its own clients; the first packet after it leaves one.
 """
 
 import hashlib
@@ -26,12 +26,15 @@ SKEW_S: Final = 0.4
 
 
 def rank(address: IPv4Address, mac: bytes) -> float:
-    """Return an interface's rank for an address: a hash of both, from 0 to 1."""
+    """Return an interface's rank in the ARP election for `address`; the lowest rank wins.
+
+    The rank is a hash of `address` and `mac`, from 0 to 1.
+    """
     return int.from_bytes(hashlib.sha256(address.packed + mac).digest()[:6]) / (1 << 48)
 
 
 class Election:
-    """One interface of one node; `announced` are the addresses that it answers for."""
+    """The ARP election state of one interface; `announced` are the IPs that it has won."""
 
     def __init__(self, mac: bytes) -> None:
         self._mac = mac
@@ -40,16 +43,16 @@ class Election:
 
     @property
     def wake_at(self) -> float:
-        """Return when the next step is due without a packet; there must be a candidate."""
+        """Return the time of the next announcement or takeover; raises without any candidate IP."""
         return min(self._due.values())
 
     def stand_for(self, addresses: Collection[IPv4Address], now: float) -> None:
-        """Be a candidate for these addresses, and for no others."""
+        """Set the IPs for which this interface takes part in the ARP election."""
         self._due = {a: self._due.get(a) or now + self._patience_s(a) for a in addresses}
         self.announced.intersection_update(addresses)
 
     def step(self, received: Iterable[Arp], now: float) -> list[Arp]:
-        """Take all packets that have arrived, and return those to send."""
+        """Advance the election by the `received` ARP packets; return the packets to send."""
         out = []
         for packet in received:
             address = packet.target

@@ -1,4 +1,4 @@
-"""An address that several machines share, and that one of them has on its interface.
+"""A floating IP that several machines share, and that the elected one has on its interface.
 
 The machines run the election of `election.py`. Unlike an address of the pool, this one is added to
 the interface, so a process can listen on it without any rule of the proxy.
@@ -36,7 +36,9 @@ _STEP_S: Final = 0.2
 
 
 def link_for(address: IPv4Address) -> Link:
-    """Return the interface in whose subnet the address is. Blocks.
+    """Return the Ethernet interface whose subnet contains `address`.
+
+    The call blocks.
 
     Raises:
         HostError: there is none, or the address is one that an administrator gave this machine.
@@ -68,7 +70,9 @@ def _change(action: str, link: Link, address: IPv4Address) -> None:
 
 
 class FloatingAddress:
-    """This machine's part in the election; it is a candidate while `serves` says so.
+    """Holds a floating IP on this machine while the machine wins the ARP election for it.
+
+    The machine is a candidate while `serves` returns True.
 
     Attributes:
         problem: Why this machine cannot take the address, None if it can.
@@ -87,7 +91,7 @@ class FloatingAddress:
         self.placed = asyncio.Event()
 
     async def run(self) -> None:
-        """Run until cancelled; the address is given up then."""
+        """Take part in the floating IP's election; on cancellation, give the address up."""
         while True:
             try:
                 link = await self._host.call(link_for, self._address)
@@ -100,7 +104,7 @@ class FloatingAddress:
                 await asyncio.sleep(RENEW_S)
 
     async def _elect(self, link: Link, arp: ArpSocket) -> None:
-        """Take part until the interface has been replaced."""
+        """Run the floating IP's election on `link`; return if the interface is replaced."""
         election, address, renew_at = Election(link.mac), self._address, 0.0
         try:
             while True:

@@ -19,7 +19,7 @@ _MAX_PACKETS: Final = 1024
 
 
 class Link(NamedTuple):
-    """An interface; one that is made again has another `number`."""
+    """An Ethernet interface; `number` is its ifindex, which changes if it is recreated."""
 
     number: int
     name: str
@@ -27,7 +27,10 @@ class Link(NamedTuple):
 
 
 def attached_networks() -> list[tuple[IPv4Network, Link]]:
-    """Return the subnets in which the host has an address. Blocks, and raises `HostError`."""
+    """Return (IPv4 subnet, interface) for each address on the host's Ethernet interfaces.
+
+    The call blocks, and raises `HostError`.
+    """
     found = []
     try:
         with IPRoute() as route:
@@ -44,7 +47,7 @@ def attached_networks() -> list[tuple[IPv4Network, Link]]:
 
 
 class ArpSocket:
-    """Never blocks. While the link is down, packets are lost as on the wire."""
+    """A non-blocking packet socket for ARP; while the link is down, packets are just lost."""
 
     def __init__(self, link: Link) -> None:
         self._name = link.name
@@ -55,7 +58,7 @@ class ArpSocket:
             raise HostError(f"packet socket on {link.name}: {error}") from error
 
     def receive(self) -> list[Arp]:
-        """Return the packets that have arrived."""
+        """Return the ARP packets that have arrived since the last call, without blocking."""
         packets = []
         for _ in range(_MAX_PACKETS):
             try:
@@ -65,7 +68,7 @@ class ArpSocket:
         return [packet for packet in packets if packet is not None]
 
     def send(self, packet: Arp) -> None:
-        """Send a reply to its target, and a request to all."""
+        """Send an ARP packet: a reply by unicast to its target, a request by broadcast."""
         to = packet.target_mac if packet.operation == REPLY else _BROADCAST
         try:
             self.socket.sendto(packet.encode(), (self._name, _ETH_P_ARP, 0, 0, to))

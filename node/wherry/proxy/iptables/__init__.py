@@ -1,1 +1,1 @@
-"""`--proxy-mode iptables`."""
+"""Programs Services as iptables rules, for `--proxy-mode iptables`."""

@@ -1,8 +1,9 @@
 """The iptables rules that exist without any Service. Pure.
 
 The built-in chains jump to shared chains, to which each portal adds its entries. The filter table
-accepts what was marked or belongs to a connection. It also accepts pods' packets to a cluster IP whose
-endpoint is this host itself (the API server on a master), which a firewall of the host would drop.
+accepts what was marked or belongs to a connection. It also accepts pods' packets to a cluster IP
+whose endpoint is this host itself (the API server on a master), which a firewall of the host would
+drop.
 """
 
 from collections.abc import Iterable
@@ -25,19 +26,19 @@ UNORDERED: Final = (SERVICES, NODE_PORTS)
 
 
 def comment(text: str) -> str:
-    """Return the match that attaches a comment."""
+    """Return the iptables `-m comment` match for `text`."""
     return f'-m comment --comment "{text}"'
 
 
 def node_port_destinations(facts: Facts) -> list[str]:
-    """Return matches, each with a space after it, for the addresses that have node ports."""
+    """Return the iptables `-d` matches for NodePort addresses, each with a trailing space."""
     if facts.node_port_ranges is not None:
         return [f"-d {cidr} " for cidr in facts.node_port_ranges]
     return ["" if facts.localnet else f"! -d {facts.loopback} "]
 
 
 def shared_chain(chain: Chain, entries: Iterable[Rule], facts: Facts) -> tuple[Rule, ...]:
-    """Return the rules of one of `SHARED`, given the entries of all portals."""
+    """Return all rules of a shared chain such as KUBE-SERVICES, given the Services' `entries`."""
     if chain == SERVICES:
         note = "kubernetes service nodeports; NOTE: this must be the last rule in this chain"
         last = f"{comment(note)} -m addrtype --dst-type LOCAL -j KUBE-NODEPORTS"
@@ -49,7 +50,7 @@ def shared_chain(chain: Chain, entries: Iterable[Rule], facts: Facts) -> tuple[R
 
 
 def fixed_chains(facts: Facts) -> dict[Chain, tuple[Rule, ...]]:
-    """Return the chains to which portals add nothing."""
+    """Return the iptables chains that do not depend on Services, such as KUBE-POSTROUTING."""
     # With route_localnet, neighbours could reach what listens on 127.0.0.1 (CVE-2020-8558). The
     # sysctl outlives the flag, so the rule does not depend on the flag.
     localnet = (
@@ -80,7 +81,10 @@ def fixed_chains(facts: Facts) -> dict[Chain, tuple[Rule, ...]]:
 
 
 def jumps() -> tuple[Jump, ...]:
-    """Return the rules in the built-in chains; a later one is inserted above an earlier one."""
+    """Return the jumps from the built-in iptables chains to the KUBE-* chains.
+
+    A later one is inserted above an earlier one.
+    """
     portals = comment("kubernetes service portals")
     external = comment("kubernetes externally-visible service portals")
     firewall = comment("kubernetes load balancer firewall")

@@ -1,4 +1,4 @@
-"""Writes the rules of portals by `iptables-restore`.
+"""Writes the rules of Service ports (portals) by `iptables-restore`.
 
 The time of `iptables-save` grows with the square of the number of chains, and changes wait for it.
 With many portals a resync therefore reads the chains that all of them use, which shows a flush, and
@@ -28,7 +28,10 @@ _SCTP_PROBE: Final = (
 
 
 class IptablesProxier:
-    """A `Proxier`. A change of endpoints rewrites no shared chain, however long those are."""
+    """The `Proxier` for iptables mode.
+
+    A change of endpoints rewrites no shared chain such as KUBE-SERVICES, however long that is.
+    """
 
     def __init__(self, iptables: Iptables) -> None:
         self._iptables = iptables
@@ -38,7 +41,10 @@ class IptablesProxier:
         self._sampled = 0
 
     async def sync(self, portals: Sequence[Portal], facts: Facts) -> None:
-        """Compare with `iptables-save`; with many portals, only if a sample shows drift."""
+        """Read the iptables rules back, and repair them to match all Service ports.
+
+        With over 500 ports, the full `iptables-save` runs only if a sample shows drift.
+        """
         if facts == self._facts and len(self._parts) > MANY and await self._sample_is_intact(facts):
             applied, wanted = {part.portal for part in self._parts.values()}, set(portals)
             await self.update(list(applied - wanted), list(wanted - applied), facts)
@@ -51,7 +57,10 @@ class IptablesProxier:
         self._facts = facts
 
     async def update(self, old: Sequence[Portal], new: Sequence[Portal], facts: Facts) -> None:
-        """Write the chains that differ; a shared chain that only grows is not rewritten."""
+        """Replace the iptables rules of the Service ports `old` by those of `new`.
+
+        Only chains that differ are written; KUBE-SERVICES is not rewritten if it only grows.
+        """
         self._facts = None
         before = [self._parts.pop(portal.key) for portal in old if portal.key in self._parts]
         after = await self._render(new, facts)
@@ -68,7 +77,7 @@ class IptablesProxier:
         self._facts = facts
 
     async def cleanup(self) -> bool:
-        """Remove our chains and the jumps to them."""
+        """Remove the proxy's iptables chains and their jumps; return whether there were any."""
         ours = (*OWNED_CHAINS, *(chain.name for chain in render((), Facts()).chains))
         inputs = diff(RuleSet({}), await self._iptables.save(), owned=ours)
         await self._restore(inputs)
@@ -90,7 +99,10 @@ class IptablesProxier:
     async def _render(
         self, portals: Sequence[Portal], facts: Facts
     ) -> dict[tuple[str, str], PortalRules]:
-        """Render what the kernel can take: one rule that it refuses would stop every Service."""
+        """Render the rules of each Service port, skipping SCTP if the kernel lacks `xt_sctp`.
+
+        One rule that the kernel refuses would stop the update of every Service.
+        """
         if not self._has_sctp and (names := [p.name for p in portals if p.protocol == "sctp"]):
             try:
                 await self._iptables.restore(_SCTP_PROBE)
@@ -110,7 +122,10 @@ class IptablesProxier:
 
 
 def _repairs(desired: RuleSet, actual: dict[Chain, list[Rule]], facts: Facts) -> list[str]:
-    """Return the restore inputs that repair drift; entries that are only out of order need none."""
+    """Return the `iptables-restore` inputs that turn `actual` into `desired`.
+
+    Entries of KUBE-SERVICES and KUBE-NODEPORTS that are merely out of order are left alone.
+    """
     for chain in UNORDERED:
         wanted, found = list(desired.chains[chain]), actual.get(chain)
         count = len(wanted) - len(shared_chain(chain, (), facts))

@@ -1,4 +1,4 @@
-"""Renders portals to iptables rules with kube-proxy's chains. Pure.
+"""Renders Service ports (portals) to iptables rules, with kube-proxy's chains. Pure.
 
     nat PREROUTING, OUTPUT -> KUBE-SERVICES
         cluster IP          -> KUBE-SVC-x (policy Cluster) or KUBE-SVL-x (Local)
@@ -14,9 +14,9 @@
     filter: REJECT for a portal without endpoints; DROP where policy Local finds none here, and for
             clients outside of the source ranges
 
-Names of chains end in kube-proxy's hash of the Service port or endpoint, so they are the same on every
-node and after every restart. Every rule is in the form in which `iptables-save` prints it; see
-`wherry.host.ruleset`.
+Names of chains end in kube-proxy's hash of the Service port or endpoint, so they are the same on
+every node and after every restart. Every rule is in the form in which `iptables-save` prints it;
+see `wherry.host.ruleset`.
 """
 
 import base64
@@ -34,12 +34,12 @@ OWNED_CHAINS = ("KUBE-SVC-", "KUBE-SEP-", "KUBE-EXT-", "KUBE-SVL-", "KUBE-FW-")
 
 
 def render(portals: Iterable[Portal], facts: Facts) -> RuleSet:
-    """Return all rules of the proxy for these portals."""
+    """Return all iptables rules of the proxy for the Service ports in `portals`."""
     return combine([PortalRules(portal, facts) for portal in portals], facts)
 
 
 def combine(parts: Sequence["PortalRules"], facts: Facts) -> RuleSet:
-    """Return all rules of the proxy, given those of each portal."""
+    """Return all iptables rules of the proxy, given the rules of each Service port."""
     chains = frame.fixed_chains(facts)
     for part in parts:
         chains.update(part.chains)
@@ -50,7 +50,7 @@ def combine(parts: Sequence["PortalRules"], facts: Facts) -> RuleSet:
 
 
 class PortalRules:
-    """The rules of one portal: `chains` of its own, and its `entries` in the shared chains.
+    """The iptables rules of one Service port: its own `chains`, and `entries` in shared ones.
 
     With `compact`, only endpoints that need a KUBE-SEP chain have one: for affinity, or for hairpin
     traffic on this node. The DNAT of the others is in the KUBE-SVC chain.
@@ -125,7 +125,7 @@ class PortalRules:
             yield f"-j {self._svl}"
 
     def _balancer(self) -> None:
-        """Add the rules for a load balancer's IPs; the filter table drops clients outside its ranges."""
+        """Add the rules for load balancer IPs; clients outside the source ranges are dropped."""
         portal, ranges = self.portal, self.portal.source_ranges
         if portal.cluster and ranges is not None:
             self.chains[Chain("nat", self._fw)] = tuple(f"-s {r} -j {self._ext}" for r in ranges)
@@ -152,7 +152,10 @@ class PortalRules:
         self.chains[Chain("nat", name)] = tuple(rules)
 
     def _endpoint(self, backend: Backend) -> tuple[str, str]:
-        """Return match and target of the rule that leads to an endpoint; add its chain."""
+        """Return (match, target) of the rule for one endpoint, adding its KUBE-SEP chain.
+
+        In compact mode the target may be the DNAT itself, without a chain.
+        """
         portal, proto = self.portal, self.portal.protocol
         if self._compact and backend.address not in portal.hairpins:
             return f"-p {proto}", f"DNAT --to-destination {backend}"
@@ -165,9 +168,12 @@ class PortalRules:
         return comment(f"{portal.name} -> {backend}"), name
 
     def _refusal(self) -> tuple[str, str]:
-        """Return reason and target: reject without endpoints, drop if another node has some.
+        """Return (comment, target) for a Service port that has no endpoint to send traffic to.
 
-        With policy Local, a load balancer in front must get no answer, so that it tries another node.
+        The target is REJECT without any endpoints, and DROP if only other nodes have some.
+
+        With policy Local, a load balancer in front must get no answer, so that it tries another
+        node.
         """
         if self.portal.cluster:
             return "has no local endpoints", "DROP"
@@ -193,5 +199,5 @@ def chain_name(prefix: str, *parts: str) -> str:
 
 
 def probability(left: int) -> str:
-    """Return 1/left as iptables-save prints what the kernel keeps of it (31 bits)."""
+    """Return the probability 1/`left` as `iptables-save` prints it, rounded to 31 bits."""
     return f"{round(0x80000000 / left) / 0x80000000:.11f}"

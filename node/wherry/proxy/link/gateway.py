@@ -2,9 +2,9 @@
 
     ClusterLinks, keys --> checkpoint --> rules --> devices and sessions --> status.report, status.peer
 
-One task programs the host and never waits for a master; another talks to the masters. The checkpoint
-exists for as long as the host may have rules or devices, and is what the gateway goes by until a
-master answers. No tunnel is up without its rules.
+One task programs the host and never waits for a master; another talks to the masters. The
+checkpoint exists for as long as the host may have rules or devices, and is what the gateway goes by
+until a master answers. No tunnel is up without its rules.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ _SETTLE_S: Final = 0.1
 
 
 class Held(msgspec.Struct, frozen=True):
-    """The content of the checkpoint."""
+    """The link gateway's checkpoint: its ClusterLinks and WireGuard keys."""
 
     links: tuple[ClusterLink, ...] = ()
     keys: dict[str, Key] = {}
@@ -63,13 +63,13 @@ class _Secret(msgspec.Struct):
 async def hold_links(
     node: str, pod_cidr: str, checkpoint: Path, api: Api, clock: Clock, rng: Random
 ) -> None:
-    """Run until cancelled; tunnels and rules stay."""
+    """Run this node's gateway for ClusterLinks until cancelled; tunnels and rules remain."""
     with closing(HostThread()) as host:
         await Gateway(node, pod_cidr, checkpoint, api, host, clock, rng).run()
 
 
 async def leave_links(checkpoint: Path) -> None:
-    """Remove all that a gateway has left on this host.
+    """Remove the link gateway's WireGuard devices, nftables table and checkpoint file.
 
     Raises:
         HostError: something stays.
@@ -87,7 +87,10 @@ async def _leave(host: HostThread, checkpoint: Path) -> None:
 
 
 class Gateway:
-    """One for each node while the add-on is on; idle on a node that no link names."""
+    """Maintains the WireGuard tunnels of the ClusterLinks that name this node as gateway.
+
+    Every node runs one while the add-on is on; it is idle if no link names the node.
+    """
 
     def __init__(
         self,
@@ -124,7 +127,7 @@ class Gateway:
         self._reporting = Trouble(log, "the gateway reports again")
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Keep the tunnels and their rules in line with the ClusterLinks, until cancelled."""
         async with self._tasks:
             self._tasks.create_task(self._links.run(), name="link-links")
             self._tasks.create_task(self._keep_reporting(), name="link-report")
@@ -179,7 +182,10 @@ class Gateway:
         await self._keep_sessions(links if OWN_KEY in self._keys else [])
 
     async def _forget_stale(self, fronts: dict[Front, Forward]) -> None:
-        """Delete stale conntrack entries; a failure opens nothing, so it does not close the tunnels."""
+        """Delete the conntrack entries that no longer match the DNAT rules in `fronts`.
+
+        A failure grants no access, so it is only logged and the tunnels stay up.
+        """
         conntrack = NetlinkConntrack(self._host)
         try:
             for protocol in PROTOCOLS:
@@ -266,7 +272,7 @@ class Gateway:
             await self._api.patch(kinds.LEASE, NAME, data, NAMESPACE)
 
     def _news(self, link: ClusterLink, session: Session | None) -> dict[str, Any]:
-        """Return the parts of the link's status that are outdated."""
+        """Return the fields of a ClusterLink's status, `report` and `peer`, that need an update."""
         if session is None:
             lacking = "" if OWN_KEY in self._keys else f"Secret {NAMESPACE}/{NAME} has no valid key"
             if not (error := self._programming.message or lacking):

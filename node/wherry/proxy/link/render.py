@@ -6,9 +6,9 @@ Both clusters may have the same ranges, so only the tunnel's two addresses appea
                                                                   | WireGuard
                   pod:8080 <--DNAT, masquerade-- 198.18.0.1:62417 '
 
-A host translates a connection's destination once. The gateway therefore leads the peer's connections
-to pods and not to a cluster IP, and its own pods' connections straight into the tunnel; its chains
-come before those of the Services.
+A host translates a connection's destination once. The gateway therefore leads the peer's
+connections to pods and not to a cluster IP, and its own pods' connections straight into the tunnel;
+its chains come before those of the Services.
 
 What the peer sends is filtered before any translation, and each packet is: a connection ends with
 its export.
@@ -36,7 +36,10 @@ kernel never raises the value."""
 
 
 class Front(NamedTuple):
-    """A destination that is translated; `device` is "" for one that the own cluster uses."""
+    """A destination that the link gateway translates by DNAT.
+
+    `device` is the tunnel on which its packets arrive, or "" for traffic of the local cluster.
+    """
 
     device: str
     address: str
@@ -45,19 +48,25 @@ class Front(NamedTuple):
 
 
 class Forward(NamedTuple):
-    """Where the connections to a front go; with `sticky`, by the client's address."""
+    """The DNAT targets of a `Front`; with `sticky`, the client's address selects the target."""
 
     backends: tuple[Backend, ...]
     sticky: bool = False
 
 
 def device_name(link: ClusterLink, node: str) -> str:
-    """Return a name that no other host has: those of a lab share the sockets of wireguard-go."""
+    """Return the name of a ClusterLink's WireGuard device on `node`, unique across hosts.
+
+    Hosts of a lab share the sockets of wireguard-go, so their names must differ.
+    """
     return f"wherry-{hashlib.sha256(f'{link.metadata.uid} {node}'.encode()).hexdigest()[:8]}"
 
 
 def forwards(links: Sequence[ClusterLink], node: str, address: str) -> dict[Front, Forward]:
-    """Return all translations of a gateway, which has `address` in the pod network."""
+    """Return the link gateway's DNAT mappings for exported and imported Services.
+
+    `address` is the gateway's own address in the pod network.
+    """
     found: dict[Front, Forward] = {}
     for link in (each for each in links if each.spec.invitation is None):
         own, peer = link.spec.tunnel_addresses()
@@ -79,7 +88,10 @@ def forwards(links: Sequence[ClusterLink], node: str, address: str) -> dict[Fron
 def render(
     links: Sequence[ClusterLink], node: str, fronts: Mapping[Front, Forward], uid: int
 ) -> str:
-    """Return the table; only the user `uid` may ask for the peer's exports."""
+    """Return the `nft` script for the link gateway's table.
+
+    Only processes of the user `uid` may connect to the peer's port for exchanging exports.
+    """
     devices = {device_name(link, node): link for link in links}
     names = ", ".join(f'"{name}"' for name in devices)
     chains = {
@@ -148,7 +160,10 @@ def _to(link: ClusterLink, uid: int) -> Iterator[str]:
 def stale(
     flows: Iterable[Flow], old: Mapping[Front, Forward], new: Mapping[Front, Forward]
 ) -> list[Flow]:
-    """Return the flows to a front that lead where it no longer does (`wherry.proxy.stale`)."""
+    """Return the conntrack `flows` to a link gateway's DNAT address whose target is gone.
+
+    `old` and `new` are the DNAT mappings; `wherry.proxy.stale` explains why such flows linger.
+    """
     allowed = {front[1:]: new.get(front, Forward(())).backends for front in (*old, *new)}
     return [
         flow

@@ -1,8 +1,9 @@
-"""One tunnel, and the exchange of exports in it.
+"""Runs one WireGuard tunnel to a linked cluster, and exchanges exported Services through it.
 
-Every two seconds the dialing side connects to the listening side through the tunnel, sends a `Message`
-and reads one. That carries the exports both ways, keeps a router's NAT entry alive, and shows both
-sides that the path works. When answers stop, the dialer tries the peer's endpoints in turn.
+Every two seconds the dialing side connects to the listening side through the tunnel, sends a
+`Message` and reads one. That carries the exports both ways, keeps a router's NAT entry alive, and
+shows both sides that the path works. When answers stop, the dialer tries the peer's endpoints in
+turn.
 
 A token's key serves once:
 
@@ -12,8 +13,8 @@ A token's key serves once:
 
 The dialer cannot know whether K has arrived, so it tries both keys until its own has worked.
 
-A gateway that is cut off from its masters keeps dialing, and would take the tunnel from its successor
-again and again. The listener tells the one with the lower term to stop.
+A gateway that is cut off from its masters keeps dialing, and would take the tunnel from its
+successor again and again. The listener tells the one with the lower term to stop.
 """
 
 import asyncio
@@ -50,7 +51,11 @@ _PAUSE_S: Final = 0.5
 
 
 class Message(View, frozen=True, kw_only=True):
-    """`have` is the digest of the receiver's offers; `offers` is None if the receiver has them."""
+    """A message between the gateways of two linked clusters, with the sender's exports.
+
+    `have` is the digest of the receiver's offers as the sender knows them. `offers` is None if the
+    receiver has them already.
+    """
 
     public_key: Key
     term: int = 0
@@ -60,13 +65,16 @@ class Message(View, frozen=True, kw_only=True):
 
 
 def digest(offers: Sequence[Offer] | None) -> str:
-    """Return what stands for a list of offers, "" for none."""
+    """Return the SHA-256 digest of a cluster's exported Service ports; "" for None."""
     return "" if offers is None else hashlib.sha256(msgspec.json.encode(offers)).hexdigest()
 
 
 @dataclass(frozen=True, slots=True)
 class Tunnel:
-    """All that a session is started anew for; `token_key` is "" once the own key has worked."""
+    """The settings of a link's WireGuard tunnel; any change restarts its `Session`.
+
+    `token_key`, the one-time key of the token, is "" once the gateway's own key has worked.
+    """
 
     device: str
     spec: LinkSpec
@@ -75,7 +83,7 @@ class Tunnel:
     token_key: str = field(repr=False)
 
     def config(self, private_key: str, endpoint: str = "") -> str:
-        """Return the configuration in the format of wg(8)."""
+        """Return the tunnel's WireGuard configuration, in the format of wg(8)."""
         spec = self.spec
         peer_key = spec.invitation.public_key if spec.invitation else spec.peer_public_key
         lines = ["[Interface]", f"PrivateKey = {private_key}"]
@@ -91,7 +99,9 @@ def _public(private_key: str) -> str:
 
 
 class Session:
-    """Keeps a tunnel up. The gateway sets `ours` and reads the other attributes when `changed` is called.
+    """Keeps a link's WireGuard tunnel up, and exchanges exported Services with the peer.
+
+    The gateway sets `ours`, and reads the other attributes when `changed` is called.
 
     Attributes:
         ours: What this cluster exports.
@@ -127,14 +137,17 @@ class Session:
 
     @property
     def connected(self) -> bool:
-        """Tell whether the peer has been heard lately."""
+        """Tell whether the tunnel works, and the peer sent a message within the last 15 s."""
         return self._silent_s() < SILENCE_S and self.trouble.message is None
 
     def _silent_s(self) -> float:
         return self._clock.monotonic() - self._heard_s
 
     async def run(self) -> None:
-        """Run until cancelled, or until another gateway has taken over; the device stays."""
+        """Keep the tunnel up until cancelled, or until another gateway has taken over.
+
+        The WireGuard device stays.
+        """
         tunnel, (own, _) = self.tunnel, self.tunnel.spec.tunnel_addresses()
         while True:
             try:
@@ -155,7 +168,10 @@ class Session:
             raise HostError(f"the device {self.tunnel.device} is gone")
 
     async def _socket(self) -> socket.socket:
-        """Return a socket on the tunnel alone: pods can send to each address of their node."""
+        """Return a TCP socket bound to the WireGuard device, so that pods cannot reach it.
+
+        Pods can send to every address of their node.
+        """
         made = await self._host.call(socket.socket, type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
             made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -198,7 +214,10 @@ class Session:
         return self._message()
 
     async def _dial(self, *, adopt: bool) -> None:
-        """Return when the peer says that this gateway is superseded."""
+        """Poll the peer for its exports; return once it says that this gateway is superseded.
+
+        With `adopt`, the existing device's configuration is tried first.
+        """
         tunnel = self.tunnel
         keys = [*filter(None, (tunnel.token_key, tunnel.private_key))]
         ways = cycle([(key, endpoint) for endpoint in tunnel.spec.endpoints for key in keys])
@@ -279,7 +298,7 @@ class Session:
 
 
 def decode(data: bytes) -> Message | str:
-    """Return a peer's message, or in printable words why it is none."""
+    """Parse a peer gateway's message; return a printable error text if it is invalid."""
     if len(data) > MAX_BYTES:
         return f"it has more than {MAX_BYTES} bytes"
     try:

@@ -1,4 +1,7 @@
-"""WireGuard devices: the kernel's, or else those of wireguard-go. Every function raises `HostError`."""
+"""Manages WireGuard devices: the kernel's, or else those of wireguard-go.
+
+Every function raises `HostError`.
+"""
 
 import errno
 import re
@@ -24,7 +27,7 @@ with its device."""
 
 
 async def ensure_device(host: HostThread, name: str, address: str) -> bool:
-    """Create the device with its address in a /30; return whether it was there."""
+    """Ensure the WireGuard device `name` with `address`/30; return whether it existed."""
     if not shutil.which("wg"):
         raise HostError("the program wg is missing: install wireguard-tools")
     existed = bool(await index_of(host, name))
@@ -39,14 +42,17 @@ async def ensure_device(host: HostThread, name: str, address: str) -> bool:
 
 
 async def index_of(host: HostThread, name: str) -> int:
-    """Return a device's index, 0 if there is none."""
+    """Return the ifindex of the network device `name`; 0 if it does not exist."""
     with suppress(OSError):
         return await host.call(socket.if_nametoindex, name)
     return 0
 
 
 async def configure(host: HostThread, name: str, config: str, *, reset: bool) -> None:
-    """Set keys and peer; with `reset` the next packet begins a handshake, else sessions go on."""
+    """Apply the wg(8) `config` to the WireGuard device `name`.
+
+    With `reset` the next packet begins a new handshake; otherwise existing sessions go on.
+    """
     verb = "setconf" if reset else "syncconf"
     # By default wg tries for minutes to resolve an endpoint's name.
     command = ["env", "WG_ENDPOINT_RESOLUTION_RETRIES=0", "wg", verb, name, "/dev/stdin"]
@@ -54,14 +60,14 @@ async def configure(host: HostThread, name: str, config: str, *, reset: bool) ->
 
 
 async def remove_devices(host: HostThread, keep: Collection[str] = ()) -> None:
-    """Remove the tunnels, with their addresses and routes."""
+    """Delete the links' WireGuard devices except `keep`, with their addresses and routes."""
     for index, name in await host.call(socket.if_nameindex):
         if re.fullmatch(DEVICES, name) and name not in keep:
             await _netlink(host, lambda route, index=index: route.link("del", index=index))  # type: ignore[misc]
 
 
 async def remove_all(host: HostThread) -> None:
-    """Remove the tunnels, and only then the rules that guard them."""
+    """Delete all the links' WireGuard devices, and then the nftables table that guards them."""
     await remove_devices(host)
     if shutil.which("nft"):
         await NftCommand(host).apply(removal(TABLE))

@@ -1,1 +1,1 @@
-"""`--proxy-mode nftables`."""
+"""Programs Services as nftables rules, for `--proxy-mode nftables`."""

@@ -26,7 +26,7 @@ _HOOKS: Final = {
 
 
 def keywords(facts: Facts) -> tuple[str, str]:
-    """Return what `nft` calls the family's header and its addresses."""
+    """Return the `nft` keywords of the IP family: `ip`, `ipv4_addr` or `ip6`, `ipv6_addr`."""
     return ("ip", "ipv4_addr") if facts.ipv4 else ("ip6", "ipv6_addr")
 
 
@@ -36,7 +36,7 @@ def printed(cidr: str) -> str:
 
 
 def frame(facts: Facts) -> Table:
-    """Return the table of a cluster without Services."""
+    """Return the nftables table `kube-proxy` with its base chains and maps, and no Services."""
     ip, address = keywords(facts)
     table = Table(_lookups(ip, facts))
     for name, (priority, targets) in _HOOKS.items():

@@ -1,4 +1,4 @@
-"""Writes the rules of portals by `nft`, one transaction for each pass."""
+"""Writes the rules of Service ports by `nft`, in one transaction for each pass."""
 
 import logging
 from collections.abc import Sequence
@@ -14,7 +14,10 @@ log = logging.getLogger(__name__)
 
 
 class NftablesProxier:
-    """A `Proxier`. Shared chains that an update leaves unused stay until the next sync."""
+    """The `Proxier` for nftables mode.
+
+    Shared chains that an update leaves unused stay until the next sync.
+    """
 
     def __init__(self, nft: Nft, *, ipv6: bool = False) -> None:
         self._nft = nft
@@ -22,7 +25,7 @@ class NftablesProxier:
         self._shared = Shared()
 
     async def sync(self, portals: Sequence[Portal], facts: Facts) -> None:
-        """Compare with `nft list table`."""
+        """Read the nftables table back, and repair it to match all Service ports."""
         self._shared = Shared().including(portals)
         desired = render(portals, self._shared, facts)
         listing = await self._nft.read(self._table, numeric=True)
@@ -37,13 +40,13 @@ class NftablesProxier:
             await self._nft.apply(removal(self._table) + diff(self._table, desired, Table()))
 
     async def update(self, old: Sequence[Portal], new: Sequence[Portal], facts: Facts) -> None:
-        """Write the elements and chains that differ."""
+        """Replace the rules of the Service ports `old` by those of `new`, writing differences."""
         before = render(old, self._shared, facts)
         self._shared = self._shared.including(new)
         await self._write(render(new, self._shared, facts), before)
 
     async def cleanup(self) -> bool:
-        """Delete the table."""
+        """Delete the nftables table `kube-proxy`; return whether it existed."""
         if found := await self._nft.read(self._table, elements=False):
             await self._nft.apply(removal(self._table))
         return bool(found)

@@ -1,4 +1,4 @@
-"""Renders portals to the table `kube-proxy`. Pure.
+"""Renders Service ports (portals) to the nftables table `kube-proxy`. Pure.
 
     @firewall-ips        load balancer IP  -> firewall-x   drops clients outside of the source ranges
     @service-ips         cluster IP        -> service-x (policy Cluster) or local-x (Local)
@@ -32,7 +32,7 @@ _LONGEST_NAME: Final = 240
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """The chains and addresses that several portals share; unused ones do no harm.
+    """The nftables chains and hairpin addresses that Service ports share; unused ones are harmless.
 
     Attributes:
         spreads: Protocol and number of endpoints of each shared chain.
@@ -43,7 +43,7 @@ class Shared:
     hairpins: frozenset[str] = frozenset()
 
     def including(self, portals: Sequence[Portal]) -> "Shared":
-        """Return these shared parts together with those that the portals need."""
+        """Return a copy that also has the shared chains and addresses that `portals` need."""
         return Shared(
             self.spreads | {(p.protocol, len(p.inner)) for p in portals if _is_plain(p)},
             self.hairpins | {address for portal in portals for address in portal.hairpins},
@@ -51,7 +51,10 @@ class Shared:
 
 
 def render(portals: Iterable[Portal], shared: Shared, facts: Facts) -> Table:
-    """Return the table for these portals; `shared` must include them."""
+    """Return the nftables table for the Service ports in `portals`.
+
+    `shared` must cover these ports; see `Shared.including`.
+    """
     builder = _Builder(facts)
     builder.add_shared(shared)
     for portal in portals:
@@ -77,7 +80,7 @@ def _is_plain(portal: Portal) -> bool:
 
 
 class _Builder:
-    """The table under construction."""
+    """Builds the nftables table `kube-proxy`, one Service port at a time."""
 
     def __init__(self, facts: Facts) -> None:
         self.table = frame(facts)
@@ -87,7 +90,7 @@ class _Builder:
         self._masquerade = [f"{self._ip} saddr != {self._pods} {MARK_MASQ}"] if self._pods else []
 
     def add_shared(self, shared: Shared) -> None:
-        """Add what belongs to no single portal."""
+        """Add the hairpin set's elements, and the DNAT chains and maps that Service ports share."""
         ip = self._ip
         self._elements["hairpin-connections"].update(f"{a} . {a}" for a in shared.hairpins)
         for protocol, count in sorted(shared.spreads):
@@ -98,7 +101,7 @@ class _Builder:
             self._chains[f"service-{name}"] = (*self._masquerade, dnat)
 
     def add_plain(self, portal: Portal) -> None:
-        """Add a portal that uses a shared chain."""
+        """Add a Service port with only a cluster IP and no affinity, which uses a shared chain."""
         name, key = f"{portal.protocol}-{len(portal.inner)}", f"{portal.cluster_ip} . {portal.port}"
         self._lead("service-ips", portal, [portal.cluster_ip], f"goto service-{name}")
         self._elements[f"endpoints-{name}"].update(
@@ -106,7 +109,7 @@ class _Builder:
         )
 
     def add_with_chains(self, portal: Portal) -> None:
-        """Add any other portal."""
+        """Add a Service port that is external, has affinity or lacks endpoints, with own chains."""
         name = chain_suffix(portal)
         if portal.uses_cluster:
             self._chains[f"service-{name}"] = tuple(self._spread(portal, portal.cluster))
@@ -142,7 +145,7 @@ class _Builder:
             yield f"goto local-{name}"
 
     def _spread(self, portal: Portal, backends: Sequence[Backend]) -> Iterable[str]:
-        """Choose one of the endpoints, each with the same probability."""
+        """Yield the rules that DNAT to one of `backends` at random, or by session affinity."""
         ip, chance = self._ip, f"numgen random mod {len(backends)}"
         yield from (f"{ip} daddr {portal.cluster_ip} {rule}" for rule in self._masquerade)
         if portal.affinity_s:
@@ -154,7 +157,7 @@ class _Builder:
             yield f"{_only(portal.protocol)} dnat {ip} to {chance} map {ends}"
 
     def _endpoint(self, portal: Portal, backend: Backend) -> str:
-        """Add an endpoint's chain and the set of its clients; return their suffix."""
+        """Add an endpoint's chain and its session affinity set; return their names' suffix."""
         name, timeout = chain_suffix(portal, backend), _duration(portal.affinity_s)
         self.table.sets[f"affinity-{name}"] = f"type {self._address_type}; flags dynamic,timeout"
         self._chains[f"endpoint-{name}"] = (

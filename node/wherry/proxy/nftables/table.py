@@ -15,7 +15,7 @@ _BLOCK: Final = re.compile(r"^\t(chain|set|map) (\S+) \{\n((?:\t\t.*\n)*)\t\}", 
 
 @dataclass(slots=True)
 class Table:
-    """The content of a table, by name.
+    """The chains, sets and maps of an nftables table, by name.
 
     Attributes:
         chains: Their rules; those of a base chain follow its line `type ... hook ...`.
@@ -52,7 +52,10 @@ def diff(name: str, desired: Table, actual: Table) -> str:
 
 
 def _commands(desired: Table, actual: Table) -> Iterator[tuple[str, str]]:
-    """Create chains and sets before anything refers to them, and delete them when nothing does."""
+    """Yield (`nft` command, arguments) for the changes from `actual` to `desired`.
+
+    Chains and sets are created before anything refers to them, and deleted once nothing does.
+    """
     changed = {c: rules for c, rules in desired.chains.items() if actual.chains.get(c) != rules}
     stale = [chain for chain in actual.chains if chain not in desired.chains]
     for name, declaration in desired.sets.items():

@@ -45,7 +45,7 @@ def union(ranges: Iterable[Range]) -> Addresses:
 
 
 def contains(addresses: Addresses, part: Range) -> bool:
-    """Tell whether all of `part` is among the addresses."""
+    """Tell whether the IP range `part` lies within the sorted, merged `addresses`."""
     after = bisect_right(addresses, part[:2], key=lambda each: each[:2])
     if not after:
         return False
@@ -54,7 +54,7 @@ def contains(addresses: Addresses, part: Range) -> bool:
 
 
 def block(cidr: str, excepted: Iterable[str]) -> Iterator[Range]:
-    """Yield the ranges of an ipBlock; one that cannot be read has none."""
+    """Yield the IP ranges of an `ipBlock`: `cidr` without `excepted`; none if it is invalid."""
     whole, holes = parse_range(cidr), [parse_range(text) for text in excepted]
     if whole is None or None in holes:
         return

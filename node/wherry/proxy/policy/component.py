@@ -1,4 +1,4 @@
-"""The enforcer with its real adapters and its socket, as a task of `wherry proxy`."""
+"""Assembles the NetworkPolicy enforcer and its socket, as a task of `wherry proxy`."""
 
 import asyncio
 from contextlib import closing
@@ -27,7 +27,10 @@ async def enforce_policies(
     rng: Random,
     netns: str = "",
 ) -> None:
-    """Run until cancelled, with a thread of its own: a new pod must not wait for Services' rules."""
+    """Enforce NetworkPolicies on this node and answer the agent, until cancelled.
+
+    The enforcer has a thread of its own, so that a new pod does not wait for Services' rules.
+    """
     with closing(HostThread(netns)) as thread:
         checkpoint, forget = DiskFile(state_dir / CHECKPOINT), partial(forget_connections, thread)
         host = PolicyHost(NftCommand(thread), checkpoint, thread.write_sysctl, forget)

@@ -14,7 +14,7 @@ log = logging.getLogger(__name__)
 
 
 async def forget_connections(host: HostThread, addresses: Iterable[str]) -> None:
-    """Delete the connections that the addresses opened or accepted; raises `HostError`."""
+    """Delete the conntrack entries from and to `addresses`; raise `HostError` on failure."""
     if shutil.which("conntrack") is None:
         log.warning("a new pod may inherit its address's connections: install conntrack")
         return

@@ -1,4 +1,4 @@
-"""The component that keeps the table as the NetworkPolicies demand.
+"""Keeps the node's nftables table in line with the NetworkPolicies.
 
 Until the API server has been read, the rules come from the checkpoint file, so they return after a
 reboot while every master is dead. The file is written before the rules, so a restart never goes
@@ -44,7 +44,10 @@ class PolicyConfig:
 
 @dataclass(frozen=True, slots=True)
 class PolicyHost:
-    """The adapters; `forget_connections` deletes the conntrack entries of addresses."""
+    """The host operations that the NetworkPolicy enforcer needs.
+
+    `forget_connections` deletes the conntrack entries of the given addresses.
+    """
 
     nft: Nft
     checkpoint: File
@@ -77,7 +80,7 @@ class Enforcer:
         return self._error
 
     async def run(self) -> None:
-        """Keep the rules current until cancelled; they stay when the process goes."""
+        """Keep the NetworkPolicy rules current until cancelled; they outlive the process."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._source.run(), name="policy-source")
             resync_at = 0.0
@@ -181,7 +184,7 @@ class Enforcer:
 
 
 def _replaced(old: Iterable[PodIdentity], new: Sequence[PodIdentity]) -> list[PodIdentity]:
-    """Return the new pods, and the old ones whose addresses they have not taken."""
+    """Return the pods in `new`, and those in `old` whose addresses no new pod has taken."""
     taken = {address for pod in new for address in pod.addresses}
     return [*(pod for pod in old if taken.isdisjoint(pod.addresses)), *new]
 

@@ -43,7 +43,10 @@ _DNS: Final = PodIdentity("kube-system", "kube-dns", "", {"k8s-app": "kube-dns"}
 
 
 class Allow(NamedTuple):
-    """Connections with these peers to a range of ports; `protocol` "" is every IP protocol."""
+    """Traffic that a NetworkPolicy allows: with `peers`, on the ports `first` to `last`.
+
+    `protocol` "" means every IP protocol.
+    """
 
     peers: Addresses
     protocol: str = ""
@@ -53,7 +56,7 @@ class Allow(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Isolated:
-    """The addresses of pods that the same policies isolate in one direction."""
+    """Pods that the same NetworkPolicies isolate in one direction, and the traffic allowed."""
 
     direction: str
     pods: list[Range]
@@ -61,7 +64,7 @@ class Isolated:
 
 
 def isolate(snapshot: Snapshot, node: str, cluster_dns: Iterable[str]) -> list[Isolated]:
-    """Return the isolated pods of `node`."""
+    """Return the pods of `node` that NetworkPolicies isolate, grouped, with allowed traffic."""
     cluster = _Cluster(snapshot, cluster_dns)
     groups: dict[object, Isolated] = {}
     for address, pod in sorted(each for each in cluster.pods.items() if each[1].node == node):
@@ -79,7 +82,7 @@ def isolate(snapshot: Snapshot, node: str, cluster_dns: Iterable[str]) -> list[I
 
 
 class _Cluster:
-    """A snapshot with the indices that selectors need."""
+    """Pods, namespaces and NetworkPolicies, indexed for resolving selectors to addresses."""
 
     def __init__(self, snapshot: Snapshot, cluster_dns: Iterable[str]) -> None:
         self.pods = {
@@ -99,11 +102,11 @@ class _Cluster:
         self._resolved: dict[bytes, Addresses] = {}
 
     def selecting(self, pod: PodIdentity) -> list[NetworkPolicy]:
-        """Return the policies whose podSelector matches."""
+        """Return the NetworkPolicies whose `podSelector` matches `pod`."""
         return [p for selector, p in self._policies[pod.namespace] if selector.matches(pod.labels)]
 
     def allows(self, policy: NetworkPolicy, direction: str, pod: PodIdentity) -> Iterator[Allow]:
-        """Yield what a policy allows a pod that it selects."""
+        """Yield the traffic that `policy` allows for the selected `pod` in one `direction`."""
         for rule in policy.spec.ingress if direction == INGRESS else policy.spec.egress:
             peers = self._peers(rule.sources if direction == INGRESS else rule.to, pod.namespace)
             if not rule.ports:
@@ -147,7 +150,7 @@ class _Cluster:
         return found
 
     def _to_named_port(self, peers: Addresses, name: str, protocol: str) -> Iterator[Allow]:
-        """Yield what a named port allows; each destination pod has its own number for the name."""
+        """Yield the egress allowed to a named port of `peers`; each pod has its own number."""
         for address, number in self._named_ports[name, protocol]:
             if contains(peers, address):
                 yield Allow((address,), protocol, number, number)
@@ -177,7 +180,10 @@ def _compiled(selector: LabelSelector | None) -> Selector:
 
 
 def _numbers(port: Port, server: PodIdentity) -> list[tuple[int, int]]:
-    """Return the ranges (first, last) that a rule's port means on the pod that is connected to."""
+    """Return the (first, last) port ranges of a NetworkPolicy `port`.
+
+    A named port is resolved on `server`, the destination pod.
+    """
     if port.protocol not in PROTOCOLS:
         return []
     if port.port is None:

@@ -7,8 +7,8 @@
 
 A connection thus costs a few lookups, however many rules there are. Both hooks come after a
 Service's DNAT and before its masquerading, so they see pods' own addresses with either proxy
-backend; br_netfilter sends packets between pods of one bridge through `forward`, too. The node's own
-packets, such as probes, pass neither hook on their way to its pods.
+backend; br_netfilter sends packets between pods of one bridge through `forward`, too. The node's
+own packets, such as probes, pass neither hook on their way to its pods.
 
 Chains and sets below `check` are named by a hash of their content. Equal ones are shared and none
 is ever edited: an update adds the new ones, rewrites `check`, and deletes the rest.
@@ -41,13 +41,17 @@ _IPV6_RULES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """The rules of `check`, and bodies by ("chain" or "set", name), each after those it uses."""
+    """The content of the nftables table for NetworkPolicies.
+
+    `check` has the rules of the entry chain. `objects` has bodies by ("chain" or "set", name), each
+    after those that it uses.
+    """
 
     check: list[str] = field(default_factory=list)
     objects: dict[tuple[str, str], str] = field(default_factory=dict)
 
     def add(self, kind: str, prefix: str, lines: Iterable[str]) -> str:
-        """Add a chain or set, and return its name."""
+        """Add an nftables chain or set, named `prefix` plus a hash of `lines`; return the name."""
         body = "\n".join(lines)
         name = f"{prefix}-{hashlib.sha256(body.encode()).hexdigest()[:24]}"
         self.objects[kind, name] = body
@@ -55,7 +59,7 @@ class Table:
 
 
 def render(groups: Sequence[Isolated]) -> Table:
-    """Return the table, which is empty if no pod is isolated."""
+    """Return the nftables table that enforces NetworkPolicies; empty if no pod is isolated."""
     table = Table()
     if not groups:
         return table
@@ -73,7 +77,7 @@ def render(groups: Sequence[Isolated]) -> Table:
 
 
 def diff(desired: Table, actual: Table) -> str:
-    """Return the script that turns `actual` into a table that is not empty."""
+    """Return the `nft` script that turns `actual` into `desired`, which must not be empty."""
     lines = [f"flush chain {TABLE} check"] if actual.check else []
     lines.append(f"table {TABLE} {{")
     lines += [
@@ -107,7 +111,7 @@ def _chain(table: Table, group: Isolated) -> str:
 
 
 def _by_port(allowed: Sequence[Allow]) -> Iterator[tuple[int, int, Addresses]]:
-    """Split ranges of ports until none overlap.
+    """Yield (first port, last port, peers), splitting the `allowed` ranges so none overlap.
 
     A on 80-90 and B on 85 become A on 80-84, A and B on 85, A on 86-90.
     """

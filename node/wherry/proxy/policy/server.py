@@ -23,7 +23,7 @@ Enforce = Callable[[PolicyRequest], Awaitable[str]]
 
 
 async def serve(directory: Path, enforce: Enforce) -> None:
-    """Answer until cancelled.
+    """Serve the agent's NetworkPolicy requests on a Unix socket in `directory`.
 
     Raises:
         ConfigError: the socket cannot be made, for another reason than a full or read-only disk.
@@ -39,7 +39,10 @@ async def serve(directory: Path, enforce: Enforce) -> None:
 
 
 async def _listen_when_writable(directory: Path, connected: _Connected) -> asyncio.Server:
-    """Wait while the disk takes no writes: the proxy serves Services without the socket."""
+    """Open the policy socket in `directory`, retrying while the disk is full or read-only.
+
+    The proxy goes on serving Services meanwhile.
+    """
     trouble, path = Trouble(log, f"listening in {directory}"), directory / SOCKET
     while True:
         try:

@@ -22,7 +22,10 @@ _decode: Final = Decoder(Meta)
 
 
 class Source:
-    """Calls `changed` whenever `snapshot` may return something new."""
+    """Watches NetworkPolicies, and pods and namespaces while any policy exists.
+
+    `changed` is called whenever `snapshot` may return something new.
+    """
 
     def __init__(self, api: Api, rng: Random, changed: Callable[[], None]) -> None:
         self._api = api
@@ -35,7 +38,7 @@ class Source:
         self._namespaces: dict[str, Meta] | None = None  # None until pods are listed, too
 
     def snapshot(self) -> Snapshot | None:
-        """Return the cluster's state, None while a list of it is missing."""
+        """Return the NetworkPolicies, pods and namespace labels; None until they are listed."""
         if not self._policies.items:
             return Snapshot() if self._policies.synced.is_set() else None
         if self._namespaces is None:
@@ -44,7 +47,7 @@ class Source:
         return Snapshot(self._policies.values(), labels, list(self._pods.values()))
 
     async def catch_up(self, namespace: str, *, remembered: bool) -> bool:
-        """Wait until `snapshot` has the policies that the namespace has now; False if it does not.
+        """Wait until `snapshot` has the current policies of `namespace`; False on failure.
 
         `kubectl apply` creates a policy and a pod within a millisecond, and the agent's watch may
         be faster than this one. While no master answers, `remembered` policies are enough.
@@ -69,7 +72,7 @@ class Source:
         return False
 
     async def run(self) -> None:
-        """Follow until cancelled."""
+        """Watch NetworkPolicies, and pods and namespaces while any exists, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._policies.run(), name="policy-policies")
             await self._policies.synced.wait()

@@ -8,14 +8,14 @@ from wherry.host.policy_request import PodIdentity, identity
 
 
 class IpBlock(View, frozen=True):
-    """A range of addresses, without some of its parts."""
+    """A NetworkPolicy's `ipBlock`: a CIDR, without the ranges in `except`."""
 
     cidr: str = ""
     excepted: list[str] = msgspec.field(name="except", default_factory=list)
 
 
 class Peer(View, frozen=True):
-    """Entry of a rule's `from` or `to`."""
+    """An entry of `from` or `to` in a NetworkPolicy rule."""
 
     pod_selector: LabelSelector | None = None
     namespace_selector: LabelSelector | None = None
@@ -23,7 +23,7 @@ class Peer(View, frozen=True):
 
 
 class Port(View, frozen=True):
-    """Entry of a rule's `ports`; without `port` it means all of the protocol."""
+    """An entry of a NetworkPolicy rule's `ports`; no `port` means all ports of the protocol."""
 
     protocol: str = "TCP"
     port: int | str | None = None
@@ -78,7 +78,10 @@ class Pod(View, frozen=True):
     status: _PodStatus = _PodStatus()
 
     def identity(self) -> PodIdentity | None:
-        """Return None if the pod has no address of its own; an ended one still shows its last."""
+        """Return the pod's identity for NetworkPolicies; None if it has no IP of its own.
+
+        That includes hostNetwork pods, and finished pods, whose status still shows their last IP.
+        """
         spec, status = self.spec, self.status
         if spec.host_network or not status.pod_ips or status.phase in ("Succeeded", "Failed"):
             return None
@@ -87,7 +90,7 @@ class Pod(View, frozen=True):
 
 
 class Snapshot(View, frozen=True):
-    """All that the rules depend on, which is also the content of the checkpoint file.
+    """The inputs of the NetworkPolicy rules, which are also saved as the checkpoint.
 
     Attributes:
         policies: All of the cluster.

@@ -1,7 +1,7 @@
 """The loop that keeps a node from running out of memory, disk, inodes and pids.
 
-Each pass reads a few totals. Pods are measured only if a threshold is due, or if they have a limit on
-local storage. For a threshold one pod is evicted at a time, and the next pass measures again.
+Each pass reads a few totals. Pods are measured only if a threshold is due, or if they have a limit
+on local storage. For a threshold one pod is evicted at a time, and the next pass measures again.
 """
 
 import asyncio

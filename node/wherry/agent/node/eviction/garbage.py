@@ -4,10 +4,10 @@
     images                from 85 % of their disk down to 80 %   all that are unused
     dead containers       those of evicted pods                  all that no decision needs
 
-Of other pods, the workers keep the last two attempts of each container (`sync`). An image is in use if
-a container, dead or alive, was made from it or an active pod names it. The pause image is pinned.
-An image with a tag and no digest came from an archive, and no pull brings it back: it stays until
-there is disk pressure.
+Of other pods, the workers keep the last two attempts of each container (`sync`). An image is in use
+if a container, dead or alive, was made from it or an active pod names it. The pause image is
+pinned. An image with a tag and no digest came from an archive, and no pull brings it back: it stays
+until there is disk pressure.
 """
 
 import asyncio

@@ -1,6 +1,7 @@
 """Eviction thresholds, and which of them are met. Pure.
 
-With `nodefs.available<1Gi` as a soft threshold, a grace period of 1m and a minimum reclaim of 500Mi:
+With `nodefs.available<1Gi` as a soft threshold, a grace period of 1m and a minimum reclaim of
+500Mi:
 
     0:00   900Mi free    met: the node reports DiskPressure and refuses pods
     1:00   900Mi free    due: the agent removes garbage, then evicts one pod after the other
@@ -80,8 +81,8 @@ with 60 GB free of 1 TB runs pods (ADR 93)."""
 class Pressure:
     """The pressure state of a node.
 
-    `met_since` has the time since which each threshold is met, `due` the thresholds whose grace period
-    is over (most urgent first), and `conditions` the last time at which each condition held.
+    `met_since` has the time since which each threshold is met, `due` the thresholds whose grace
+    period is over (most urgent first), and `conditions` the last time at which each condition held.
     """
 
     met_since: Mapping[Threshold, float] = field(default_factory=dict)

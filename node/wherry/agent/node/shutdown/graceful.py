@@ -1,7 +1,7 @@
 """Stops the node's pods when the machine shuts down: ordinary ones first, then critical ones.
 
-With a grace period of 30 s, of which 10 s are for critical pods, a web server has up to 20 s, and the
-log collector beside it up to 10 s after that. Two flags choose what becomes of the pods:
+With a grace period of 30 s, of which 10 s are for critical pods, a web server has up to 20 s, and
+the log collector beside it up to 10 s after that. Two flags choose what becomes of the pods:
 
     --shutdown-grace-period   Failed, as under the kubelet: their controllers replace them at once,
                               and not after the five minutes that they tolerate a NotReady node

@@ -26,7 +26,7 @@ _SIGNAL: Final = f"type='signal',interface='{_MANAGER[2]}',member='PrepareForShu
 
 
 class Logind:
-    """A client of systemd-logind; each method raises `UnavailableError` if logind does not answer."""
+    """A client of systemd-logind; methods raise `UnavailableError` if logind does not answer."""
 
     async def raise_delay(self, wanted_s: float) -> float:
         """Raise logind's InhibitDelayMaxSec to `wanted_s` if lower; return the resulting seconds.

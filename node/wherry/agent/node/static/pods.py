@@ -1,8 +1,9 @@
 """Runs a pod for each file of a directory.
 
 Only the removal of its file stops a pod. A file that is empty, invalid or unreadable leaves its pod
-as it is, and so does a directory that is missing or unreadable: a typing error, an editor that saves
-in several steps or an absent disk stops nothing. A changed pod starts when its predecessor has ended.
+as it is, and so does a directory that is missing or unreadable: a typing error, an editor that
+saves in several steps or an absent disk stops nothing. A changed pod starts when its predecessor
+has ended.
 """
 
 import asyncio

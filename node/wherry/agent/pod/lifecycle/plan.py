@@ -28,13 +28,13 @@ class Failure:
 class Snapshot:
     """The input of `sync_pod`: a pod, its state in the runtime, and the worker's own state.
 
-    `unhealthy` maps the ids of containers whose liveness probe failed to its message;
-    `started` are the ids of running containers whose startup probe has passed, or that have none.
-    `stopped` are the ids of sandboxes that the worker has stopped: one that is not ready, but was not
-    stopped either (a reboot, a killed pause container), still holds its address and host ports.
-    `last_seen` is a pod that is gone; `ending_since` is when the worker saw that the pod must end.
-    `suspend_by` is when the containers must have stopped for a reboot, which the pod outlives.
-    `applied`, `size` and `others` are the input of a resize decision: see `resize.py`.
+    `unhealthy` maps the ids of containers whose liveness probe failed to its message; `started` are
+    the ids of running containers whose startup probe has passed, or that have none. `stopped` are
+    the ids of sandboxes that the worker has stopped: one that is not ready, but was not stopped
+    either (a reboot, a killed pause container), still holds its address and host ports. `last_seen`
+    is a pod that is gone; `ending_since` is when the worker saw that the pod must end. `suspend_by`
+    is when the containers must have stopped for a reboot, which the pod outlives. `applied`, `size`
+    and `others` are the input of a resize decision: see `resize.py`.
     """
 
     pod: Pod | None

@@ -10,9 +10,9 @@ A container's present resources are those that this agent set (`Applied`), else 
 else those of its creation, which are an annotation of the container. An agent that died between the
 runtime's change and the status update sets them once more.
 
-A container without a limit has the pod's, so a change of pod-level resources resizes every container.
-The pod has its old resources until the last one is done.
-Source: the kubelet's `allocation` and `kuberuntime` packages.
+A container without a limit has the pod's, so a change of pod-level resources resizes every
+container. The pod has its old resources until the last one is done. Source: the kubelet's
+`allocation` and `kuberuntime` packages.
 """
 
 from dataclasses import dataclass

@@ -5,9 +5,9 @@ A crashed container waits before its restart:
     attempt             0    1     2      3      ...
     waits before start  -    0 s   10 s   20 s   ... doubling to 300 s
 
-A container that ran for more than ten minutes begins again at 0. Each attempt has the wait of the next
-one in an annotation (`ContainerRecord.backoff_s`), so a restarted agent continues the same back-off.
-Source: client-go's `flowcontrol.Backoff` as the kubelet uses it.
+A container that ran for more than ten minutes begins again at 0. Each attempt has the wait of the
+next one in an annotation (`ContainerRecord.backoff_s`), so a restarted agent continues the same
+back-off. Source: client-go's `flowcontrol.Backoff` as the kubelet uses it.
 
 The action RestartAllContainers begins a new *round* of the pod in the same sandbox. Each container
 has the number of its round in an annotation, so no state is needed besides the runtime's:
@@ -81,9 +81,9 @@ def superseded(pod: Pod, runtime: RuntimePod, record: ContainerRecord) -> bool:
 def restart_at(record: ContainerRecord, snapshot: Snapshot) -> float:
     """Return when the next attempt of a container that has ended may start.
 
-    The kubelet decides on a restart when a probe fails, while the container still runs, so it counts
-    the back-off from the end of the attempt before. With a back-off of 20 s, a container that fails
-    its liveness probe after a minute restarts at once.
+    The kubelet decides on a restart when a probe fails, while the container still runs, so it
+    counts the back-off from the end of the attempt before. With a back-off of 20 s, a container
+    that fails its liveness probe after a minute restarts at once.
     """
     now = snapshot.now
     if record.id in snapshot.unhealthy:

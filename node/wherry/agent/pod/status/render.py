@@ -1,8 +1,9 @@
 """Renders a pod's `.status` from spec, runtime and probe results. Pure.
 
-`render_status` is a pure function: the same input gives the same text, so one comparison tells whether
-anything changed. A condition keeps its `lastTransitionTime` while its value stays. Source of the rules: the kubelet's `generateAPIPodStatus`,
-`getPhase`, `convertStatusToAPIStatus` and its status package's condition generators.
+`render_status` is a pure function: the same input gives the same text, so one comparison tells
+whether anything changed. A condition keeps its `lastTransitionTime` while its value stays. Source
+of the rules: the kubelet's `generateAPIPodStatus`, `getPhase`, `convertStatusToAPIStatus` and its
+status package's condition generators.
 """
 
 from collections.abc import Iterable, Mapping

@@ -1,10 +1,11 @@
 """Writes pod statuses, and deletes pods from the API once they have ended.
 
-The writer waits a moment for a newer status, so that a pod which starts quickly costs one write and not
-three. While no master answers, it keeps statuses and writes them later. It writes a status again when
-another component has overwritten it: the controllers make pods of a silent node unready. A write names
-the pod's uid. It names the resourceVersion only if the pod has conditions of other writers, because a
-merge patch replaces lists; then a conflict makes the worker render the status again.
+The writer waits a moment for a newer status, so that a pod which starts quickly costs one write and
+not three. While no master answers, it keeps statuses and writes them later. It writes a status
+again when another component has overwritten it: the controllers make pods of a silent node unready.
+A write names the pod's uid. It names the resourceVersion only if the pod has conditions of other
+writers, because a merge patch replaces lists; then a conflict makes the worker render the status
+again.
 """
 
 import asyncio

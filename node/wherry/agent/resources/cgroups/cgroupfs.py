@@ -1,8 +1,8 @@
 """The cgroups of pods: `<root>/kubepods/<qos>/pod<uid>`, on cgroup v1 and v2.
 
-The runtime makes a container's cgroup below its pod's. A cgroup whose name ends in `.slice` is
-made by systemd (see `systemd`), every other one here. A limit that cannot be set (no such controller,
-no permission in a nested machine) is logged once; the containers' own limits still hold.
+The runtime makes a container's cgroup below its pod's. A cgroup whose name ends in `.slice` is made
+by systemd (see `systemd`), every other one here. A limit that cannot be set (no such controller, no
+permission in a nested machine) is logged once; the containers' own limits still hold.
 """
 
 import logging

@@ -128,7 +128,10 @@ def oom_score_adj(pod: Pod, container: Container, node_memory_bytes: int) -> int
 
 @dataclass(frozen=True, slots=True)
 class NodeLimits:
-    """The limits of all pods together, the pids of each pod (0: no limit), and the huge page sizes."""
+    """The cgroup limits of all pods together, the pids per pod, and the huge page sizes.
+
+    A limit of 0 means none.
+    """
 
     cpu_millicores: int = 0
     memory_bytes: int = 0
@@ -228,7 +231,8 @@ def driver_path(path: str, driver: CgroupDriver) -> str:
     """Return a cgroup's path as the driver names it.
 
     systemd finds a slice's parents in its name, where "-" separates them:
-    `/kubepods/burstable/pod1-2` is `/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod1_2.slice`.
+    `/kubepods/burstable/pod1-2` is
+    `/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod1_2.slice`.
     """
     if driver is CgroupDriver.CGROUPFS:
         return path

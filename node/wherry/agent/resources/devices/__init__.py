@@ -1,1 +1,1 @@
-"""Device plugins: `registry` knows plugins and their devices, `allocator` gives devices to containers."""
+"""Device plugins: `registry` tracks them, and `allocator` gives their devices to containers."""

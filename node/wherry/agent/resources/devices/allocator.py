@@ -1,7 +1,7 @@
 """Gives the devices of plugins to containers, each device to one pod at a time.
 
-A pod gets its devices before its sandbox and keeps them over restarts of containers, agent and machine:
-the plugin's answers are written to a file before a container sees them.
+A pod gets its devices before its sandbox and keeps them over restarts of containers, agent and
+machine: the plugin's answers are written to a file before a container sees them.
 """
 
 import asyncio

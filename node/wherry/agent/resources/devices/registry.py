@@ -2,8 +2,9 @@
 
     plugin --Register--> kubelet.sock        agent --ListAndWatch--> the plugin's socket beside it
 
-A starting agent deletes all sockets in the directory, which tells plugins to register again. The devices
-of a plugin that is gone count as unhealthy, and leave the node's capacity after five minutes.
+A starting agent deletes all sockets in the directory, which tells plugins to register again. The
+devices of a plugin that is gone count as unhealthy, and leave the node's capacity after five
+minutes.
 """
 
 import asyncio

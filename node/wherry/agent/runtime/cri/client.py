@@ -123,7 +123,7 @@ class CriRuntime:
         return RuntimeHealth(bad.get("RuntimeReady", ""), bad.get("NetworkReady", ""))
 
     async def features(self) -> RuntimeFeatures:
-        """Return the features that the runtime reports, or that its configuration and version imply."""
+        """Return the features that the runtime reports, or that its config and version imply."""
         if self._features is None:
             reply = await reply_of(
                 self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S)

@@ -82,7 +82,10 @@ class PodReader:
         ]
 
     async def network_namespace(self, sandbox_id: str) -> str:
-        """Return the path of a sandbox's network namespace, from containerd's OCI spec; CRI lacks it."""
+        """Return the path of a sandbox's network namespace, from containerd's OCI spec.
+
+        The CRI has no field for it.
+        """
         if sandbox_id not in self._namespaces:
             info = (await self._sandbox_status(sandbox_id, verbose=True)).info.get("info", "{}")
             spec = orjson.loads(info).get("runtimeSpec") or {}

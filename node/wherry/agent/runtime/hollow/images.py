@@ -1,4 +1,7 @@
-"""The images of a hollow runtime. As in containerd, id, tag and digest are three different names."""
+"""The simulated images of a hollow runtime.
+
+As in containerd, an image's id, tag and digest are three different names.
+"""
 
 import hashlib
 from collections.abc import AsyncIterator

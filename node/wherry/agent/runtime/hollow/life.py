@@ -5,8 +5,8 @@
     wherry.io/hollow-ready-after: "3"     its readiness probe passes after so long
     wherry.io/hollow-oom: "true"          its end is an OOM kill (137, OOMKilled)
 
-Seconds may be "never". Rules (`rules.py`) give the same settings. Only they concern init containers,
-which otherwise end at once, with 0.
+Seconds may be "never". Rules (`rules.py`) give the same settings. Only they concern init
+containers, which otherwise end at once, with 0.
 """
 
 import math

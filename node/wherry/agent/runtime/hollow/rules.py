@@ -44,8 +44,8 @@ class _Part(
 class Match(_Part, frozen=True, kw_only=True):
     """Selects the containers that a hollow rule applies to; all given fields must match.
 
-    `labels` is a selector as kubectl's `-l`, or a mapping. The others are patterns with `*` and `?`;
-    `owner` is `KIND` or `KIND/NAME`.
+    `labels` is a selector as kubectl's `-l`, or a mapping. The others are patterns with `*` and
+    `?`; `owner` is `KIND` or `KIND/NAME`.
     """
 
     namespace: str = "*"

@@ -3,12 +3,12 @@
     set up:     record -> volumesInUse -> wait for the VolumeAttachment -> stage -> publish -> fsGroup
     tear down:  unpublish -> hand the record to the node, if no other pod has the volume -> unstage
 
-A staged volume belongs to the node. So a pod ends although its volume cannot be unstaged: the record
-stays in `csi-staged`, the volume stays in `volumesInUse`, and the agent tries again.
+A staged volume belongs to the node. So a pod ends although its volume cannot be unstaged: the
+record stays in `csi-staged`, the volume stays in `volumesInUse`, and the agent tries again.
 
 CSI's calls are idempotent, so an agent that died in between repeats the sequence. A volume that is
-still mounted needs neither driver nor master. After a reboot an attachable volume waits for a master,
-because it may have moved to another node.
+still mounted needs neither driver nor master. After a reboot an attachable volume waits for a
+master, because it may have moved to another node.
 """
 
 import asyncio

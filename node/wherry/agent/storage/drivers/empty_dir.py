@@ -18,7 +18,7 @@ from wherry.api.quantity import whole
 
 
 class EmptyDirDriver(BuiltInDriver):
-    """Makes emptyDir volumes; `memory_bytes` returns the memory that a pod may use, 0 if unknown."""
+    """Creates emptyDir volumes; `memory_bytes` returns a pod's memory limit, 0 if unknown."""
 
     def __init__(
         self, mounter: Mounter, threads: VolumeThreads, memory_bytes: Callable[[Pod], int]

@@ -1,4 +1,4 @@
-"""Local PersistentVolumes: a directory of the node, or a block device, raw or with a file system."""
+"""Local PersistentVolumes: a node's directory, or a block device, raw or formatted."""
 
 import contextlib
 import os
