@@ -1,4 +1,4 @@
-"""Further checks of an object, whose answers become causes in its own answer. Pure."""
+"""Extra `wherry why` checks by kind, whose findings become causes in an answer. Pure."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

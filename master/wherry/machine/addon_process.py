@@ -28,7 +28,7 @@ from wherry.process.run import ProcessOptions, Runtime, run
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """The flags that `wherry.machine.plan` gives."""
+    """The command-line flags of an add-on's process, as `wherry up` passes them."""
 
     name: Annotated[str, "The add-on."]
     client: ClientFlags
@@ -41,13 +41,16 @@ class Flags:
     secure_port: Annotated[int, "The REST port of its API server."] = PORTS["secure"]
 
     def rest(self) -> ClientConfig:
-        """Return this master's API server, with the add-on's certificate."""
+        """Return the REST client config for this master's API server, as the add-on's user."""
         own = StaticCredentials(certificate=self.client.cert_file, key=self.client.key_file)
         server = f"https://{at(self.bind_address, self.secure_port)}"
         return ClientConfig(server, ca=self.client.ca_file, credentials=own)
 
     def credentials(self) -> grpc.ServerCredentials:
-        """Return those of a listener; few add-ons have one, so the import is late."""
+        """Return the TLS credentials for the add-on's gRPC server.
+
+        Few add-ons have a server, so the import is late.
+        """
         from wherry.store.rpc.renewal import server_credentials
 
         cert = self.tls_cert_file or self.client.cert_file
@@ -56,7 +59,10 @@ class Flags:
 
 
 async def _status(directory: Path, clock: Clock) -> dict[str, Any]:
-    """Return the report of `wherry status`; few add-ons ask, so the imports are late."""
+    """Return this master's `wherry status` report as a JSON dict.
+
+    Few add-ons ask for it, so the imports are late.
+    """
     from wherry.machine.status.gather import gather
     from wherry.machine.status.report import as_json, judge
 
@@ -65,7 +71,10 @@ async def _status(directory: Path, clock: Clock) -> dict[str, Any]:
 
 
 async def _archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitable[str]]) -> None:
-    """Make and send the master's archive; the import is late, since only the add-on `backup` asks."""
+    """Write this master's backup archive, and pass its path to `send`.
+
+    The import is late, since only the add-on `backup` needs it.
+    """
     from wherry.machine.recovery.nightly import archive
 
     await archive(directory, clock, send)

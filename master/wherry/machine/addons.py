@@ -69,7 +69,10 @@ subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "$user"}]
 
 
 def installed() -> dict[str, Path]:
-    """Return the folder of every add-on by its name; of two with one name, that which is imported."""
+    """Return each installed add-on's folder, by the add-on's name.
+
+    If two folders have the same name, the one that Python would import wins.
+    """
     spec = find_spec("wherry.addons")
     found: dict[str, Path] = {}
     for root in (spec.submodule_search_locations if spec else None) or ():
@@ -125,14 +128,17 @@ def find(names: Iterable[str], images: Mapping[str, str] | None = None) -> tuple
 
 
 def default_image(name: str) -> str:
-    """Return the image that an add-on names, or else one that no public registry can answer for."""
+    """Return the image named in an add-on's `image` file, or else `localhost/wherry/NAME:VERSION`.
+
+    No public registry can serve the latter name.
+    """
     if name in (found := installed()) and (found[name] / "image").exists():
         return read_text(found[name] / "image").strip()
     return f"localhost/wherry/{name}:{version('wherry')}"
 
 
 def manifest(addon: Addon) -> str:
-    """Return all manifests of an add-on as one file, in the order of their names.
+    """Return all manifest files of an add-on joined into one YAML text, sorted by file name.
 
     Raises:
         ConfigError: a file cannot be read, or is empty.
@@ -146,7 +152,10 @@ def manifest(addon: Addon) -> str:
 
 
 def _read_manifest(path: Path) -> str:
-    """Refuse an empty file: joined with the others, it would have its objects pruned."""
+    """Read one of an add-on's manifest files; raise ConfigError if it is empty.
+
+    Joined with the other files, an empty one would cause its objects to be pruned.
+    """
     text = read_text(path)
     if all(line.partition("#")[0].strip() in ("", "---") for line in text.splitlines()):
         raise ConfigError(f"{path} is empty: restore it, or remove it to have its objects deleted")
@@ -177,7 +186,7 @@ def _is_generated(path: Path, name: str) -> bool:
 
 
 def check_certificates(machine: Machine) -> None:
-    """Issue the certificates that add-ons' processes lack, if the authority's key is here.
+    """Issue missing client certificates for add-on processes, if the CA key is on this master.
 
     Raises:
         ConfigError: the certificates were made elsewhere, before the add-on was installed.

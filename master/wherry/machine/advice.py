@@ -23,19 +23,19 @@ _PHRASES: Final = {
 
 
 def service_command(verb: str) -> str:
-    """Return the command that starts or restarts the installed service."""
+    """Return the shell command that does `verb` (start or restart) to the installed service."""
     return (
         f"sudo systemctl {verb} {paths.SERVICE}" if paths.UNIT.exists() else "sudo wherry install"
     )
 
 
 def for_machine(text: str, directory: Path) -> str:
-    """Return a message as it is to be shown for this data directory."""
+    """Return `text`, with its advice reworded if the installed service runs on `directory`."""
     return for_service(text) if is_installed(directory) else text
 
 
 def for_service(text: str) -> str:
-    """Return a message with the commands of an installation."""
+    """Replace advice about `wherry up` in `text` by `systemctl` and `wherry install` commands."""
     commands = {
         "restart": service_command("restart"),
         "stop": f"sudo systemctl stop {paths.SERVICE}",

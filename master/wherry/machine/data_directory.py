@@ -16,7 +16,7 @@ LAST_RESTORE: Final = "last-restore.json"
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """Files or folders of one purpose.
+    """A group of files in the data directory, and how backup, restore and purge treat them.
 
     Attributes:
         patterns: Their names in the data directory, as for a shell, with spaces between them.
@@ -130,7 +130,10 @@ def is_ours(name: str) -> bool:
 
 
 def is_in_use(names: Collection[str]) -> bool:
-    """Tell whether Wherry has been in a directory; a `pki` or `proxy` beside others may be anyone's."""
+    """Tell from a directory's entry `names` whether Wherry has used it as a data directory.
+
+    A `pki` or `proxy` among foreign files is not enough, since it may be anyone's.
+    """
     ours = set(filter(is_ours, names))
     unfinished = ours <= {"pki", "lock"} or any(name.endswith(".unfinished") for name in ours)
     return unfinished or ("pki" in ours and bool(ours & _BESIDE_PKI))

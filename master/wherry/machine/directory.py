@@ -9,14 +9,14 @@ from wherry.machine.install.record import parse_record
 
 
 def own_directory() -> Path:
-    """Return where `wherry up` runs by default: in a system's directory for root, else the user's."""
+    """Return the default data directory of `wherry up`: a system one for root, else `~/.wherry`."""
     if os.geteuid() != 0:
         return Path.home() / ".wherry"
     return installed_directory() or paths.DATA
 
 
 def default_directory() -> Path:
-    """Return the default of `--data-dir` for every other command.
+    """Return the default of `--data-dir` for all commands other than `wherry up`.
 
     Raises:
         ConfigError: the only cluster here is an installed one, and the user is not root.
@@ -38,7 +38,7 @@ def installed_directory(record: Path = paths.RECORD) -> Path | None:
 
 
 def is_installed(directory: Path) -> bool:
-    """Tell whether the installed service runs on this directory, under whichever name."""
+    """Tell whether `directory` is the installed service's data directory, resolving symlinks."""
     installed = installed_directory()
     return (
         installed is not None

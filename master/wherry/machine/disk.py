@@ -1,4 +1,4 @@
-"""A data directory that is full or read-only: `wherry up` says so, waits, and writes again."""
+"""Handles a full or read-only data directory: `wherry up` reports it, waits, and writes again."""
 
 import asyncio
 import errno
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 def is_accident(message: str) -> bool:
-    """Tell whether an error message is about a full or read-only disk, which may pass."""
+    """Tell whether an error message is about a full or read-only disk, which may be temporary."""
     return any(os.strerror(number) in message for number in _REMEDIES)
 
 
@@ -69,13 +69,13 @@ async def when_writable(directory: Path, write: Callable[[], T]) -> T:
 
 
 class LatestWrite:
-    """Writes files that follow the cluster; the newest write is repeated until it succeeds."""
+    """Keeps only the latest file write, so that it can be retried if the disk refuses it."""
 
     def __init__(self) -> None:
         self._pending: Callable[[], None] | None = None
 
     def do(self, write: Callable[[], None]) -> None:
-        """Write now, or at a later `retry`."""
+        """Call `write` now, replacing any pending write; after an OSError, keep it for `retry`."""
         self._pending = write
         self.retry()
 

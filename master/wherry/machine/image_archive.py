@@ -72,7 +72,7 @@ def image_names(archive: Path, shown: Path) -> list[str]:
 async def send_to_nodes(
     config: ClientConfig, archive: Path, nodes: Sequence[str], report: Callable[[str, str], None]
 ) -> list[str]:
-    """Send a plain archive to these nodes, or to all.
+    """Upload an uncompressed image archive to `nodes`, or to all nodes if that is empty.
 
     Returns:
         Each node's error, "" for success. `report` gets the node's name and that error as soon as

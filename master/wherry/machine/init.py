@@ -67,7 +67,7 @@ class Cluster:
         """Return the address of the `kubernetes` Service.
 
         Raises:
-            ConfigError: the range of cluster IPs is none.
+            ConfigError: `service_cidr` is not a usable range.
         """
         refusal = f"cannot use --service-cidr {self.service_cidr}"
         try:
@@ -77,7 +77,9 @@ class Cluster:
 
 
 def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[str]:
-    """Write all files and return the names of those that are new.
+    """Create or complete a cluster's CA, certificates, tokens and admin kubeconfig.
+
+    Return the names of the files written. With `renew`, valid certificates are reissued too.
 
     Raises:
         ConfigError: the directory cannot be written.
@@ -109,7 +111,7 @@ def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[s
 
 
 class _Writer:
-    """Writes a file only where it is missing, or where `renew` asks for a new one."""
+    """Writes the files of `wherry init` atomically, and records their names in `written`."""
 
     def __init__(self, directory: Path, *, renew: bool) -> None:
         self.directory = directory
@@ -194,7 +196,7 @@ def _signing_key(writer: _Writer) -> None:
 
 
 def _bootstrap_token(writer: _Writer, ca: KeyPair) -> None:
-    """Make the token that `wherry join` shows, and the line by which API servers know it."""
+    """Make sure that `join.token` and its bootstrap token's line in `tokens.csv` exist."""
     tokens, join = (
         None if writer.missing(name) else read_text(writer.directory / name)
         for name in (token_files.TOKENS, token_files.JOIN)
@@ -212,7 +214,7 @@ def _hosts(certificate: Path) -> tuple[str, ...]:
 
 
 def _kubeconfig(writer: _Writer, cluster: Cluster, ca: KeyPair) -> None:
-    """Make the administrator's kubeconfig, or let it follow address, port and certificate."""
+    """Create `admin.kubeconfig`, or update its server address, CA and client certificate."""
     path, pki = writer.directory / "admin.kubeconfig", writer.directory / "pki"
     before = read_text(path) if path.exists() else ""
     server = cluster.masters[0].address if cluster.masters else "127.0.0.1"
@@ -233,7 +235,7 @@ def _kubeconfig(writer: _Writer, cluster: Cluster, ca: KeyPair) -> None:
 
 
 def parse_host(text: str) -> Host:
-    """Parse `NAME=ADDRESS`.
+    """Parse a machine given as `NAME=ADDRESS` into a `Host`.
 
     Raises:
         ConfigError: it is not of that form, the address is not an IP address, or the name

@@ -41,7 +41,7 @@ class Access:
 
 
 class Kubeconfig:
-    """One file.
+    """A kubeconfig file's content, editable entry by entry without reformatting the rest.
 
     Args:
         text: The file's content; "" makes a new one.
@@ -79,7 +79,7 @@ class Kubeconfig:
         _set(self._root, "current-context", _node(name))
 
     def get(self, section: str, name: str) -> dict[str, Any] | None:
-        """Return the values of the entry with this name, None if there is none."""
+        """Return the values of the entry `name` in `clusters`, `users` or `contexts`, or None."""
         for entry in self._entries(section):
             if _name(entry) == name:
                 node = _get(entry, SECTIONS[section])
@@ -88,7 +88,7 @@ class Kubeconfig:
         return None
 
     def put(self, section: str, name: str, values: dict[str, Any]) -> None:
-        """Add an entry, or give it these values."""
+        """Set the values of the entry `name` in `section`, adding the entry if it is missing."""
         if self.get(section, name) == values:
             return
         for entry in self._entries(section):
@@ -98,12 +98,12 @@ class Kubeconfig:
         self._entries(section).append(_node({"name": name, SECTIONS[section]: values}))
 
     def remove(self, section: str, name: str) -> None:
-        """Remove the entry with this name, if there is one."""
+        """Remove the entry `name`, if present, from `clusters`, `users` or `contexts`."""
         entries = self._entries(section)
         entries[:] = [entry for entry in entries if _name(entry) != name]
 
     def names(self, section: str) -> list[str]:
-        """Return the names of all entries."""
+        """Return the names of the entries in `section`: `clusters`, `users` or `contexts`."""
         return [_name(entry) for entry in self._entries(section)]
 
     def _entries(self, section: str) -> list[Any]:
@@ -122,10 +122,12 @@ class Kubeconfig:
 
 
 def follow(config: Kubeconfig, access: Access) -> bool:
-    """Update the administrator's access in `config`; entries that users added stay.
+    """Update the admin's server URL, CA and client certificate in `config` from `access`.
 
-    A `server` that a user wrote stays, too: it is not the one that was written last or, in a
-    file without that note, it is a name and no address.
+    Entries that users added are kept.
+
+    So is a `server` that a user wrote. It is recognised because it differs from the one in the
+    `wherry.io/written` extension or, without that extension, is a host name and not an IP address.
 
     Returns:
         Whether anything changed.
@@ -153,9 +155,10 @@ def follow(config: Kubeconfig, access: Access) -> bool:
 
 
 def merge(config: Kubeconfig, name: str, cluster: Kubeconfig, directory: str) -> None:
-    """Add the current context of `cluster`, an administrator's kubeconfig, and make it current.
+    """Copy the current context of the kubeconfig `cluster` into `config`, and make it current.
 
-    Context, cluster and user are all called `name`, so that none of them meets another one's.
+    Context, cluster and user are all called `name`, so that they clash with no other cluster's
+    entries.
 
     Raises:
         ValueError: `cluster` has no such context.
@@ -185,9 +188,9 @@ def remove(config: Kubeconfig, name: str) -> None:
 
 
 def owner(config: Kubeconfig, name: str) -> str | None:
-    """Return the data directory of the cluster that has this name here.
+    """Return the data directory of the Wherry cluster that uses `name` in the kubeconfig.
 
-    "" stands for a cluster that is not Wherry's, None for a name that is free.
+    Return "" if entries of that name were not written by Wherry, and None if the name is free.
     """
     if not any(name in config.names(section) for section in SECTIONS):
         return None
@@ -195,7 +198,7 @@ def owner(config: Kubeconfig, name: str) -> str | None:
 
 
 def _written(cluster: dict[str, Any]) -> dict[str, Any]:
-    """Return our note in a cluster entry, {} if there is none."""
+    """Return the `wherry.io/written` extension of a kubeconfig's cluster entry, or `{}`."""
     for extension in cluster.get("extensions") or ():
         if extension.get("name") == _WRITTEN:
             return dict(extension["extension"])

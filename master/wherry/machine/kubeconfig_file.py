@@ -23,14 +23,17 @@ Sleep = Callable[[float], None]
 
 
 def file_to_change(files: list[Path], name: str) -> Path:
-    """Return the file that has a context of this name, or else the file for a new context."""
+    """Pick the kubeconfig among `files` that has the context `name`, or else is to get it.
+
+    A new context goes to the first file that exists, or to the last if none does.
+    """
     present = [file for file in files if file.exists()]
     having = [file for file in present if owner(read(file), name) is not None]
     return (having or present or files[-1:])[0]
 
 
 def read(path: Path) -> Kubeconfig:
-    """Read a kubeconfig; one that is not there is empty.
+    """Read the kubeconfig at `path`; a missing file gives an empty kubeconfig.
 
     Raises:
         ConfigError: the file cannot be read.
@@ -71,7 +74,7 @@ def add_context(path: Path, name: str, directory: Path, *, sleep: Sleep = time.s
 
 
 def remove_context(path: Path, name: str, *, sleep: Sleep = time.sleep) -> None:
-    """Remove a cluster of Wherry's from a kubeconfig.
+    """Remove the context, cluster and user `name`, which Wherry added, from a kubeconfig.
 
     Raises:
         ConfigError: there is none of this name, or a file cannot be read or written.
@@ -84,7 +87,7 @@ def remove_context(path: Path, name: str, *, sleep: Sleep = time.sleep) -> None:
 
 @contextmanager
 def _changing(path: Path, sleep: Sleep) -> Iterator[Kubeconfig]:
-    """Yield a locked file's content, and write the file if the block changed the content."""
+    """Lock the kubeconfig at `path` and yield it; write it back if the block changed it."""
     path = path.resolve()  # of a symbolic link, the target is replaced
     try:
         nearest = next(p for p in (path, *path.parents) if p.exists()).stat()

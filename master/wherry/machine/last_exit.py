@@ -16,7 +16,7 @@ from wherry.process.run import Runtime, leaves
 async def record_exit(
     main: Callable[[Runtime], Awaitable[None]], lock: Lock, runtime: Runtime
 ) -> None:
-    """Run `main`, and write its end into the lock file."""
+    """Run `main`; if it fails or is cancelled, record how and why in the lock file."""
     try:
         await main(runtime)
     except (Exception, asyncio.CancelledError) as error:

@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 
 def write_last_start(directory: Path, host: Host, *, ready: bool) -> None:
-    """Record the flags of the running command.
+    """Write the flags of the running `wherry up` to `last-start.json`.
 
     A start that is not ready yet replaces no record: it may lack the flag that names the
     encryption configuration, and fail for that reason.
@@ -49,7 +49,10 @@ def read_last_start(directory: Path) -> LastStart | None:
 
 
 def known_start(directory: Path) -> LastStart:
-    """Return the record; without one, the flags that `cluster.yaml` and `machine.yaml` hold."""
+    """Return the flags of the last `wherry up`, from `last-start.json`.
+
+    Without that file, they are taken from `cluster.yaml` and `machine.yaml`.
+    """
     if (recorded := read_last_start(directory)) is not None:
         return recorded
     flags: Flags = {flag: str(value) for flag, value in read_masters(directory).flags.items()}

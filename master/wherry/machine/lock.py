@@ -33,7 +33,7 @@ _LOOK_S: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """The process that holds a data directory; `pid` is 0 if DIR/lock does not name it.
+    """The process that holds a data directory's lock; `pid` is 0 if DIR/lock does not name it.
 
     Attributes:
         command: As `wherry up`.
@@ -58,12 +58,12 @@ class Holder:
     message: str = ""
 
     def __str__(self) -> str:
-        """Name the holder in a message."""
+        """Format the holder for an error message, such as `'wherry up' (pid 42)`."""
         return f"'{self.command}' (pid {self.pid})" if self.pid else "another Wherry process"
 
 
 class Lock:
-    """A lock that is held; `descriptor` is for child processes to inherit."""
+    """The held flock on a data directory; child processes inherit `descriptor`."""
 
     def __init__(self, directory: Path, descriptor: int) -> None:
         self.descriptor = descriptor
@@ -71,7 +71,7 @@ class Lock:
         self._file: int | None = None
 
     def describe(self, own: Holder) -> None:
-        """Write DIR/lock, unless it has this content already or the disk refuses the write."""
+        """Write `own` as JSON to DIR/lock, unless it is there already; write errors are ignored."""
         data = json.dumps(asdict(own)).encode() + b"\n"
         with suppress(OSError):
             if self._file is None:
@@ -142,7 +142,10 @@ def _living(directory: Path) -> Holder | None:
 
 
 def last_holder(directory: Path) -> Holder:
-    """Return what DIR/lock says; an earlier release, which records no end, has "unknown" for it."""
+    """Read the last holder's record from DIR/lock; return an empty `Holder` if that fails.
+
+    A record of an earlier release, which does not say how it ended, gets `ended="unknown"`.
+    """
     path = directory / FILE_NAME
     try:
         # The first line: a longer text may stand behind it until the holder has cut the file.
@@ -165,7 +168,10 @@ def _is_locked(path: Path) -> bool:
 
 
 def _try(descriptor: int, kind: int) -> bool:
-    """Take a lock if it is free; a file system without locks (NFS, for a directory) grants all."""
+    """Try a non-blocking flock of `kind`; return False only if another process holds it.
+
+    On a file system without locks, such as NFS for a directory, it always returns True.
+    """
     try:
         fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
     except OSError as error:
@@ -174,7 +180,10 @@ def _try(descriptor: int, kind: int) -> bool:
 
 
 def _store_answers(directory: Path) -> bool:
-    """Tell whether a store runs here without the lock: started by hand, or by an older release."""
+    """Tell whether a store listens on `store.sock` in `directory`.
+
+    One that was started by hand, or by an older release, runs without holding the lock.
+    """
     with socket.socket(socket.AF_UNIX) as attempt:
         attempt.setblocking(False)  # noqa: FBT003  # the library's signature
         try:

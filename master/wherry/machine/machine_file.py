@@ -23,11 +23,11 @@ _HEAD = "# Written by 'wherry join': defaults of 'wherry up --data-dir' with thi
 
 @dataclass(frozen=True, slots=True)
 class JoinedMachine:
-    """A machine of a cluster.
+    """The content of `machine.yaml`: a joined machine's identity, API servers, roles and flags.
 
     Attributes:
-        host: Who it is.
-        apiservers: gRPC doors (HOST:PORT) of the masters; a master asks its store for them.
+        host: The machine's name and address.
+        apiservers: gRPC endpoints (HOST:PORT) of the masters; a master asks its store for them.
         roles: `node`, `master` or both.
         flags: Further flags of `wherry up`: those that all masters have.
     """
@@ -52,7 +52,7 @@ def format_machine(machine: JoinedMachine) -> bytes:
 
 
 def with_flag(data: bytes, flag: str, value: str) -> bytes:
-    """Return a complete file with one flag set."""
+    """Return the `machine.yaml` content `data` with `flag` set to `value`."""
     return (_HEAD + yaml.safe_dump({**_values(data), flag: value}, sort_keys=False)).encode()
 
 

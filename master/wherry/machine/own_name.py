@@ -14,14 +14,16 @@ log = logging.getLogger(__name__)
 
 
 def own_name(directory: Path, given: str, host_name: str, address: str, *, master: bool) -> str:
-    """Return the name to start with.
+    """Return the machine's name for this start: the one that its data directory already has.
+
+    A new directory gets `given`, or else the host name.
 
     Args:
         directory: The data directory.
         given: `--name`, or the name in `machine.yaml`; "" if there is none.
         host_name: The default for a new directory.
         address: `--address`.
-        master: Whether the machine is one.
+        master: Whether the machine is a master.
 
     Raises:
         ConfigError: `given` is not the name that the store's log or the node's certificate has.
@@ -45,7 +47,10 @@ def own_name(directory: Path, given: str, host_name: str, address: str, *, maste
 
 
 def _of_master(directory: Path, wanted: str, address: str) -> tuple[str, str]:
-    """Return the name in the store's log, and the one that the machine has most likely had."""
+    """Return a master's (name in the store's log, most likely former name).
+
+    Both are "" if `cluster.yaml` already lists the name `wanted`.
+    """
     masters = read_masters(directory).masters
     if wanted in {each.name for each in masters}:
         return "", ""
@@ -55,7 +60,7 @@ def _of_master(directory: Path, wanted: str, address: str) -> tuple[str, str]:
 
 
 def name_in_store(directory: Path) -> str:
-    """Return the member whose log is in a store's directory; "" if it has no readable one."""
+    """Return the member name recorded in the Raft log in `directory`; "" if it is unreadable."""
     if not directory.is_dir():
         return ""
     # Late: an ordinary start does not read the log, and `up` stays small while it runs.

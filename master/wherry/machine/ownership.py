@@ -1,4 +1,4 @@
-"""Tells Wherry's files from the owner's, in the folders that both may use."""
+"""Distinguishes Wherry's files from the user's, in the folders that both may write to."""
 
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -33,7 +33,10 @@ def own_files(data_dir: Path, certs: Path = paths.CERTS) -> tuple[Path, ...]:
 def other_files(
     data_dir: Path, own: Collection[Path], certs: Path = paths.CERTS
 ) -> tuple[Path, ...]:
-    """Return the owner's files and folders; a folder with nothing of `own` in it is named once."""
+    """Return the paths in the data and `certs` directories that are not Wherry's.
+
+    `own` are Wherry's files. A folder that contains none of them is listed as a whole.
+    """
 
     def others(path: Path) -> Iterator[Path]:
         if any(path in each.parents for each in own):

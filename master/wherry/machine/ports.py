@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 @dataclass(frozen=True, slots=True)
 class Port:
-    """A port of one process.
+    """A network port that one Wherry process listens on, with its default number and its clients.
 
     Attributes:
         name: One that ends with `-health` is on loopback.

@@ -23,7 +23,9 @@ _CONNECT_S: Final = 2.0
 
 
 def check(machine: Machine) -> None:
-    """Refuse settings that cannot work, and warn of those that do not work yet.
+    """Check a machine's files, IP ranges, ports and runtime before `wherry up` starts.
+
+    Settings that cannot work are refused, and those that do not work yet get a warning.
 
     Raises:
         ConfigError: says what is wrong and the way out.
@@ -52,7 +54,9 @@ def check(machine: Machine) -> None:
 
 
 def check_master_files(machine: Machine) -> None:
-    """Refuse to create the files that masters share: new ones would begin another cluster.
+    """Refuse to start a master that has lost `ca.crt`, `sa.key` or its list of masters.
+
+    Creating these shared files anew would begin another cluster.
 
     Raises:
         ConfigError: names the file and where to get it.
@@ -79,7 +83,7 @@ def check_master_files(machine: Machine) -> None:
 
 
 def why_no_address(machine: Machine) -> str | None:
-    """Return the problem of a machine that no longer has its address, None if it has it."""
+    """Return a problem message if no interface has the machine's address any more, else None."""
     if has_address(machine.host.address):
         return None
     return f"{machine.host.address} is gone; {_other_address(machine)}"
@@ -168,7 +172,7 @@ def check_ports(machine: Machine) -> None:
 
 
 def parse_endpoint(text: str) -> str:
-    """Return a container runtime's endpoint as gRPC wants it; a path alone is enough.
+    """Normalise `--runtime-endpoint` to `unix:///PATH`; a bare absolute path is accepted too.
 
     Raises:
         ConfigError: it is no Unix socket.
@@ -196,7 +200,7 @@ def why_no_runtime(endpoint: str) -> str:
 
 
 def why_no_memory_cgroup(cgroups: Path = Path("/sys/fs/cgroup")) -> str:
-    """Return why memory limits cannot be applied, "" if they can."""
+    """Return a warning if the kernel's memory cgroup controller is missing, and otherwise ""."""
     listed = cgroups / "cgroup.controllers"
     if "memory" in listed.read_text().split() if listed.exists() else (cgroups / "memory").is_dir():
         return ""

@@ -1,4 +1,4 @@
-"""Prints each problem of a machine once, and its end.
+"""Logs each problem of a machine once when it appears, and again when it is resolved.
 
 A problem is a sentence with cause and remedy under a name. Those of the processes come from their
 `/problems`; `wherry up` has its own about the disk, the clock, the address and processes that keep
@@ -18,7 +18,7 @@ LOOK_S: Final = 5.0
 
 
 def news(before: Mapping[str, str], now: Mapping[str, str]) -> tuple[list[str], list[str]]:
-    """Return the sentences that are to be printed as new, and those whose problems have ended.
+    """Compare two sets of problem messages, keyed by name; return (new, resolved) messages.
 
     A sentence in which only figures changed, as a time or a size, is not new, and neither is one
     that another process has reported.
@@ -52,7 +52,7 @@ class Problems:
         self._printed: dict[str, str] = {}
 
     async def run(self) -> None:
-        """Look again and again, until cancelled."""
+        """Poll for problems every `LOOK_S` seconds and log the changes, until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(LOOK_S)

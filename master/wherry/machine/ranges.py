@@ -13,7 +13,9 @@ SERVICE_HELP: Final = "Range of cluster IPs; for dual stack, add an IPv6 range a
 
 
 def dns_addresses(service_cidr: str) -> list[str]:
-    """Return where a node's DNS answers, first for new pods; none if the defaults are right.
+    """Return the IPs for a node's cluster DNS; empty if `service_cidr` yields the default one.
+
+    The first is for new pods, and the second is the default address.
 
     Earlier releases gave pods the default address in every cluster, and those pods may still run.
     """
@@ -26,14 +28,14 @@ def dns_addresses(service_cidr: str) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class Ranges:
-    """The values of the two flags."""
+    """The pod and Service IP ranges, as the values of `--cluster-cidr` and `--service-cidr`."""
 
     pods: str = CLUSTER_CIDR
     services: str = SERVICE_CIDR
 
     @classmethod
     def parse(cls, cluster_cidr: str, service_cidr: str) -> Self:
-        """Check the flags.
+        """Parse and normalise `--cluster-cidr` and `--service-cidr`, and check that they fit.
 
         Raises:
             ConfigError: one cannot be read, or they do not fit together.

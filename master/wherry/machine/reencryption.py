@@ -32,7 +32,7 @@ Say = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Objects:
-    """The current objects in a master's store.
+    """The result of checking the encryption at rest of the objects in a master's store.
 
     Attributes:
         stale: The number of values that the configuration would store otherwise, by their prefix.
@@ -46,7 +46,7 @@ class Objects:
 async def check_objects(
     directory: Path, encryption: Encryption, say: Say, *, reencrypt: bool
 ) -> Objects:
-    """Count the stale values in the running store of the master in `directory`.
+    """Count the values in a master's running store that are unencrypted or use an old key.
 
     With `reencrypt`, first rewrite the objects, compact the history and replace the store's files.
 
@@ -98,7 +98,7 @@ async def _reencrypt(
 def check_files(
     directory: Path, snapshots: Path, encryption: Encryption, say: Say, *, delete: bool
 ) -> Iterator[tuple[str, Counter[bytes]]]:
-    """Yield each file's path and the number of its stale values, by their prefix.
+    """Yield (path, counts) for each file: its unencrypted or old-key values, by their prefix.
 
     The files are the store's, the copies that a recovery has set aside, saved snapshots with that
     of the last upgrade, and the history. With `delete`, saved snapshots with stale values are
@@ -126,7 +126,10 @@ def check_files(
 
 
 def _stale_blocks(path: Path, encryption: Encryption) -> Counter[bytes]:
-    """Count the history's blocks that its API server has not encrypted again, as it does at a start."""
+    """Count the history database's blocks that still need re-encrypting, by provider.
+
+    The API server re-encrypts them when it starts.
+    """
     counts = Counter[bytes]()
     try:
         for resource, provider, count in providers_in(path):

@@ -1,4 +1,4 @@
-"""Ends an installation with one pod that gets an address, and one DNS lookup from it.
+"""Smoke-tests an installation: one pod sandbox must get an IP and resolve a name in DNS.
 
 The pod is a sandbox that is made by the CRI. So it needs no image but the sandbox's and no right in
 the API, which a node lacks, and the runtime's own error comes back. The agent removes sandboxes
@@ -40,7 +40,9 @@ _PULL_FAILED: Final = re.compile(
 
 
 def run_trial(trial: Trial, warn: Callable[[str], None]) -> None:
-    """Run the pod and the lookup; without the sandbox's image, warn and look the name up from here.
+    """Start a test pod sandbox, and resolve a cluster DNS name from it.
+
+    If the sandbox image cannot be pulled, call `warn` and resolve the name from the host instead.
 
     Raises:
         StartFailedError: names the cause.
@@ -66,7 +68,10 @@ async def _repeat(trial: Trial) -> str:
 
 
 def _check_processes(data_dir: Path) -> None:
-    """`wherry up` runs on while these fail, and an old CNI file would still give pods addresses."""
+    """Raise ConfigError if `wherry up` reports that the overlay or DNS process is failing.
+
+    `wherry up` keeps running without them, and an old CNI file would still give pods addresses.
+    """
     running = lock.holder(data_dir)
     for name in ("overlay", "dns"):
         if running and name in running.problems:
@@ -74,7 +79,7 @@ def _check_processes(data_dir: Path) -> None:
 
 
 async def _attempt(trial: Trial) -> str:
-    """Return a warning, "" if there is none."""
+    """Try once to start the test sandbox and resolve a name; return a warning, or ""."""
     if not trial.runs_pod:
         _resolve(trial, netns="")
         return ""
@@ -99,7 +104,10 @@ async def _attempt(trial: Trial) -> str:
 
 
 async def _explain(trial: Trial, runtime: CriRuntime, error: RuntimeRefusedError) -> str:
-    """Return the warning about a registry; raise `ConfigError` for any other cause."""
+    """Diagnose why the runtime refused the test sandbox, and raise ConfigError with the cause.
+
+    If only the sandbox image could not be pulled, return a warning instead.
+    """
     snapshots = Path(await runtime.image_directory())
     if snapshots.name.endswith("overlayfs") and not _takes_overlays(snapshots):
         kind = (ask("stat", "--file-system", "--format=%T", str(snapshots)) or "unknown").strip()
@@ -117,7 +125,10 @@ async def _explain(trial: Trial, runtime: CriRuntime, error: RuntimeRefusedError
 
 
 def _takes_overlays(directory: Path) -> bool:
-    """Mount a writable overlay, as containerd does; the mount ends with its namespace."""
+    """Tell whether `directory`'s file system supports overlayfs, by a trial mount.
+
+    The mount is made in a mount namespace of its own, and ends with it.
+    """
     script = (
         'cd "$1" && mkdir lower upper work merged && '
         "mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work overlay merged && "
@@ -131,7 +142,7 @@ def _takes_overlays(directory: Path) -> bool:
 
 
 def _resolve(trial: Trial, netns: str) -> None:
-    """Ask the cluster's DNS from a network namespace, "" for the machine's own."""
+    """Resolve `kubernetes.default` by cluster DNS from `netns` ("": the host), or raise."""
     if not trial.dns_address:
         return
     name = f"kubernetes.default.svc.{trial.cluster_domain}"

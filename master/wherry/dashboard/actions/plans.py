@@ -1,6 +1,4 @@
-"""Builds the API request behind each dashboard button, and the equivalent kubectl arguments.
-
-Pure.
+"""Builds the API request behind each dashboard button, and its kubectl equivalent. Pure.
 
 Every request names the uid of the object that the user saw, so it cannot hit a later object of the
 same name.

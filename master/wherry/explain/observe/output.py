@@ -77,6 +77,6 @@ def telling(lines: Sequence[str]) -> tuple[str, ...]:
 
 
 def _distinct(lines: Sequence[str]) -> list[str]:
-    """Keep the last of the lines that differ only in numbers, such as the time, or in binary data."""
+    """Deduplicate log lines, keeping the last of those that differ in digits or binary data."""
     last = {re.sub(r"\d+|\\x.*", "", line): index for index, line in enumerate(lines)}
     return [lines[index] for index in sorted(last.values())]

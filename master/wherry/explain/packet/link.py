@@ -1,9 +1,9 @@
-"""The way to a Service of a linked cluster, by the ClusterLinks. Pure.
+"""Traces a connection to a Service of a linked cluster, through ClusterLinks. Pure.
 
     pod -> ClusterSet IP -> gateway node's address and port -> tunnel -> the peer's gateway -> pod
 
-A node translates a destination once, and NetworkPolicies see the result. That is the gateway for the
-pods of other nodes, and the peer's end of the tunnel for those of the gateway itself.
+A node translates a destination only once, and NetworkPolicies see the result. That is the gateway
+for the pods of other nodes, and the peer's end of the tunnel for those of the gateway itself.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""Walks packets through a rule set, as the kernel would. Pure.
+"""Simulates the path of a packet through a set of iptables rules. Pure.
 
 It reads the text of the rules and knows nothing of how they were made, so it is also the oracle of
 the proxy's tests. Instead of drawing random numbers it follows every branch: the result is all

@@ -1,7 +1,8 @@
-"""Asks the code of Wherry's ingress controller what it makes of an Ingress or HTTPRoute. Pure.
+"""Runs Wherry's ingress controller code to see how it treats an Ingress or HTTPRoute. Pure.
 
-The controller sees everything, the user may not. A Secret or Service that the user may not read is
-taken to be in order, and a rival is looked for in the user's own namespace if no other may be listed.
+The controller sees everything, but the user may not. A Secret or Service that the user may not read
+is taken to be valid, and a conflicting route is looked for only in the user's own namespace if no
+other may be listed.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -400,10 +400,10 @@ def backends(service: Service, reader: CachedReader) -> Iterator[Backend]:
 
 
 def lacks_port(pod: Pod, port: int, protocol: str, reader: CachedReader) -> bool:
-    """Tell whether a pod has other ports than this one.
+    """Tell whether `pod` declares container ports, but not `port` with `protocol`.
 
     A program may listen on a port that is not declared. The result is therefore False if the first
-    container declares no ports, or if a probe uses that port.
+    container declares no ports, or if a probe uses that TCP port.
     """
     if any((p.container_port, p.protocol) == (port, protocol) for p in pod.ports):
         return False

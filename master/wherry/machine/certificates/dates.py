@@ -15,7 +15,10 @@ SET_CLOCK: Final = "if the clock is wrong, set it ('timedatectl')"
 
 
 def span(certificates: Iterable[bytes]) -> tuple[float, float]:
-    """Return from when until when all certificates (PEM) are valid; damaged ones do not count."""
+    """Return the period (begin, end) in epoch seconds in which all PEM certificates are valid.
+
+    Certificates that cannot be parsed are ignored.
+    """
     begin_s, end_s = float("-inf"), float("inf")
     for certificate in certificates:
         try:
@@ -27,7 +30,7 @@ def span(certificates: Iterable[bytes]) -> tuple[float, float]:
 
 
 def mismatch(certificates: Iterable[bytes], now_s: float, whose: str = "") -> str:
-    """Say how the clock lies outside the validity of certificates, "" if it does not.
+    """Return a message if `now_s` is outside the certificates' validity period, else "".
 
     Args:
         certificates: PEM.

@@ -1,7 +1,9 @@
-"""A master's certificate towards aggregated API servers, made at the master's first start (ADR 82).
+"""Creates a master's front-proxy client certificate, for aggregated API servers (ADR 82).
 
-Its authority is the master's own and signs nothing else, so its key is not kept, and the certificate
-is valid as long as the authority.
+It is made at the master's first start.
+
+Its CA is the master's own and signs nothing else, so its key is not kept, and the certificate is
+valid as long as the authority.
 """
 
 import logging
@@ -19,7 +21,7 @@ _CLIENT: Final = "front-proxy-client"
 
 
 def ensure_front_proxy(pki: Path, *, now_s: float) -> bool:
-    """Write the three files, unless they are there, valid and belong together.
+    """Write the front-proxy CA certificate and client key pair, unless valid ones exist.
 
     Returns:
         False if the directory cannot be written: the master then runs without them.

@@ -1,4 +1,4 @@
-"""Requests a certificate from the cluster and waits for it; can be repeated after a crash.
+"""Gets a certificate through a CertificateSigningRequest; safe to repeat after a crash.
 
 The request's name follows from the key and the subject, so a machine that asks again with the same
 key finds the first request instead of making a second one.
@@ -39,14 +39,14 @@ PASSING = (
 
 
 class Objects(Protocol):
-    """The part of `wherry.client.api.Api` that asking for a certificate needs."""
+    """The `get` and `create` calls of `wherry.client.api.Api`, which joining and CSRs need."""
 
     async def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
-        """Return the object."""
+        """Get the named API object, as raw JSON."""
         ...
 
     async def create(self, kind: Kind, body: bytes, namespace: str = "") -> bytes:
-        """Create and return the object."""
+        """Create an API object from the JSON `body`, and return it as stored."""
         ...
 
 
@@ -59,20 +59,20 @@ async def obtain(
     rng: Random,
     timeout_s: float = TIMEOUT_S,
 ) -> bytes:
-    """Return a certificate for `subject` and `key` (PEM), PEM.
+    """Create a CertificateSigningRequest, wait until it is signed, and return the PEM certificate.
 
     Args:
-        api: Where to ask.
-        subject: Whom it is to name.
-        key: Its private key, which stays here.
-        requester: As whom `api` asks: who else asks the same makes a request of their own.
+        api: The client that creates and polls the request.
+        subject: The identity that the certificate is to name.
+        key: The private key (PEM), which never leaves this machine.
+        requester: The user of `api`; it is part of the request's name, so users share none.
         rng: Jitter.
         timeout_s: How long to wait for it.
 
     Raises:
         ConfigError: the cluster denies it.
         UnavailableError: it did not come in time; the message says what it waits for.
-        StatusError: we may not ask.
+        StatusError: the user may not create or read the request.
     """
     name = request_name(key, subject, requester)
     body = _body(name, subject, key)

@@ -23,18 +23,18 @@ PRIVATE = 0o600
 
 
 class Write(Protocol):
-    """`wherry.process.files.atomic_write`."""
+    """The signature of `atomic_write`, so that a caller can supply another file writer."""
 
     def __call__(self, path: Path, data: bytes, *, mode: int = 0o644) -> None:
-        """Replace a file as a whole."""
+        """Replace the file at `path` with `data` atomically."""
         ...
 
 
 class Pairs:
-    """The pairs in one directory.
+    """The certificate and key files (`NAME.crt`, `NAME.key`) in a directory, replaced crash-safely.
 
     Args:
-        directory: Where they are; it is made with the first file.
+        directory: Holds the files.
         write: Writes a file.
         rename: Gives a file its final name.
     """
@@ -51,20 +51,21 @@ class Pairs:
         self._rename = rename
 
     def path(self, name: str, end: str) -> Path:
-        """Return the path of NAME.END."""
+        """Return the path of the file `<name>.<end>`, such as `admin.crt` or `admin.key.next`."""
         return self.directory / f"{name}.{end}"
 
     def read(self, name: str, end: str = "crt") -> bytes:
-        """Return a file's content, b"" where it is not there."""
+        """Return the content of the file `<name>.<end>`, or b"" if it does not exist."""
         try:
             return self.path(name, end).read_bytes()
         except FileNotFoundError:
             return b""
 
     def good(self, name: str, subject: Subject, ca: bytes, *, now_s: float) -> bool:
-        """Tell whether there is a valid pair for `subject`, with or without the loopback names.
+        """Tell whether the certificate `name` matches its key and `subject`, and `ca` signed it.
 
-        The signer leaves those out of a node's certificate, since the API servers have them.
+        The certificate must be valid at `now_s`. It may lack the loopback names: the signer leaves
+        them out of a node's certificate, since the API servers have them.
         """
         certificate = self.read(name)
         signed = replace(subject, hosts=tuple(h for h in subject.hosts if h not in LOCAL_NAMES))
@@ -76,7 +77,10 @@ class Pairs:
         )
 
     def next_key(self, name: str) -> bytes:
-        """Return the key for the next certificate; it stays the same until `install`."""
+        """Return the private key for the next certificate of `name`, creating it if needed.
+
+        It is kept in `NAME.key.next`, and stays the same until `install`.
+        """
         key = self.read(name, "key.next")
         if not key:
             key = create_key()
@@ -84,17 +88,20 @@ class Pairs:
         return key
 
     def install(self, name: str, certificate: bytes) -> None:
-        """Put the certificate that came for `next_key` in place, with its key."""
+        """Replace the pair `name` with `certificate` and the key that `next_key` returned."""
         self._write(self.path(name, "crt.next"), certificate)
         self.settle(name)
 
     def replace(self, name: str, pair: KeyPair) -> None:
-        """Put a certificate that was issued here in place, with its key."""
+        """Replace the certificate and key files of `name` with the locally issued `pair`."""
         self._write(self.path(name, "key.next"), pair.key, mode=PRIVATE)
         self.install(name, pair.certificate)
 
     def settle(self, name: str) -> None:
-        """Finish an interrupted `install`; do nothing where there was none."""
+        """Finish an interrupted replacement of the pair `name`, by renaming its `.next` files.
+
+        Nothing happens if no replacement was under way.
+        """
         certificate = self.read(name, "crt.next")
         if not certificate:
             return

@@ -35,7 +35,7 @@ def due_s(certificate: bytes, chance: float) -> float:
 
     Args:
         certificate: The certificate.
-        chance: Evenly from 0 to 1.
+        chance: A uniform random number from 0 to 1; picks a point at 70 to 90 % of the lifetime.
 
     Raises:
         ValueError: it is no certificate.
@@ -91,7 +91,7 @@ class Renewal:
             await asyncio.sleep(min(max(wait_s, _LEAST_S), LOOK_S))
 
     async def _keep(self, name: str) -> bool:
-        """Renew a certificate if it is due; False if that failed."""
+        """Renew the certificate `name` if it is due; return False if the renewal failed."""
         subject = self._subjects[name]
         try:
             self._pairs.settle(name)
@@ -113,12 +113,15 @@ class Renewal:
         return True
 
     def _hint(self, name: str) -> str:
-        """Return the remedy if the certificate has expired: the node must join again."""
+        """Return a log suffix that advises `wherry join` if the certificate has expired, or ""."""
         late = span([self._pairs.read(name)])[1] <= self._clock.now()
         return ", which has expired (run 'wherry join' again)" if late else ""
 
     def _left_s(self, name: str) -> float:
-        """Return how long until the certificate is due; one that cannot be read is due now."""
+        """Return the seconds until the certificate `name` is due for renewal.
+
+        It is due at once if it cannot be read, or lacks the node's address.
+        """
         try:
             address = self._addresses.get(name)
             if address and address not in hosts(self._pairs.read(name)):

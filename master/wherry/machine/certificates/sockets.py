@@ -1,4 +1,4 @@
-"""Connections to stores for a task that outlives its certificate, as those of `wherry up` do."""
+"""Store connections that pick up renewed certificates, for long-running tasks of `wherry up`."""
 
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context

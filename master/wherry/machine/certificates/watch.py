@@ -31,7 +31,9 @@ _CONNECT_S: Final = 10.0
 
 
 def issue(cluster: Cluster, now_s: float) -> list[str]:
-    """Run `initialise`, and name the clock if certificates were issued because of their dates.
+    """Issue a master's missing or invalid certificates; return the names of the files written.
+
+    If the old ones were invalid at `now_s`, a warning points to the clock.
 
     Raises:
         ConfigError: as `initialise`.
@@ -44,7 +46,7 @@ def issue(cluster: Cluster, now_s: float) -> list[str]:
 
 
 async def keep_issued(cluster: Cluster, clock: Clock) -> None:
-    """Issue a master's certificates anew before they end, and when the clock jumps out of them.
+    """Reissue a master's certificates before they expire, or when the clock leaves their dates.
 
     Its processes notice that the files changed.
     """
@@ -68,10 +70,10 @@ async def keep_issued(cluster: Cluster, clock: Clock) -> None:
 
 
 def why_not_valid(machine: Machine, now_s: float, *, issues: bool) -> str | None:
-    """Return the problem of a clock outside the validity of the certificates that are in use.
+    """Return a problem message if the machine's certificates are not valid at `now_s`, or None.
 
     Args:
-        machine: Whose they are.
+        machine: The machine whose CA and process certificates are checked.
         now_s: What the clock shows.
         issues: `keep_issued` runs: only the authority's dates can stay wrong.
     """
@@ -111,10 +113,10 @@ def _read(paths: Sequence[Path]) -> list[bytes]:
 
 
 class Peers:
-    """Looks at the certificates of the API servers on other machines.
+    """Detects a wrong clock from the validity dates of other machines' API server certificates.
 
     Args:
-        machine: This one.
+        machine: The local machine.
         tls: Its certificate as a client.
         clock: Its clock.
     """
@@ -126,13 +128,17 @@ class Peers:
         self.problem: str | None = None
 
     async def run(self) -> None:
-        """Keep `problem` current, until cancelled."""
+        """Check the other API servers' certificates periodically and set `problem`, for ever."""
         while True:
             await self.look()
             await asyncio.sleep(CLOCK_S if self.problem else PEERS_S)
 
     async def look(self) -> None:
-        """Connect to each of them once."""
+        """Fetch each other API server's certificate once, and update `problem`.
+
+        The problem is a certificate that is invalid by the local clock or, on a node, no server
+        answering.
+        """
         machine = self._machine
         own = "" if machine.is_worker else at(machine.host.address, machine.ports["grpc"])
         try:

@@ -1,4 +1,4 @@
-"""The ConfigMap kube-public/cluster-info, ours or kubeadm's."""
+"""Reads the ConfigMap kube-public/cluster-info, from which a joining machine learns the CA."""
 
 import base64
 from dataclasses import dataclass
@@ -25,7 +25,10 @@ _GRPC_PORT: Final = 6444
 
 
 class Server(Protocol):
-    """`wherry.machine.join.server.RestServer`."""
+    """The API server that a machine joins, as a source of clients with different credentials.
+
+    `wherry.machine.join.server.RestServer` implements it.
+    """
 
     address: Address
     local_address: str
@@ -76,7 +79,7 @@ async def cluster_info(server: Server) -> ClusterInfo:
 
 
 def read_cluster_info(info: dict[str, Any]) -> ClusterInfo:
-    """Read ConfigMap kube-public/cluster-info, ours or kubeadm's.
+    """Parse the CA and gRPC port out of the ConfigMap cluster-info, Wherry's or kubeadm's.
 
     Raises:
         ValueError: the ConfigMap has no kubeconfig with one cluster and its authority.

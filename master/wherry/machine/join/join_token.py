@@ -1,9 +1,9 @@
 """The token that makes a machine a node, `ID.SECRET.CAHASH`, or a master, with `.KEY`. Pure.
 
-ID.SECRET is a bootstrap token as kubeadm's; it lets its bearer ask for a node's certificates
-and nothing else. CAHASH is the SHA-256 of the authority's certificate (DER, hexadecimal): by
-it the machine knows that it talks to the cluster that it was sent to. KEY is kubeadm's
-certificate key: it opens what masters share (`master_files.py`).
+ID.SECRET is a bootstrap token as kubeadm's; it lets its bearer ask for a node's certificates and
+nothing else. CAHASH is the SHA-256 of the authority's certificate (DER, hexadecimal): by it the
+machine verifies that it has reached the right cluster. KEY is like kubeadm's certificate key: it
+decrypts the files that masters share (`master_files.py`).
 """
 
 import hashlib
@@ -20,7 +20,7 @@ _TOKEN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})\.([0-9a-f]{64})(?:\.([0-9a-f
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """The parts; a node's token has no `key`."""
+    """A parsed join token, `ID.SECRET.CAHASH[.KEY]`; only a master's token has a `key`."""
 
     ident: str
     secret: str
@@ -44,10 +44,10 @@ class JoinToken:
 
 
 def parse_token(text: str) -> JoinToken:
-    """Read a token.
+    """Parse the text of a join token, `ID.SECRET.CAHASH` with an optional `.KEY`.
 
     Raises:
-        ConfigError: it is none. What was given is not repeated: it may be a secret.
+        ConfigError: the text is malformed. The message omits it, as it may be a secret.
     """
     # An editor may have put a byte-order mark before it, or quotes around it.
     found = _TOKEN.fullmatch(text.strip("\ufeff\"' \t\r\n"))
@@ -71,10 +71,10 @@ def ca_fingerprint(certificate: bytes) -> str:
 
 
 def pinned(bundle: bytes, ca_hash: str) -> bytes:
-    """Return the certificate of a PEM bundle that has the token's hash.
+    """Return the CA certificate in the PEM `bundle` whose SHA-256 is the token's `ca_hash`.
 
     Raises:
-        ConfigError: none has.
+        ConfigError: no certificate in the bundle has that hash.
     """
     try:
         found = x509.load_pem_x509_certificates(bundle)

@@ -67,7 +67,7 @@ OpenStores = Callable[[TlsFiles], Stores]
 
 
 class JoinMaster:
-    """Makes one machine a further master.
+    """Performs `wherry join --role master`: fetches shared keys and prepares the data directory.
 
     Args:
         directory: Where everything is written.
@@ -96,7 +96,10 @@ class JoinMaster:
         self._write = write
 
     def complete(self, roles: Sequence[str], name: str, address: str) -> bool:
-        """Tell whether there is nothing to do; "" stands for the name or address that it has."""
+        """Tell whether this machine has already joined with these roles, name and address.
+
+        An empty `name` or `address` matches the one that the machine has.
+        """
         machine = parse_machine(self._read(machine_file.FILE_NAME))
         if machine is None or (self._directory / UNFINISHED).exists():
             return False
@@ -105,7 +108,9 @@ class JoinMaster:
         return found == wanted and self._is_pinned(self._read("pki/ca.crt"))
 
     async def run(self, roles: Sequence[str], name: str, address: str = "") -> JoinedMachine:
-        """Become a master called `name`, reached at `address` (default: where we reach the server from).
+        """Prepare this machine to be the master `name` at `address`, and write `machine.yaml`.
+
+        By default `address` is the local address of the connection to the server.
 
         Raises:
             ConfigError: another cluster, a token that is not good (any more), a name or address
@@ -169,7 +174,7 @@ class JoinMaster:
         return unseal(sealed, bytes.fromhex(self._token.key), ident)
 
     def _keep(self, files: Mapping[str, bytes]) -> None:
-        """Write the shared files; refuse a directory of another cluster."""
+        """Write the masters' shared keys and manifests; refuse a directory of another cluster."""
         have = self._read("pki/ca.crt")
         if have and not self._is_pinned(have):
             raise ConfigError(
@@ -192,7 +197,10 @@ class JoinMaster:
                 self._write(self._directory / name, data, mode=mode)
 
     def _check_store(self, cluster: str) -> None:
-        """Refuse a store that is not of `cluster`: it would start again as what it was."""
+        """Raise ConfigError if the local store's data belongs to another cluster id.
+
+        Such a store would start again as a member of its old cluster.
+        """
         store = self._directory / "store"
         meta = identity(ReadOnly(store)) if cluster and store.is_dir() else None
         if meta is not None and meta.cluster != cluster:
@@ -210,7 +218,7 @@ class JoinMaster:
         initialise(own, now_s=self._clock.now())
 
     async def _admitted(self, host: Host, cluster: ClusterFile) -> tuple[Host, ...]:
-        """Return all masters, this one included, if this machine can become one."""
+        """Check with the store that `host` may join now; return all masters, including `host`."""
         pki = self._directory / "pki"
         stores = self._stores(
             TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
@@ -228,10 +236,10 @@ class JoinMaster:
 
 
 def _own(address: str) -> str:
-    """Return the address if this machine has it: its store and API server listen there.
+    """Return `address` after checking that this machine has it, as its servers must bind it.
 
     Raises:
-        ConfigError: it does not.
+        ConfigError: no interface has the address.
     """
     family = socket.AF_INET6 if ipaddress.ip_address(address).version == 6 else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as attempt:

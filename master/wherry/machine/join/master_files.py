@@ -39,13 +39,15 @@ STORE_ID: Final = "store.sock.cluster"
 
 
 def seal(files: Mapping[str, bytes], key: bytes, nonce: bytes, token_id: str) -> bytes:
-    """Encrypt files by name; returns text, as are all fields of a bootstrap token.
+    """Encrypt the masters' shared `files` (content by name) with AES-GCM; return base64.
+
+    The result is text because all fields of a bootstrap token's Secret are.
 
     Args:
         files: Their content.
         key: 32 bytes from the system's generator, of this token alone.
-        nonce: 12 more.
-        token_id: Whose Secret it is for.
+        nonce: 12 random bytes.
+        token_id: The id of the bootstrap token, authenticated along with the content.
     """
     plain = orjson.dumps({name: base64.b64encode(data).decode() for name, data in files.items()})
     return base64.b64encode(nonce + AESGCM(key).encrypt(nonce, plain, token_id.encode()))
@@ -55,7 +57,7 @@ def unseal(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
     """Decrypt the files that `seal` encrypted.
 
     Raises:
-        ConfigError: not with this key, or something that a master needs is missing.
+        ConfigError: `key` does not decrypt them, or a file that a master needs is missing.
     """
     try:
         whole = base64.b64decode(sealed, validate=True)

@@ -14,7 +14,7 @@ RETRY_S: Final = 1.0
 
 
 async def refuse_taken_name(api: Objects, name: str, *, timeout_s: float = TIMEOUT_S) -> None:
-    """Refuse the name of a node that is alive, as kubeadm does.
+    """Raise ConfigError if a Node called `name` exists and is Ready, as kubeadm does.
 
     A machine that joins again after it was installed anew gets in: its Node is no longer Ready.
 
@@ -45,7 +45,7 @@ async def refuse_taken_name(api: Objects, name: str, *, timeout_s: float = TIMEO
 
 
 def why_taken(node: Mapping[str, Any]) -> str:
-    """Return why no other machine can have this Node's name, "" if one can."""
+    """Return an error message if `node` is Ready, so that its name is taken; otherwise ""."""
     name, status = node["metadata"]["name"], node.get("status") or {}
     ready = {"Ready": "True"}.items() <= {
         condition["type"]: condition["status"] for condition in status.get("conditions") or ()

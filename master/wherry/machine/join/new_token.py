@@ -36,7 +36,7 @@ from wherry.machine.shared.handover import collect
 
 
 def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, Address]:
-    """Make a token and store its Secret; return the token, and the master that stored it.
+    """Create a join token for `role` and store its Secret; return it and the master's address.
 
     Raises:
         ConfigError: `directory` is no master's, or no master stores the Secret.
@@ -62,7 +62,7 @@ def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, A
 def token_secret(
     token: JoinToken, role: str, *, expires_s: float, sealed: bytes = b""
 ) -> dict[str, Any]:
-    """Return the Secret that describes a token; `sealed` is the masters' files, encrypted."""
+    """Build the bootstrap token's Secret; `sealed` holds the masters' files, encrypted."""
     fields = {
         "description": f"Made by 'wherry token create --role {role}'.",
         "token-id": token.ident,
@@ -109,7 +109,7 @@ def _shared(directory: Path) -> tuple[dict[str, bytes], ClusterFile]:
 
 
 async def _create(directory: Path, cluster: ClusterFile, secret: Mapping[str, Any]) -> Address:
-    """Create the Secret through this master, or another; return where that one is reached."""
+    """Create `secret` through this master's API server or another's; return the address used."""
     pki, body = directory / "pki", orjson.dumps(secret)
     port, lost = cluster.ports["secure"], []
     async for master in masters_to_ask(directory, cluster):

@@ -44,7 +44,7 @@ from wherry.process.files import atomic_write
 
 
 class Join:
-    """Makes one machine a node of a cluster.
+    """Performs `wherry join` for a node: gets its certificates and writes `machine.yaml`.
 
     Args:
         directory: Where everything is written.
@@ -79,7 +79,10 @@ class Join:
         self._timeout_s = timeout_s
 
     def complete(self, name: str, address: str) -> bool:
-        """Tell whether there is nothing to do; "" stands for the machine's present name or address."""
+        """Tell whether this node has joined as `name` at `address`, with valid certificates.
+
+        An empty `name` or `address` matches the one that the machine has.
+        """
         machine = parse_machine(read_or_empty(self._directory / FILE_NAME))
         if (
             machine is None
@@ -99,7 +102,9 @@ class Join:
         )
 
     async def run(self, name: str, address: str = "") -> JoinedMachine:
-        """Join as `name`, reached by others at `address` (default: where we reach the master from).
+        """Join as the node `name` at `address`: get certificates, and write `machine.yaml`.
+
+        By default `address` is the local address of the connection to the master.
 
         Raises:
             ConfigError: another cluster, a token that is not good (any more), a name that is another

@@ -113,7 +113,7 @@ def _join_master(
 
 
 def _refuse_in_use(directory: Path, name: str) -> None:
-    """Refuse to join while the directory is in use, except for a running node under its own name."""
+    """Raise ConfigError if a command holds the data directory, unless it is this same node."""
     running = lock.holder(directory)
     if running and ("master" in running.roles or running.name != (name or _host_name())):
         raise ConfigError(lock.in_use(directory, running))

@@ -64,12 +64,15 @@ def _bare(text: str) -> str:
 
 
 def bracketed(host: str) -> str:
-    """Return a host as it stands before `:PORT`."""
+    """Put an IPv6 address in brackets for use before `:PORT`; return other hosts unchanged."""
     return f"[{host}]" if ":" in host else host
 
 
 class RestServer:
-    """Makes clients for one API server; `local_address` is this machine's on the way there."""
+    """Makes REST clients for one API server, each with different credentials.
+
+    After a request, `local_address` is this machine's IP address on the connection.
+    """
 
     def __init__(self, address: Address, *, timeout_s: float = TIMEOUT_S) -> None:
         self.address = address
@@ -77,7 +80,7 @@ class RestServer:
         self._timeout_s = timeout_s
 
     def unverified(self) -> Objects:
-        """Return a client that accepts any server; the caller verifies the answers."""
+        """Return a client that skips TLS verification; the caller must verify the answers."""
         return _Client(self, ClientConfig(self.address.url, insecure=True))
 
     def by_token(self, ca: bytes, token: str) -> Objects:
@@ -85,12 +88,12 @@ class RestServer:
         return _Client(self, ClientConfig(self.address.url, ca, StaticCredentials(token=token)))
 
     def by_certificate(self, ca: bytes, certificate: Path, key: Path) -> Objects:
-        """Return a client with a client certificate."""
+        """Return a client that authenticates by certificate, and verifies the server by `ca`."""
         credentials = StaticCredentials(certificate=certificate, key=key)
         return _Client(self, ClientConfig(self.address.url, ca, credentials))
 
     async def request(self, config: ClientConfig, method: str, path: str, body: bytes) -> bytes:
-        """Make one request.
+        """Send one request on a new connection with `config`, and return the response body.
 
         Raises:
             ConfigError: the server's certificate is not of the cluster.

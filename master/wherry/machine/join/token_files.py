@@ -1,4 +1,4 @@
-"""Completes `tokens.csv` and `join.token`; neither is lost because the other one is. Pure.
+"""Keeps `tokens.csv` and `join.token` in step, recreating either one from the other. Pure.
 
     tokens.csv            join.token    what is written
     has a join token      missing       join.token, with that token
@@ -27,7 +27,9 @@ _DELIMITER: Final = re.compile(r"^[^#\s,;][^,;\t\n]*([,;\t])", re.MULTILINE)
 
 
 def complete(tokens: str | None, join: str, ca: bytes, fresh: str) -> dict[str, str]:
-    """Return the files to write, in an order that may be interrupted.
+    """Return the new texts of `tokens.csv` and `join.token`, by name, for those that need one.
+
+    Written in the order of the result, the files stay consistent if that is interrupted.
 
     Args:
         tokens: The text of `tokens.csv`, None if it is missing.
@@ -56,7 +58,9 @@ def complete(tokens: str | None, join: str, ca: bytes, fresh: str) -> dict[str, 
 
 
 def replaced(tokens: str, join: str, ca: bytes, bearer: str) -> dict[str, str]:
-    """Return the files with `bearer` as the only join token; the lines of other users stay.
+    """Return `tokens.csv` and `join.token` with `bearer` as the only join token.
+
+    The lines of other users are kept.
 
     The arguments and the order of the result are those of `complete`.
     """
@@ -72,7 +76,7 @@ def replaced(tokens: str, join: str, ca: bytes, bearer: str) -> dict[str, str]:
 
 
 def _rehashed(ca_hash: str, ca: bytes, text: str) -> dict[str, str]:
-    """Return `join.token` as `text` if its hash is of a certificate that `ca` no longer holds."""
+    """Return `{join.token: text}` if no certificate in `ca` has `ca_hash` any more; else `{}`."""
     try:
         pinned(ca, ca_hash)
     except ConfigError:

@@ -36,7 +36,7 @@ class ClusterFile:
 
     @property
     def ports(self) -> dict[str, int]:
-        """Return the ports of every master, by name."""
+        """Return the port numbers that all masters use, by port name, following `ports-from`."""
         first = self.flags.get("ports-from")
         return dict(PORTS) if first is None else ports_from(int(first))
 

@@ -27,7 +27,9 @@ _JOIN_AGAIN: Final = "'wherry docs masters#a-master-runs-another-cluster'"
 def judge(
     master: Host, answer: Found | NotFound, cluster: str, member: MemberInfo | None, socket: Path
 ) -> str:
-    """Return the problem of another master, with its remedy; "" if there is none to report.
+    """Return a message if another master runs a different cluster or is a silent learner.
+
+    The message includes the remedy. Return "" if there is nothing to report.
 
     Args:
         master: The other master.
@@ -62,7 +64,9 @@ def judge(
 
 
 class Fellows:
-    """Keeps `problems` current. A problem counts when two rounds in a row have found it.
+    """Probes the other masters' stores, and reports in `problems` any that left this cluster.
+
+    A problem counts when two rounds in a row have found it.
 
     Args:
         socket: Of this master's store.
@@ -86,7 +90,7 @@ class Fellows:
         self.problems: Mapping[str, str] = {}
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Probe the other masters every `LOOK_S` seconds and update `problems`, until cancelled."""
         before: Mapping[str, str] = {}
         while True:
             try:
@@ -115,7 +119,7 @@ class Fellows:
 
 
 def fellows_of(machine: Machine, network: Network) -> Fellows:
-    """Return the task for a master, which follows its `cluster.yaml`."""
+    """Return a `Fellows` that probes the other masters listed in `machine`'s `cluster.yaml`."""
 
     def others() -> list[Host]:
         masters = read_masters(machine.directory).masters

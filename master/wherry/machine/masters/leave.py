@@ -33,7 +33,7 @@ _HELP: Final = (
 
 
 async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -> bool:
-    """Remove the member of this data directory; tell whether the cluster goes on without it.
+    """Remove this master from the store's Raft members; return whether other masters remain.
 
     Raises:
         ConfigError: no majority answers, or the remaining masters would have none.

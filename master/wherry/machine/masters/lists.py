@@ -21,7 +21,7 @@ def read_masters(directory: Path) -> ClusterFile:
 
 
 def write_masters(directory: Path, cluster: ClusterFile) -> None:
-    """Write `cluster.yaml`."""
+    """Write the masters and their shared flags to `cluster.yaml`, unless it is unchanged."""
     write_changed(directory / cluster_file.FILE_NAME, format_cluster(cluster))
 
 
@@ -42,7 +42,7 @@ def write_lists(machine: Machine, learned: Sequence[str] = ()) -> None:
 
 
 def read_api_servers(machine: Machine) -> list[str]:
-    """Return the API servers that were written last."""
+    """Return the API servers' gRPC endpoints from the machine's `apiservers` file."""
     return parse_endpoints(_read(machine.api_servers).decode(errors="replace"))
 
 

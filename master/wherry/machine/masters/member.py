@@ -2,7 +2,7 @@
 
     look at the members -> `membership.next_step` -> change them, or remember them -> look again
 
-What is remembered goes into `cluster.yaml` and into the list of API servers that the processes of
+The list of masters goes into `cluster.yaml` and into the list of API servers that the processes of
 this machine follow. The local store is asked first, which costs nothing while nothing changes.
 
 A voter counts for the majority whether it runs or not. The second master of a cluster that ended
@@ -39,7 +39,7 @@ answers until this machine's store has started and stopped it."""
 
 
 class Store(Protocol):
-    """The part of `StoreClient` that is about members."""
+    """The Raft membership calls of `StoreClient`, which `Member` uses."""
 
     async def members(self, *, serializable: bool = False) -> tuple[MemberInfo, ...]:
         """Return the store's members; with `serializable`, as one store knows them."""
@@ -95,7 +95,7 @@ class Member:
 
     @property
     def problem(self) -> str | None:
-        """Return why the other masters do not reach this one, or do not let it vote."""
+        """Return why the other masters cannot reach this one or refuse it as a voter, or None."""
         return self._moved or self._refused
 
     async def voter(self) -> None:
@@ -103,7 +103,7 @@ class Member:
         await self._votes.wait()
 
     async def run(self) -> None:
-        """Run until cancelled.
+        """Keep this master a voter and follow membership changes, until cancelled.
 
         Raises:
             ConfigError: this machine was removed from the masters.
@@ -120,7 +120,7 @@ class Member:
                 await store.close()
 
     async def _step(self, store: Store) -> float:
-        """Read the members, take one step, and return how long to wait."""
+        """Read the Raft members, add or promote this master, and return the seconds to wait."""
         try:
             members = await store.members(serializable=True)
             await self._follow_address(store, members)
@@ -152,7 +152,7 @@ class Member:
         return self._backoff.next_s()
 
     async def _becomes_ready(self) -> bool:
-        """Tell whether the processes are ready before the members are to be read again."""
+        """Wait up to `LOOK_S` seconds for this machine's processes; tell whether they are ready."""
         try:
             async with asyncio.timeout(LOOK_S):
                 if self._ready is not None:
@@ -162,7 +162,10 @@ class Member:
         return True
 
     async def _follow_address(self, store: Store, members: Sequence[MemberInfo]) -> None:
-        """Update a lone member's address; among several members the administrator has to."""
+        """Update this member's peer address if it has changed and the member is the only one.
+
+        With several members the administrator has to do it, so only `problem` is set.
+        """
         change = moved(members, self._host, self._peer_port)
         self._moved = None
         if change is not None and len(members) == 1:

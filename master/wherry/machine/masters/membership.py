@@ -26,7 +26,7 @@ from wherry.store.members.membership import (
 
 
 class Standing(Enum):
-    """Results of `next_step` that need no change of the members."""
+    """A master's Raft status when `next_step` has no change to make: voter, or removed."""
 
     VOTER = "voter"
     REMOVED = "removed"
@@ -34,14 +34,17 @@ class Standing(Enum):
 
 @dataclass(frozen=True, slots=True)
 class StartingMasters:
-    """The masters to start with; `joins`: a store with an empty disk must ask them, not begin."""
+    """The masters that a start assumes.
+
+    With `joins`, an empty store joins and does not bootstrap.
+    """
 
     masters: tuple[Host, ...]
     joins: bool
 
 
 def known_masters(given: Sequence[Host], remembered: Sequence[Host]) -> StartingMasters:
-    """Return the masters of the cluster.
+    """Choose the masters to start with, from the command line and from `cluster.yaml`.
 
     Args:
         given: By the command line; this machine alone if it says nothing.
@@ -57,7 +60,10 @@ def known_masters(given: Sequence[Host], remembered: Sequence[Host]) -> Starting
 
 
 def masters_of(members: Sequence[MemberInfo]) -> tuple[Host, ...]:
-    """Return the masters that the store's members are; one that has not started yet has no name."""
+    """Convert the store's Raft members into `Host`s, sorted by name.
+
+    A member that has not started yet has no name, and is left out.
+    """
     named = [m for m in members if m.name and m.peer]
     return tuple(sorted((Host(m.name, _host(m.peer)) for m in named), key=lambda h: h.name))
 
@@ -65,13 +71,13 @@ def masters_of(members: Sequence[MemberInfo]) -> tuple[Host, ...]:
 def next_step(
     members: Sequence[MemberInfo], host: Host, peer_port: int, *, new_disk: bool
 ) -> AddMember | PromoteMember | Standing:
-    """Return the next change on the way to a voter, or that there is none.
+    """Return the next membership change that makes `host` a voter, or its final `Standing`.
 
     Args:
         members: As the cluster knows them now.
         host: This machine.
         peer_port: Where its store listens for the others.
-        new_disk: Its store has never been a member: who was one and is none was removed.
+        new_disk: The local store has no log. If it has one and is no member, it was removed.
     """
     own = next((m for m in members if m.name == host.name), None)
     own = own or next((m for m in members if m.peer == at(host.address, peer_port)), None)
@@ -99,7 +105,7 @@ def why_no_voter(members: Sequence[MemberInfo], host: Host, refusal: MemberError
 
 
 def moved(members: Sequence[MemberInfo], host: Host, peer_port: int) -> UpdateMember | None:
-    """Return the change that gives this machine's member its present address, if it has another."""
+    """Return an `UpdateMember` if the store lists `host` under another IP address, else None."""
     own = next((m for m in members if m.name == host.name), None)
     if own is None or not own.peer or _host(own.peer) == host.address:
         return None
@@ -111,9 +117,10 @@ def moved(members: Sequence[MemberInfo], host: Host, peer_port: int) -> UpdateMe
 
 
 def why_not_join(members: Sequence[MemberInfo], host: Host) -> str:
-    """Say why a machine cannot become a master under its name and address, "" if it can.
+    """Return an error message if `host`'s name or address belongs to another master, else "".
 
-    Both may be a member's: then its disk is new, and it takes its place again.
+    If name and address both match one member, that master is rejoining with a new disk, which is
+    allowed.
     """
     for member in members:
         address = _host(member.peer)
@@ -131,7 +138,7 @@ def why_not_join(members: Sequence[MemberInfo], host: Host) -> str:
 
 
 def why_unhealthy(members: Sequence[MemberInfo], answering: Collection[str], host: Host) -> str:
-    """Say why no master can be added now, "" if one can.
+    """Return an error message if members that are down prevent adding a master, else "".
 
     The store adds a member only while all its voters are up: a new one must not make a majority
     harder to reach. Only the machine's own former store may be silent: it comes back. The store

@@ -27,7 +27,7 @@ class Stores(Protocol):
     """The requests of `wherry join --role master` to the running stores."""
 
     async def members(self, cluster: ClusterFile) -> tuple[Sequence[MemberInfo], set[str]]:
-        """Return the members, and the names of those whose stores answer.
+        """Return the store's Raft members, and the names of those that answer.
 
         Raises:
             UnavailableError: no store answers.
@@ -36,10 +36,10 @@ class Stores(Protocol):
 
 
 class RemoteStores:
-    """`Stores` over the network.
+    """Queries the masters' stores for their Raft members, over TLS; implements `Stores`.
 
     Args:
-        tls: A certificate that opens stores.
+        tls: A client certificate that the stores accept.
         rng: Jitter.
         cluster: The cluster's id; by default that of the first store that answers.
     """
@@ -50,7 +50,10 @@ class RemoteStores:
         self._pin = ClusterPin(cluster)
 
     async def members(self, cluster: ClusterFile) -> tuple[Sequence[MemberInfo], set[str]]:
-        """Return the store's members as a majority knows them, or else as any one store does."""
+        """Return the Raft members, and the names of those that answer.
+
+        The list is read from a majority if there is one, and otherwise from any single store.
+        """
         port = cluster.ports["store-rpc"]
         endpoints = [at(master.address, port) for master in cluster.masters]
         try:
@@ -85,12 +88,14 @@ def _cluster_id(directory: Path) -> str:
 
 
 def stores_of(directory: Path, tls: TlsFiles, *, rng: Random) -> RemoteStores:
-    """Return the stores of the cluster that a master's data directory belongs to."""
+    """Return a client for the masters' stores, pinned to the cluster id kept in `directory`."""
     return RemoteStores(tls, rng=rng, cluster=_cluster_id(directory))
 
 
 async def masters_to_ask(directory: Path, cluster: ClusterFile) -> AsyncIterator[Host]:
-    """Yield this master, and then the others but for those whose stores have another cluster id.
+    """Yield the masters to send a request to: this one first, then the others of its cluster.
+
+    A master whose store has another cluster id is skipped.
 
     A restored master has the cluster's certificates, so its API server would accept a request.
     """

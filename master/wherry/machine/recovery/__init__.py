@@ -1,1 +1,1 @@
-"""The recovery file, and the way from it back to a cluster (docs/recovery.md)."""
+"""Disaster recovery: the recovery file, and restoring a cluster from it (docs/recovery.md)."""

@@ -1,4 +1,4 @@
-"""The recovery file, and the two Secrets that follow from it. Pure.
+"""The recovery file with a cluster's backup location and passwords, and its two Secrets. Pure.
 
 Any password of a restic repository opens all of it, so a location holds two repositories:
 
@@ -34,7 +34,7 @@ _HEAD: Final = """\
 
 
 class Recovery(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """The content of a recovery file.
+    """The content of a recovery file: a cluster's backup location and restic passwords.
 
     Attributes:
         cluster: The uid of the namespace kube-system, which a restore keeps.
@@ -50,12 +50,12 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     @property
     def masters(self) -> dict[str, bytes]:
-        """The data of the Secret that opens the masters' archive."""
+        """The Secret data (repository, password, access) for the masters' restic repository."""
         return self._data("masters", self.masters_password)
 
     @property
     def volumes(self) -> dict[str, bytes]:
-        """The data of the Secret that opens the volumes."""
+        """The Secret data (repository, password, access) for the volumes' restic repository."""
         return self._data("volumes", self.volumes_password)
 
     def _data(self, folder: str, password: str) -> dict[str, bytes]:
@@ -64,7 +64,7 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 def parse_location(text: str) -> str:
-    """Return a location without its last slash.
+    """Validate a backup location (s3:, sftp:, rest: or a path); return it without a final `/`.
 
     Raises:
         ConfigError: it has none of the known forms.
@@ -76,16 +76,20 @@ def parse_location(text: str) -> str:
 
 
 def shown(location: str) -> str:
-    """Return a location without the password that a URL may hold."""
+    """Return a backup location for display, with any password in its URL replaced by `***`."""
     return re.sub(r"(//[^/:@]*):.*@", r"\1:***@", location)
 
 
 def access_of(data: Mapping[str, bytes], files: tuple[str, ...]) -> dict[str, str]:
-    """Return what a Secret holds about the way to its location."""
+    """Extract the storage credentials from a backup Secret's `data`.
+
+    They are its upper-case variables, except restic's repository and password, and the keys in
+    `files`.
+    """
     keys = (key for key in data if key in files or key.isupper())
     return {key: data[key].decode() for key in keys if key not in (PASSWORD, "RESTIC_REPOSITORY")}
 
 
 def format_recovery(recovery: Recovery) -> bytes:
-    """Return the file."""
+    """Return the content of the recovery file: YAML, below a comment that warns of its secrets."""
     return (_HEAD + yaml.safe_dump(msgspec.to_builtins(recovery), sort_keys=False)).encode()

@@ -31,7 +31,7 @@ UNFINISHED: Final = "recovery.unfinished"
 
 
 def needs_store(recovery: Recovery, directory: Path) -> bool:
-    """Tell whether the store is still to be restored.
+    """Tell whether `wherry install --restore` still has to restore the store in `directory`.
 
     Raises:
         ConfigError: the machine is in a cluster that this command has not begun to restore.
@@ -48,7 +48,10 @@ def needs_store(recovery: Recovery, directory: Path) -> bool:
 
 
 def restic_steps(wanted: Wanted, facts: Facts) -> list[steps.Step]:
-    """Return the steps before the archive can be fetched; the record has no node yet."""
+    """Return the install steps that precede fetching the archive, such as installing restic.
+
+    They also write the installation's record, which has no node yet.
+    """
     found: list[steps.Step] = [_remember(wanted, facts)]
     if "restic" not in facts.programs and facts.manager:
         found.append(steps.InstallPackages(facts.manager, ("restic",)))
@@ -61,7 +64,7 @@ def _remember(wanted: Wanted, facts: Facts) -> steps.Remember:
 
 
 async def snapshots(data: dict[str, bytes]) -> list[Snapshot]:
-    """List a repository, oldest first.
+    """List the snapshots, oldest first, of the restic repository that the Secret `data` names.
 
     Raises:
         ConfigError: it cannot be opened.
@@ -74,7 +77,7 @@ async def snapshots(data: dict[str, bytes]) -> list[Snapshot]:
 
 
 async def newest_archive(recovery: Recovery) -> Snapshot:
-    """Return the last archive of the masters.
+    """Return the newest restic snapshot of the masters' archive.
 
     Raises:
         ConfigError: there is none.
@@ -96,7 +99,10 @@ def restore_master(
     *,
     force: bool,
 ) -> None:
-    """Fetch the newest archive and restore it; the saved address stays if this machine has it."""
+    """Fetch the masters' newest archive, and restore it into the data directory.
+
+    The master keeps its saved address if this machine has it and `--address` is not given.
+    """
     directory = wanted.data_dir
     newest, scratch = asyncio.run(newest_archive(recovery)), (directory / ARCHIVE).parent
     say(f"fetch the masters' archive {newest.id[:8]} from {shown(recovery.location)}")
@@ -135,10 +141,10 @@ def runtime_steps(wanted: Wanted, facts: Facts) -> list[steps.Step]:
 
 
 def settings_steps(directory: Path) -> list[steps.Step]:
-    """Return the steps that put the saved settings where an installation has them.
+    """Return the install steps that restore containerd's settings and drop `machine.yaml`.
 
-    The flags go from `last-start.json` to `config.yaml`; from `machine.yaml`, one that the owner
-    removes would come back.
+    The flags go from `last-start.json` to `config.yaml`; if `machine.yaml` stayed, a flag that the
+    owner removes there would come back.
     """
     found = runtime_settings.put_back(directory)
     defaults = directory / machine_file.FILE_NAME

@@ -14,12 +14,12 @@ from wherry.machine.recovery.file import Recovery
 
 
 async def cluster_id(api: Api) -> str:
-    """Return what a recovery file knows its cluster by."""
+    """Return the uid of the namespace kube-system, by which a recovery file names its cluster."""
     return str(orjson.loads(await api.get(kinds.NAMESPACE, backup.NAMESPACE))["metadata"]["uid"])
 
 
 async def read_secret(api: Api, name: str) -> dict[str, bytes]:
-    """Return a Secret's data; nothing if it does not exist."""
+    """Return the decoded data of a backup Secret in kube-system; `{}` if it does not exist."""
     try:
         secret = orjson.loads(await api.get(kinds.SECRET, name, backup.NAMESPACE))
     except NotFoundError:
@@ -28,7 +28,10 @@ async def read_secret(api: Api, name: str) -> dict[str, bytes]:
 
 
 async def write_secrets(api: Api, recovery: Recovery, schedule: Mapping[str, str]) -> None:
-    """Make the cluster use this location; keys of the schedule that are not given stay."""
+    """Write the two backup Secrets with `recovery`'s location, passwords and `schedule`.
+
+    Schedule keys that are not given keep their values.
+    """
     before = await read_secret(api, backup.VOLUMES_SECRET)
     kept = {key: value for key, value in before.items() if not key.isupper() and key not in FILES}
     volumes = kept | {key: value.encode() for key, value in schedule.items()} | recovery.volumes

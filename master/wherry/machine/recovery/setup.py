@@ -28,7 +28,9 @@ _ANSWER_S = 60.0
 async def setup(
     api: Api, location: str, file: Path, access: Mapping[str, str], schedule: Mapping[str, str]
 ) -> None:
-    """Do the steps above; what `access` lacks stays as it was, unless the location is new.
+    """Set up backups at `location`: restic repositories, the recovery `file` and the Secrets.
+
+    Credentials that `access` lacks keep their old values, unless the location is new.
 
     Raises:
         ConfigError: `file` is another cluster's or cannot be written, or the location refuses.
@@ -78,7 +80,11 @@ async def _wanted(
 
 
 async def _open_or_make(restic: Restic) -> None:
-    """Try `init` first: it leaves a repository alone, and 0.14 has one exit code for all errors."""
+    """Initialise the restic repository, or check that the existing one can be opened.
+
+    `init` is tried first: it leaves an existing repository alone, and restic 0.14 has a single exit
+    code for all errors.
+    """
     try:
         await restic.run("init", deadline_s=_ANSWER_S)
     except ResticError as not_made:

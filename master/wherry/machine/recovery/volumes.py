@@ -36,7 +36,7 @@ _decode_task: Final = Decoder(backup.BackupTask)
 async def restore_volumes(
     recovery: Recovery, directory: Path, say: Callable[[str], None], *, keep_nodes: bool
 ) -> None:
-    """Restore each claim that has a backup and whose node is this one or lost; wait for all.
+    """Restore the backed-up claims of this node and of lost nodes, and wait for all of them.
 
     Raises:
         ConfigError: some were not restored.
@@ -84,7 +84,10 @@ async def _all(api: Api, kind: Kind) -> list[_Json]:
 
 
 def _node_of(volume: _Json) -> str:
-    """Return the node of a volume; most hostPath volumes name none themselves."""
+    """Return a PersistentVolume's node, from `nodeAffinity` or the backup's annotation; or "".
+
+    Most hostPath volumes name no node themselves.
+    """
     required = volume["spec"].get("nodeAffinity", {}).get("required", {})
     for term in required.get("nodeSelectorTerms", ()):
         for rule in (*term.get("matchExpressions", ()), *term.get("matchFields", ())):
@@ -94,7 +97,10 @@ def _node_of(volume: _Json) -> str:
 
 
 async def _answers(node: _Json, own_address: str, trust: ssl.SSLContext) -> bool:
-    """Tell whether a node's agent runs. Its heartbeat would not come to a master's new address."""
+    """Tell whether a node's agent is alive, by a TLS connection to its kubelet port.
+
+    Heartbeats cannot tell, since they would not reach a master at a new address.
+    """
     status = node.get("status", {})
     port = status.get("daemonEndpoints", {}).get("kubeletEndpoint", {}).get("Port")
     for each in status.get("addresses", ()):
@@ -108,7 +114,7 @@ async def _answers(node: _Json, own_address: str, trust: ssl.SSLContext) -> bool
 
 
 async def _give_up(api: Api, node: _Json) -> None:
-    """Keep new pods off a lost node; Kubernetes then removes those that it has."""
+    """Taint a lost node `node.kubernetes.io/out-of-service`, which removes and repels pods."""
     taints = [each for each in node["spec"].get("taints", ()) if each["key"] != OUT_OF_SERVICE]
     taints.append({"key": OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"})
     await api.patch(

@@ -9,7 +9,7 @@ from wherry.machine.rotation.steps import Credential
 def afterwards(
     credential: Credential, directory: PurePath, behind: Sequence[str], secrets: Mapping[str, bool]
 ) -> str:
-    """Return the last lines of `wherry rotate`.
+    """Return the closing text of `wherry rotate`: the result, and the manual tasks that remain.
 
     Args:
         credential: What was replaced.

@@ -26,7 +26,10 @@ RECORD: Final = "pki/rotation.json"
 
 
 def create_credential(credential: Credential, now_s: float) -> KeyPair:
-    """Return a new key or token as `key`, and the certificate if it is an authority."""
+    """Generate the new CA, ServiceAccount signing key or join token for a rotation.
+
+    The key or token is in `key`, and `certificate` is set only for a CA.
+    """
     match credential:
         case Credential.CA:
             return create_ca("wherry-ca", now_s=now_s)
@@ -37,7 +40,10 @@ def create_credential(credential: Credential, now_s: float) -> KeyPair:
 
 
 def bundle(present: bytes, new: bytes, step: Step) -> bytes:
-    """Return the content of `ca.crt` or `sa.key` after a step."""
+    """Return the PEM bundle `present` (`ca.crt` or `sa.key`) as it is after a rotation `step`.
+
+    `trust` appends the entry `new`, `retire` keeps only it, and the other steps put it first.
+    """
     others = b"".join(entry for entry in entries(present) if entry != new)
     if step is Step.RETIRE:
         return new
@@ -47,7 +53,7 @@ def bundle(present: bytes, new: bytes, step: Step) -> bytes:
 
 
 def change_master(directory: Path, state: State, secret: bytes, now_s: float) -> None:
-    """Take a step in a master's data directory; `secret` is the new key or token.
+    """Apply the current rotation step to a master's files; `secret` is the new key or token.
 
     Raises:
         OSError: a file cannot be written.
@@ -74,12 +80,12 @@ def change_master(directory: Path, state: State, secret: bytes, now_s: float) ->
 
 
 def change_authorities(pairs: Pairs, state: State) -> None:
-    """Write `ca.crt` as the step leaves it."""
+    """Rewrite `ca.crt` with the old and new CAs that the rotation's current step calls for."""
     _write(pairs.path("ca", "crt"), bundle(pairs.read("ca"), state.authority, state.step), 0o644)
 
 
 def _switch(directory: Path, new: KeyPair, now_s: float) -> None:
-    """Sign with the new authority, and issue anew all that the others have issued."""
+    """Make `new` the master's signing CA, and reissue every certificate of the old CAs."""
     pairs = Pairs(directory / "pki")
     trusted = bundle(pairs.read("ca"), new.certificate, Step.SWITCH)
     pairs.replace("ca", KeyPair(trusted, new.key))

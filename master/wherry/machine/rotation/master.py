@@ -46,7 +46,11 @@ _PROBE: Final = Subject("wherry:rotation-probe")
 
 
 class _Record(msgspec.Struct, frozen=True):
-    """The content of `RECORD`. The old credential is kept to see at the end that it is refused."""
+    """A master's local state during a rotation, in `pki/rotation.json`.
+
+    It holds the key that decrypts the new credential, and the old credential, to check at the end
+    that it is refused.
+    """
 
     id: str
     private_key: bytes
@@ -78,7 +82,7 @@ class MasterRotation:
         self.problem: str | None = None
 
     async def run(self) -> None:
-        """Follow rotations until cancelled."""
+        """Poll the store for a rotation and perform this master's steps, until cancelled."""
         try:
             while True:
                 try:
@@ -90,7 +94,7 @@ class MasterRotation:
             await self._store.close()
 
     async def look(self) -> None:
-        """Take the step under way if that is this master's turn."""
+        """Perform the current rotation step if it is this master's turn, and report the result."""
         if not (self.problem or self._file.exists() or await self._records.any_locally()):
             return
         found = await self._records.read()
@@ -120,7 +124,10 @@ class MasterRotation:
             await self._records.report(done)
 
     async def _take(self, state: State) -> bytes:
-        """Take the step; return this master's public key."""
+        """Change files and restart processes for the current rotation step.
+
+        Return the public key to which the new credential is encrypted for this master.
+        """
         record = self._record(state)
         if state.step is Step.PREPARE:
             return recipient_of((record or self._prepare(state)).private_key)
@@ -160,7 +167,7 @@ class MasterRotation:
         return record
 
     async def _restart_once(self, name: str) -> None:
-        """Restart a process once in a step, however often another one makes the step fail."""
+        """Restart the process `name`, unless an earlier try of this step has already done so."""
         if name not in self._restarted:
             if name == "apiserver":
                 await self._leave()
@@ -168,7 +175,10 @@ class MasterRotation:
             self._restarted.add(name)
 
     async def _leave(self) -> None:
-        """Have pods use the other API servers; this one enters the Service again when it starts."""
+        """Take this API server out of the `kubernetes` Service, and wait for traffic to leave.
+
+        It adds itself again when it starts. A lone API server stays in.
+        """
         address, port = self._machine.host.address, self._machine.ports["secure"]
         key = _SERVING + f"{address}:{port}".encode()
         with suppress(WherryError):
@@ -178,10 +188,10 @@ class MasterRotation:
                 await asyncio.sleep(_LEAVE_S)
 
     async def _check_refused(self, credential: Credential, record: _Record) -> None:
-        """Ask this master's API server whether it has given up the old credential.
+        """Verify that this master's API server now rejects the old credential.
 
         Raises:
-            ConfigError: it has not.
+            ConfigError: the API server still accepts it.
         """
         if credential is Credential.SERVICE_ACCOUNT:
             if len(orjson.loads(await self._get("/openid/v1/jwks"))["keys"]) == 1:

@@ -60,7 +60,7 @@ class NodeRotation:
         self.problem: str | None = None
 
     async def run(self) -> None:
-        """Follow rotations until cancelled."""
+        """Watch this Node's rotation annotation and perform its steps, until cancelled."""
         try:
             await self._follow(self._api)
         finally:
@@ -85,7 +85,7 @@ class NodeRotation:
                     changed.set()
 
     async def look(self, api: Api, node: Node) -> None:
-        """Take the step that the Node's annotation names, unless it is taken.
+        """Perform the rotation step in the Node's annotation if not yet done, and report it.
 
         Raises:
             WherryError, OSError: the step is not taken.
@@ -116,7 +116,7 @@ class NodeRotation:
         await self._restart("agent")
 
     async def _renew(self, api: Api, authority: bytes) -> None:
-        """Replace each certificate that is not of the new authority."""
+        """Replace each of the node's certificates that the new CA `authority` did not sign."""
         pairs, host = self._pairs, self._machine.host
         subjects = node_pairs(host.name, host.address)
         requester = subjects[agent_identity(host)].user

@@ -38,7 +38,7 @@ async def _each(
 
 
 async def nodes(api: Api, masters: Sequence[Host], agent_port: int) -> list[NodeProgress]:
-    """Return the Nodes, except those whose agent runs on a master and is rotated with it."""
+    """Return each Node's rotation progress, except for masters, whose agents rotate with them."""
     found = []
     async for node in _each(api, NODE):
         meta, status = node["metadata"], node.get("status", {})
@@ -64,7 +64,7 @@ async def nodes(api: Api, masters: Sequence[Host], agent_port: int) -> list[Node
 
 
 async def delete_join_tokens(api: Api, *, of_masters_only: bool) -> list[str]:
-    """Delete the tokens of `wherry token create`, and return their Secrets' names."""
+    """Delete the bootstrap token Secrets of `wherry token create`, and return their names."""
     deleted = []
     async for secret in _each(api, SECRET, "kube-system", "type=bootstrap.kubernetes.io/token"):
         meta = secret["metadata"]
@@ -76,7 +76,7 @@ async def delete_join_tokens(api: Api, *, of_masters_only: bool) -> list[str]:
 
 
 async def namespaces_without(api: Api, authority: bytes) -> list[str]:
-    """Return the namespaces whose pods are not given this authority yet."""
+    """Return the namespaces whose `kube-root-ca.crt` ConfigMap still lacks the CA `authority`."""
     active = _each(api, NAMESPACE, fields="status.phase=Active")
     names = {namespace["metadata"]["name"] async for namespace in active}
     async for found in _each(api, CONFIG_MAP, fields=f"metadata.name={ROOT_CA}"):
@@ -86,14 +86,20 @@ async def namespaces_without(api: Api, authority: bytes) -> list[str]:
 
 
 async def retire_for_aggregated_servers(api: Api, authority: bytes) -> None:
-    """Have aggregated API servers trust only this authority; API servers only ever add theirs."""
+    """Leave only the CA `authority` in `extension-apiserver-authentication`'s `client-ca-file`.
+
+    Aggregated API servers trust that list, and API servers only ever add to it.
+    """
     body = orjson.dumps({"data": {"client-ca-file": authority.decode()}})
     with suppress(NotFoundError):
         await api.patch(CONFIG_MAP, _AUTHENTICATION, body, "kube-system")
 
 
 async def renew_secret_tokens(api: Api, signing_key: bytes) -> None:
-    """Remove the tokens of other keys from Secrets, which the controller manager fills again."""
+    """Clear the tokens not signed by `signing_key` in ServiceAccount token Secrets.
+
+    The controller manager then fills in new ones.
+    """
     async for secret in _each(api, SECRET, fields=_ACCOUNT_SECRETS):
         meta, token = secret["metadata"], secret.get("data", {}).get("token")
         if token and not _is_signed(token, signing_key):
@@ -106,7 +112,7 @@ async def renew_secret_tokens(api: Api, signing_key: bytes) -> None:
 
 
 async def secret_tokens(api: Api, signing_key: bytes) -> dict[str, bool]:
-    """Return whether each Secret with a ServiceAccount token has one of this key, by NAMESPACE/NAME."""
+    """Tell by `NAMESPACE/NAME` whether `signing_key` signed each ServiceAccount token Secret."""
     return {
         f"{secret['metadata']['namespace']}/{secret['metadata']['name']}": _is_signed(
             secret.get("data", {}).get("token", ""), signing_key

@@ -49,7 +49,7 @@ def _split(word: str) -> list[str]:
 
 
 async def restart_all(machine: Machine, names: Sequence[str], restart: Restart) -> None:
-    """Restart those of `Work.restarts` that the machine has: the servers, then their clients.
+    """Restart the machine's processes that match `names`: store and API server, then the rest.
 
     Raises:
         ConfigError: one of them keeps failing.

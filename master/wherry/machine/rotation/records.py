@@ -22,7 +22,7 @@ _REPORTS: Final = PREFIX + b"masters/"
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What the store holds.
+    """A rotation's state and the masters' reports, as read from the store.
 
     Attributes:
         revision: Of the state; 0 if there is none.
@@ -36,14 +36,17 @@ class Found:
 
 
 class Records:
-    """Reads and writes them with the authority in `pairs`; raises what the store raises."""
+    """Reads and writes a rotation's state and reports in the store, signed with the CA key.
+
+    The store's errors are passed on.
+    """
 
     def __init__(self, store: Store, pairs: Pairs) -> None:
         self._store = store
         self._pairs = pairs
 
     async def any_locally(self) -> bool:
-        """Tell whether this master's replica has a state; asks no other master."""
+        """Tell whether the local store replica holds a rotation's state, by a serializable read."""
         return bool((await self._store.range(Range(STATE), serializable=True)).kvs)
 
     async def read(self) -> Found:
@@ -61,20 +64,23 @@ class Records:
         return Found(stored.mod_revision, state, own)
 
     async def write(self, state: State, revision: int) -> bool:
-        """Replace the state of this revision; False if another command has changed it."""
+        """Store `state` if the stored one still has `revision`; return False if it has changed."""
         return await self._change(revision, Put(STATE, self.signed(state)))
 
     async def report(self, report: Report) -> None:
-        """Write a master's report, unless the rotation has ended."""
+        """Store a master's progress report, unless the rotation has already ended."""
         put = Put(_REPORTS + report.name.encode(), self.signed(report))
         await self._store.txn([Compare(STATE, Target.MOD, ">", 0)], [put])
 
     async def delete(self, revision: int) -> bool:
-        """End the rotation whose state has this revision; False if it has changed."""
+        """Delete the rotation's state and reports, if the state still has `revision`.
+
+        Return False if another command has changed the state.
+        """
         return await self._change(revision, DeleteRange(PREFIX, prefix_end(PREFIX)))
 
     def signed(self, value: State | Report) -> bytes:
-        """Return the value with this master's signature."""
+        """Serialise a state or report, and sign it with this master's CA key."""
         return sign(value, self._pairs.read("ca", "key"))
 
     async def _change(self, revision: int, change: Op) -> bool:

@@ -80,7 +80,10 @@ class Options:
 
 
 class Rotation:
-    """The rotations of the cluster whose master runs in `directory`; made by `opened`."""
+    """Drives a CA, ServiceAccount key or join token rotation, from the master in `directory`.
+
+    `opened` creates it.
+    """
 
     def __init__(
         self, directory: Path, store: StoreClient, api: Api, say: Say, *, clock: Clock, rng: Random
@@ -184,7 +187,7 @@ class Rotation:
                 return state
 
     async def _pass(self, found: Found, state: State, options: Options) -> Wait | None:
-        """Make the next change; return what to wait for, or None at the end."""
+        """Advance the rotation by one change; return what to wait for, or None when it is done."""
         steps = list(STEPS[state.credential])
         number = steps.index(state.step)
         if options.until is not None and number > steps.index(options.until):
@@ -337,10 +340,10 @@ async def _wait_for_restart(directory: Path, socket: Path) -> None:
 async def opened(
     directory: Path, say: Say, *, clock: Clock, rng: Random
 ) -> AsyncIterator[Rotation]:
-    """Connect to the master that runs in `directory`.
+    """Yield a `Rotation` that is connected to the master that runs in `directory`.
 
     Raises:
-        ConfigError: none does, or it lacks the authority's key.
+        ConfigError: no master runs there, or it lacks the CA key.
     """
     socket, pairs = directory / "store.sock", Pairs(directory / "pki")
     await _wait_for_restart(directory, socket)

@@ -33,7 +33,7 @@ _NONCE: Final = bytes(12)
 
 
 def sign(value: msgspec.Struct, ca_key: bytes) -> bytes:
-    """Return `SIGNATURE JSON` as ASCII text.
+    """Encode `value` as JSON and sign it with the CA key; return `BASE64-SIGNATURE JSON`.
 
     Raises:
         ValueError: `ca_key` is no EC key.
@@ -45,7 +45,7 @@ def sign(value: msgspec.Struct, ca_key: bytes) -> bytes:
 
 
 def verified(signed: bytes, type_: type[T], authorities: bytes) -> T | None:
-    """Return the value if one of the authorities (PEM) has signed it, else None."""
+    """Decode the output of `sign` as `type_`; None unless a CA in `authorities` signed it."""
     signature, _, text = signed.partition(b" ")
     with suppress(ValueError, msgspec.DecodeError):
         for key in (authority.public_key() for authority in read(authorities)):
@@ -57,24 +57,24 @@ def verified(signed: bytes, type_: type[T], authorities: bytes) -> T | None:
 
 
 def create_private_key() -> bytes:
-    """Create a master's key for one rotation."""
+    """Create the X25519 private key with which a master decrypts one rotation's credential."""
     return X25519PrivateKey.generate().private_bytes_raw()
 
 
 def recipient_of(private_key: bytes) -> bytes:
-    """Return the public half of `create_private_key`."""
+    """Return the X25519 public key of `private_key`, to which `seal` can encrypt."""
     return X25519PrivateKey.from_private_bytes(private_key).public_key().public_bytes_raw()
 
 
 def seal(secret: bytes, recipient: bytes) -> bytes:
-    """Encrypt a secret for the holder of one private key."""
+    """Encrypt `secret` to the X25519 public key `recipient`, with an ephemeral key and AES-GCM."""
     once = create_private_key()
     sender = recipient_of(once)
     return sender + _cipher(once, recipient, sender + recipient).encrypt(_NONCE, secret, None)
 
 
 def unseal(sealed: bytes, private_key: bytes) -> bytes | None:
-    """Return the secret, None if it was not encrypted for this key."""
+    """Decrypt the output of `seal`; return None if it was not encrypted for `private_key`."""
     sender, rest = sealed[:_KEY_BYTES], sealed[_KEY_BYTES:]
     try:
         cipher = _cipher(private_key, sender, sender + recipient_of(private_key))

@@ -23,7 +23,7 @@ import msgspec
 
 
 class Credential(StrEnum):
-    """What is replaced, by the name of its subcommand."""
+    """The credential that a rotation replaces; the values are `wherry rotate`'s subcommands."""
 
     TOKEN = "token"  # noqa: S105
     SERVICE_ACCOUNT = "service-account"
@@ -46,7 +46,7 @@ ADDONS: Final = "addon-"
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """What one step asks of the machines.
+    """What one step of a credential rotation requires of the masters and nodes.
 
     Attributes:
         summary: What holds after the step.
@@ -94,7 +94,7 @@ STEPS: Final[Mapping[Credential, Mapping[Step, Work]]] = {
 
 
 class State(msgspec.Struct, frozen=True, kw_only=True):
-    """A rotation that has begun.
+    """The state of a credential rotation in progress, as it is kept in the store.
 
     Attributes:
         id: Random; tells it from earlier rotations.
@@ -116,12 +116,12 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def work(self) -> Work:
-        """Return what the step under way asks for."""
+        """Return the `Work` of the current step: processes to restart, and whether nodes act."""
         return STEPS[self.credential][self.step]
 
     @property
     def mark(self) -> str:
-        """Return what a machine reports once it has taken the step under way."""
+        """Return `ID/STEP`, which a machine reports once it has completed the current step."""
         return f"{self.id}/{self.step}"
 
     @property
@@ -131,20 +131,23 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
         return next(iter(steps[steps.index(self.step) + 1 :]), None)
 
     def for_nodes(self) -> "State":
-        """Return the part that nodes are told."""
+        """Return the copy of the state that is sent to nodes, without the encrypted secrets."""
         return State(
             id=self.id, credential=self.credential, step=self.step, authority=self.authority
         )
 
     def unfinished(self, directory: object | None = None) -> str:
-        """Return the problem that a machine has meanwhile; a master names its data directory."""
+        """Return the message that a rotation is unfinished, with the command that continues it.
+
+        A master passes its data `directory`, which the command then names.
+        """
         command = f"wherry rotate {self.credential}"
         where = f"'{command} --data-dir {directory}'" if directory else f"{command} on a master"
         return f"{command} has not finished; if it does not run any more, continue it: {where}"
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """How far a master is.
+    """A master's report of its progress in a credential rotation.
 
     Attributes:
         id: The rotation.
@@ -163,7 +166,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Nothing can be done now; each reason names a machine and the remedy."""
+    """The decision that a rotation must wait; each reason names a machine and the remedy."""
 
     reasons: tuple[str, ...]
     usual: bool = False
@@ -172,7 +175,7 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class GiveTurn:
-    """Let this master take the step."""
+    """The decision that `master` is next to perform the current rotation step."""
 
     master: str
 
@@ -222,7 +225,7 @@ def _is_silent(master: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class NodeProgress:
-    """A Node that is no master's.
+    """The progress of a worker node in a rotation, read from its Node's annotations.
 
     Attributes:
         name: Of the Node.
@@ -240,7 +243,7 @@ class NodeProgress:
 
 
 def next_for_nodes(state: State, nodes: Sequence[NodeProgress]) -> Wait | None:
-    """Return the nodes that the step waits for, None if there are none."""
+    """Return a `Wait` naming the nodes that have not completed the step; None if all have."""
     reasons = []
     pending = [n for n in nodes if n.done != state.mark and n.name not in state.skipped]
     for node in pending:

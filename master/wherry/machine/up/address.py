@@ -20,7 +20,10 @@ _LOOK_S: Final = 5.0
 
 
 def choose_address(directory: Path, apiservers: Sequence[str] = ()) -> str:
-    """Return the address to start with; the last one if there is no other, and "" if none is known."""
+    """Choose the IP for `--address auto`: the last start's if still present, else a detected one.
+
+    If detection fails too, return the last address anyway, or "" if none is known.
+    """
     last = str(known_start(directory).flags.get("address", ""))
     if last not in ("", AUTO, "127.0.0.1") and has_address(last):
         return last
@@ -28,7 +31,7 @@ def choose_address(directory: Path, apiservers: Sequence[str] = ()) -> str:
 
 
 def detect_address(directory: Path, apiservers: Sequence[str] = ()) -> str:
-    """Return this machine's address on the way to another master, or else on its default route."""
+    """Return the source IP of the route to another master, or else of the default route."""
     name = known_start(directory).flags.get("name")
     others = [one.address for one in read_masters(directory).masters if name and one.name != name]
     for target in (*others, *(each.rpartition(":")[0] for each in apiservers)):

@@ -21,7 +21,7 @@ _PLACED_S: Final = 10.0
 
 
 def parse_api_address(text: str) -> str:
-    """Return the value of `--api-address`, "" for none.
+    """Validate `--api-address` as an IPv4 address and return it; "" stays "".
 
     Raises:
         ConfigError: it is no IPv4 address.
@@ -36,7 +36,7 @@ def parse_api_address(text: str) -> str:
 
 
 def check_api_address(machine: Machine) -> None:
-    """Refuse an address that belongs to something else, or that this process may not announce.
+    """Refuse an `--api-address` that a master or cluster range has, or that ARP cannot announce.
 
     Raises:
         ConfigError: says which.
@@ -68,7 +68,7 @@ def check_api_address(machine: Machine) -> None:
 
 
 def check_certificate(machine: Machine) -> None:
-    """Refuse a certificate from `wherry init` that clients would not accept at the address.
+    """Refuse an API server certificate that does not include `--api-address` among its names.
 
     Raises:
         ConfigError: names the command that makes a better one.
@@ -83,7 +83,7 @@ def check_certificate(machine: Machine) -> None:
 
 
 class ApiAddress:
-    """Makes this master a candidate for `machine.api_address` while its API server is ready."""
+    """Lets this master announce the floating `--api-address` while its API server is ready."""
 
     def __init__(self, machine: Machine, clock: Clock) -> None:
         from wherry.proxy.balancer.floating import FloatingAddress
@@ -105,13 +105,13 @@ class ApiAddress:
         )
 
     async def placed(self) -> None:
-        """Wait until some master has the address, but not for long."""
+        """Wait until some master announces `--api-address`, for at most ten seconds."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_PLACED_S):
                 await self._floating.placed.wait()
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Probe the API server and compete for the floating address, until cancelled."""
         with closing(self._host):
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._floating.run())

@@ -72,7 +72,7 @@ def _is_pair(certificate: bytes, key: bytes) -> bool:
 
 
 def why_not_certified(machine: Machine) -> str | None:
-    """Return the problem of a node whose certificate is for another address."""
+    """Return a message if a worker's agent certificate lacks its current address, else None."""
     if not machine.is_worker or machine.host.address in LOCAL_NAMES:  # the API servers' own
         return None
     with contextlib.suppress(OSError, ValueError):

@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 
 def own_host(name: str, address: str) -> Host:
-    """Return this machine.
+    """Return this machine's `Host` from `--name` (default: the host name) and `--address`.
 
     Raises:
         ConfigError: the name or the address cannot be used.

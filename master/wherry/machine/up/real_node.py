@@ -1,6 +1,7 @@
-"""Keeps a `wherry up` that somebody types from replacing a real node, or an installed service.
+"""Stops a manual `wherry up` from taking over a real node or the installed service.
 
-A hollow agent under the real node's name would report every pod as Running, with invented addresses.
+A hollow agent under the real node's name would report every pod as Running, with invented
+addresses.
 """
 
 import os
@@ -15,7 +16,7 @@ from wherry.machine.last_start import read_last_start
 
 
 def refuse_installed(directory: Path, config: Path | None) -> None:
-    """Check a start with this `--config`.
+    """Refuse `wherry up` on the installed service's directory, unless `config` is the service's.
 
     Raises:
         ConfigError: the directory is that of an installation, and the settings are not.
@@ -29,7 +30,7 @@ def refuse_installed(directory: Path, config: Path | None) -> None:
 
 
 def refuse_default_runtime(directory: Path) -> None:
-    """Check the start of a node that names no `--runtime`.
+    """Refuse to default to the hollow runtime in a directory that has run real containers.
 
     Raises:
         ConfigError: the directory has run real containers.

@@ -182,7 +182,7 @@ def _member(
 
 
 def child_of(machine: Machine, planned: Planned, lock: Lock) -> Child:
-    """Return a planned process as the supervisor takes it."""
+    """Convert a planned process into the supervisor's `Child`, with its log and readiness check."""
     return Child(
         planned.name,
         [sys.executable, "-m", planned.module, *planned.arguments],
@@ -197,6 +197,6 @@ def child_of(machine: Machine, planned: Planned, lock: Lock) -> Child:
 
 
 def _may_pass(planned: Planned, last_line: str) -> bool:
-    """Tell whether a process that refused to start is worth another try."""
+    """Tell from its last log line whether a process that refused to start should be retried."""
     wrong_flag = last_line.startswith("Error: ")  # as click says it
     return (planned.dispensable and not wrong_flag) or is_accident(last_line)
