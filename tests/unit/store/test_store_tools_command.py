@@ -153,3 +153,9 @@ def test_a_restore_never_has_the_id_of_its_snapshot_and_renews_that_of_the_clien
     assert restore("d", "a", alone) != restore("d", "b", alone)
     assert restore("d", "first", two) == restore("d", "fellow", two)
     assert restore("first", "second", two) != restore("d", "again", two)
+
+
+def test_rejoin_does_not_drop_tls_for_a_missing_flag(tmp_path: Path) -> None:
+    (ca := tmp_path / "ca.crt").touch()
+    flags = ("--name=a", f"--data-dir={tmp_path}/d", "--initial-cluster=a=127.0.0.1:1")
+    assert "belong together" in refused(run("rejoin", *flags, "--ca-file", ca))

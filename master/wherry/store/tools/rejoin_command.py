@@ -54,6 +54,8 @@ def rejoin_command(
     if ca_file is not None and cert_file is not None and key_file is not None:
         tls = TlsFiles(cert_file, key_file, ca_file)
         network = Sockets(client_tls=client_context(tls, check_hostname=False))
+    elif ca_file or cert_file or key_file:
+        raise ConfigError("--ca-file, --cert-file and --key-file belong together")
     with held(data_dir) if data_dir.is_dir() else contextlib.nullcontext():
         welcome = asyncio.run(rejoin.ask(network, name, peers))
         aside = rejoin.begin_anew(data_dir, name, welcome)
