@@ -375,7 +375,9 @@ def registry_config(flags: Flags) -> RegistryConfig:
         advice = f"use /{small.max_prefixlen - 8} or larger"
         raise ConfigError(f"--service-cluster-ip-range {small} is too small: {advice}")
     first, dash, last = flags.service_node_port_range.partition("-")
-    if not (dash and first.isdigit() and last.isdigit() and 0 < int(first) <= int(last) < 65536):
+    if not (
+        dash and first.isdecimal() and last.isdecimal() and 0 < int(first) <= int(last) < 65536
+    ):
         raise ConfigError(
             f"--service-node-port-range {flags.service_node_port_range!r}: expected FIRST-LAST"
         )

@@ -629,3 +629,12 @@ def test_a_resize_in_the_middle_of_a_rollout_converges(
     world.settle()
     if image != "bad":
         assert world.available == second == len(world.all_pods())
+
+
+@pytest.mark.parametrize("text", ["²", "9" * 5000], ids=["superscript", "too long for int"])
+def test_an_annotation_that_is_no_number_counts_as_missing(text: Any) -> None:
+    def passed(value: Any) -> dict[str, int]:
+        edited = replica_set("v1", 5, revision=value, desired=value, most=value)
+        return sizes(reconcile(deployment(20), [edited, replica_set("v0", 5)], now=NOW))
+
+    assert passed(text) == passed("") != {}

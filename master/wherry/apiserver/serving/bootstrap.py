@@ -196,7 +196,7 @@ class Master:
 def parse_master(key: bytes) -> Master | None:
     """Parse an API server's address from its key in the store; None if the key is malformed."""
     address, colon, port = key[len(MASTER_PREFIX) :].decode(errors="replace").rpartition(":")
-    return Master(address, int(port)) if colon and port.isdigit() else None
+    return Master(address, int(port)) if colon and port.isdecimal() else None
 
 
 def endpoints_of(masters: Sequence[Master]) -> Object:

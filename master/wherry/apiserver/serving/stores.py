@@ -119,6 +119,6 @@ def _host(endpoint: str) -> str:
         ConfigError: `endpoint` is not of that form.
     """
     host, colon, port = endpoint.rpartition(":")
-    if not (host and colon and port.isdigit()):
+    if not (host and colon and port.isdecimal()):
         raise ConfigError(f"--store {endpoint}: expected HOST:PORT")
     return host

@@ -6,6 +6,7 @@ then raised above all others. Annotations are kubectl's interface to the history
 Source: kubernetes `pkg/controller/deployment/util/deployment_util.go`.
 """
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
@@ -54,8 +55,13 @@ def by_age(rs: ReplicaSet) -> tuple[str, str]:
 
 def revision_of(rs: ReplicaSet) -> int:
     """Return the ReplicaSet's `deployment.kubernetes.io/revision` annotation, 0 if it has none."""
-    text = rs.metadata.annotations.get(REVISION, "")
-    return int(text) if text.isdigit() else 0
+    return annotated_number(rs, REVISION, default=0)
+
+
+def annotated_number(rs: ReplicaSet, annotation: str, *, default: int) -> int:
+    """Return the number in a ReplicaSet's annotation; `default` if a user wrote anything else."""
+    text = rs.metadata.annotations.get(annotation, "")
+    return int(text) if re.fullmatch(r"[0-9]{1,18}", text) else default
 
 
 def next_revision(old: Sequence[ReplicaSet]) -> int:

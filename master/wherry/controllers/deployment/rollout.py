@@ -19,7 +19,12 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from wherry.controllers.deployment.revision import DESIRED_REPLICAS, MAX_REPLICAS, by_age
+from wherry.controllers.deployment.revision import (
+    DESIRED_REPLICAS,
+    MAX_REPLICAS,
+    annotated_number,
+    by_age,
+)
 from wherry.controllers.views import Deployment, ReplicaSet, RollingUpdate
 from wherry.controllers.workload.availability import ROLLING_UPDATE, Bounds, resolve
 
@@ -126,8 +131,7 @@ def _give_up_working(
 def is_scaling(d: Deployment, sets: Iterable[ReplicaSet]) -> bool:
     """Tell whether the Deployment's `.spec.replicas` changed since its ReplicaSets were sized."""
     return any(
-        (text := rs.metadata.annotations.get(DESIRED_REPLICAS, "")).isdigit()
-        and int(text) != d.replicas
+        annotated_number(rs, DESIRED_REPLICAS, default=d.replicas) != d.replicas
         for rs in active(sets)
     )
 
@@ -162,8 +166,8 @@ def _active_or_latest(new: ReplicaSet | None, old: Sequence[ReplicaSet]) -> Repl
 
 
 def _saturated(d: Deployment, new: ReplicaSet) -> bool:
-    desired = new.metadata.annotations.get(DESIRED_REPLICAS, "")
-    sizes = {new.replicas, new.status.available_replicas, int(desired) if desired.isdigit() else -1}
+    desired = annotated_number(new, DESIRED_REPLICAS, default=-1)
+    sizes = {new.replicas, new.status.available_replicas, desired}
     return sizes == {d.replicas}
 
 
@@ -191,8 +195,7 @@ def _share(d: Deployment, rs: ReplicaSet, to_add: int, added: int) -> int:
         share = -rs.replicas
     else:
         most_now = d.replicas + bounds_of(d).max_surge
-        text = rs.metadata.annotations.get(MAX_REPLICAS, "")
-        most_then = int(text) if text.isdigit() else d.status.replicas
+        most_then = annotated_number(rs, MAX_REPLICAS, default=d.status.replicas)
         share = _round(rs.replicas * most_now / most_then) - rs.replicas if most_then else 0
     return min(share, left) if to_add > 0 else max(share, left)
 

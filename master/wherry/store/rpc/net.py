@@ -369,7 +369,7 @@ def host_port(endpoint: str) -> tuple[str, int]:
         ConfigError: it is neither.
     """
     host, _, port = endpoint.rpartition(":")
-    if not host or not port.isdigit():
+    if not host or not port.isdecimal():
         raise ConfigError(f"cannot read {endpoint!r}: expected HOST:PORT or unix:///PATH")
     return host.strip("[]"), int(port)
 

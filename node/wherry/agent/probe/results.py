@@ -106,7 +106,7 @@ def port_number(port: int | str, container: Container) -> int | None:
     if isinstance(port, int):
         return port
     named = next((p.container_port for p in container.ports if p.name == port), None)
-    if named is None and port.isdigit():
+    if named is None and port.isdecimal():
         return int(port)
     return named
 

@@ -282,7 +282,7 @@ class AgentServer:
         if sandbox is None or not sandbox.ready:
             raise BadRequestError(f"unable to forward port because pod {name} is not running")
         texts = [t for text in request.texts("port") for t in text.split(",") if t]
-        if not all(t.isdigit() for t in texts):
+        if not all(t.isdecimal() for t in texts):
             raise BadRequestError(f"unable to parse ports {texts}")
         url = await agent.runtime.port_forward_url(sandbox.id, [int(t) for t in texts])
         return _tunnel(request, url)
@@ -298,7 +298,7 @@ class AgentServer:
         if sandbox is None or not sandbox.ready:
             raise BadRequestError(f"unable to dial because pod {name} is not running")
         port = request.text("port")
-        if not port.isdigit():
+        if not port.isdecimal():
             raise BadRequestError(f"unable to parse port {port!r}")
         address = await agent.runtime.pod_address(sandbox)
         return Upgrade(await dial(address or agent.ip, int(port)))

@@ -152,8 +152,10 @@ def _retries(given: Retries) -> Json | None:
     if not given.attempts:
         return None
     words = (given.retry_on or "unavailable,cancelled").replace(" ", "").split(",")
-    on = ",".join([parts.SAFE_RETRIES, *(each for each in words if not each.isdigit())])
-    policy = parts.retry_policy(given.attempts, on, (int(each) for each in words if each.isdigit()))
+    on = ",".join([parts.SAFE_RETRIES, *(each for each in words if not each.isdecimal())])
+    policy = parts.retry_policy(
+        given.attempts, on, (int(each) for each in words if each.isdecimal())
+    )
     if given.per_try_timeout:
         policy["per_try_timeout"] = parts.seconds(given.per_try_timeout)
     return policy
