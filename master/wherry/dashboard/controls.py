@@ -1,4 +1,4 @@
-"""Inputs of forms and toolbars. As in `widgets.py`, text from the cluster stays text."""
+"""The dashboard's form inputs. As in `widgets.py`, cluster data is never rendered as HTML."""
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

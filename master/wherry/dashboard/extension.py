@@ -37,7 +37,7 @@ class Subject:
             self._changed = asyncio.Event()
 
     async def versions(self) -> AsyncGenerator[dict[str, Any], None]:
-        """Yield `obj` now and after its changes, for ever."""
+        """Yield the current object, and then each newer version of it, for ever."""
         while True:
             changed = self._changed
             yield self.obj

@@ -75,7 +75,7 @@ def columns_of(document: Mapping[str, Any]) -> Sequence[Column]:
 
 
 def rows_of(document: Mapping[str, Any], columns: Sequence[Column], now: float) -> Iterator[Row]:
-    """Yield the rows of a Table, a list or an object."""
+    """Yield dashboard rows from a Table response, or else from a plain list or object."""
     if document.get("kind") == "Table":
         found = [
             ((r.get("object") or {}).get("metadata", {}), r["cells"])

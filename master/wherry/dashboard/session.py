@@ -275,7 +275,7 @@ class _Blocking:
 
 
 class _Present(_Blocking):
-    """A blocking reader of the present, which also reaches logs, sockets and the history."""
+    """A blocking `Reader` of the live cluster, which can also fetch logs, sockets and history."""
 
     is_past = False
 

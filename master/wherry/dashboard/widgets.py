@@ -136,7 +136,7 @@ def facts(pairs: Iterable[tuple[str, Cell]]) -> None:
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[Cell]]) -> None:
-    """Add a small table that does not change."""
+    """Add a static HTML table with the column titles `head`."""
     with box("w-scroll"), box("w-table", "table"):
         with box(tag="thead"), box(tag="tr"):
             for name in head:
@@ -157,7 +157,7 @@ def _cell(value: Cell, tag: str, **attributes: Any) -> None:
 
 
 def command(line: str) -> TextElement:
-    """Add a command with a button that copies it; return the element that has the text."""
+    """Show a shell command with a Copy button; return the element that holds its text."""
     with box("w-command"):
         code = text(line, tag="code")
         with box("w-button w-quiet w-copy", "button", type="button", aria_label="Copy"):
@@ -201,7 +201,7 @@ def failure(error: WherryError) -> ui.element:
 
 
 def toast(message: str, tone: Tone = "fine") -> None:
-    """Show a message for a few seconds."""
+    """Show `message` as a pop-up notification for a few seconds."""
     ui.notify(
         message,
         position="bottom-right",

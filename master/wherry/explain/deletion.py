@@ -112,7 +112,7 @@ def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, reader: CachedReader) 
 def dependents(
     kind: Kind, owner: ObjectMeta, reader: CachedReader
 ) -> list[tuple[Kind, ObjectMeta]]:
-    """Return the dependents that an owner in foreground deletion still waits for."""
+    """Return (kind, metadata) of the dependents that block `owner`'s foreground deletion."""
     if _FOREGROUND not in owner.finalizers or not kind.namespaced:
         return []
     return [

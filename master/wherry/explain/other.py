@@ -207,7 +207,7 @@ def _left(told: Sequence[str], namespace: str, reader: CachedReader) -> tuple[An
 
 
 def _kinds(names: set[str], reader: CachedReader) -> Iterator[Kind]:
-    """Yield the kinds of names such as `pods.` and `widgets.example.com`, the built-in ones first."""
+    """Resolve resource names such as `pods.` or `widgets.example.com` to kinds, built-in first."""
     yield from (kind for kind in KINDS if {kind.qualified, f"{kind.plural}."} & names)
     for name in sorted(names):
         with suppress(ForbiddenError):

@@ -58,7 +58,7 @@ class PastReader(RestReader):
 
 
 def reader_at(config: ClientConfig, clock: Clock, when: str | None) -> RestReader:
-    """Return a reader of the time `when` (see `parse_moment`), or with None of the present.
+    """Return a cluster reader for the `--at` time `when`, or for the present if it is None.
 
     Raises:
         ConfigError: `when` is no time, or the server keeps no history.

@@ -279,7 +279,7 @@ def _order(ref: Ref) -> tuple[bool, str, str]:
 
 
 def format_survey(found: Survey, namespace: str, *, verbose: bool = False) -> str:
-    """Return a line for each problem; with `verbose`, its evidence and remedy below it."""
+    """Format a cluster survey with a line per problem; `verbose` adds evidence and remedies."""
     lines = [line for p in found.problems for line in _lines(p, namespace, verbose=verbose)]
     if all(problem.answer.state == HINT for problem in found.problems):
         where = f"namespace {plain(namespace)}" if namespace else "the cluster"

@@ -41,7 +41,7 @@ def _explain(directory: Path, error: OSError) -> str:
 
 
 async def when_writable(directory: Path, write: Callable[[], T]) -> T:
-    """Call `write` again and again while the disk is full or read-only, and say so once.
+    """Return `write()`, retrying while the disk is full or read-only, with one warning.
 
     Raises:
         ConfigError: it fails for another reason.

@@ -1,4 +1,4 @@
-"""Checks before `wherry up` starts anything, so that a wrong start ends with one sentence."""
+"""Preflight checks of `wherry up`, which turn a wrong setup into one clear error message."""
 
 import errno
 import logging

@@ -68,7 +68,7 @@ class Operator:
 
     @property
     def pid(self) -> int:
-        """The id of the process and of its process group."""
+        """The pid of the operator's process, which is also the id of its process group."""
         return int(self._cluster.call("states")[self.name]["pid"])
 
     @property
@@ -208,7 +208,7 @@ class Cluster(Client):
         return self._control.fileno() < 0
 
     def close(self) -> None:
-        """End forks, operators and the cluster, and return when their files are removed."""
+        """Shut down the cluster, its forks and operators, and wait until their files are gone."""
         if self.closed:
             return
         for fork in self._forks:
@@ -313,7 +313,7 @@ class Cluster(Client):
         self.call("stop_node", name=str(name).removeprefix("node/"))
 
     def start_node(self, name: str) -> None:
-        """Boot a stopped node; the containers of the pods that it still has restart."""
+        """Boot a hollow node after `stop_node`; the containers of its remaining pods restart."""
         self.call("start_node", name=str(name).removeprefix("node/"))
 
     def crash(
@@ -524,7 +524,7 @@ def _encoded(rules: "GivenRules") -> str:
 
 
 def _inherited() -> dict[str, str]:
-    """Return this process's environment without the variables of an enclosing pod, as in CI."""
+    """Return this process's environment without `KUBERNETES_SERVICE_*`, which a CI pod sets."""
     return {k: v for k, v in os.environ.items() if not k.startswith("KUBERNETES_SERVICE_")}
 
 

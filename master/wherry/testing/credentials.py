@@ -33,7 +33,7 @@ class Pki:
         )
 
     def files(self, name: str) -> TlsFiles:
-        """Issue the certificate that `wherry init` calls `name`."""
+        """Issue the certificate of the identity `name`, such as `apiserver`; return its paths."""
         return _write(self._directory / name, self.ca, _IDENTITIES[name])
 
     def serving(self, directory: Path, namespace: str, service: str) -> None:

@@ -99,7 +99,7 @@ class RealTimeWatches:
     def watch(
         self, request: ApiRequest, options: WatchOptions, _push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """Watch with a timeout in real time; every batch is yielded, and none is pushed."""
+        """Watch with a real-time timeout; all events are yielded, and `_push` is ignored."""
         batches = self._verbs.watch(request, replace(options, timeout_s=None))
         deadline = REAL.monotonic() + (options.timeout_s or 365 * 86_400)
         return self._until(deadline, cast("AsyncGenerator[Sequence[WatchEvent], None]", batches))

@@ -36,7 +36,7 @@ Result = Literal["created", "configured", "unchanged", "refused", "conflict", "u
 
 @dataclass(slots=True)
 class Outcome:
-    """What a write did to one object, or in a dry run would do.
+    """The result of a dashboard write, or of its dry run, for one object.
 
     Attributes:
         title: Such as `Deployment web`.

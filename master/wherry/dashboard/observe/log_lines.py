@@ -62,7 +62,10 @@ class Search:
             self._compiled = re2.compile(self.pattern, options)
 
     def parts(self, text: str) -> list[str] | None:
-        """Split a text so that every second part is a match; None if nothing matches."""
+        """Split a log line into parts that alternate between no match and match.
+
+        Return None if the search matches nowhere in `text`.
+        """
         if not self.pattern:
             return [text]
         parts, end = [], 0

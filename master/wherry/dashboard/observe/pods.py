@@ -21,7 +21,10 @@ _SELECTING: Final = (kinds.SERVICE, kinds.REPLICATION_CONTROLLER)
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """A container of a pod; `has_run` if it has a log, `crashed` if an earlier run has one."""
+    """The state of a pod's container, for the log and shell views.
+
+    `has_run` means that it has a log, and `crashed` that an earlier run has one.
+    """
 
     pod: str
     uid: str

@@ -43,13 +43,13 @@ def _step(state: State, reason: str, text: str, helps: str = "", *objects: Ref) 
 
 
 def dns_server(reader: CachedReader) -> str:
-    """Return the address of the cluster's DNS."""
+    """Return the cluster IP of the Service kube-dns, or the default DNS address without it."""
     known = reader.permitted(SERVICE, Service, "kube-dns", "kube-system")
     return known.spec.cluster_ip if known else PodSettings("").cluster_dns[0]
 
 
 def resolve(name: str, client: End, pod: Pod, reader: CachedReader) -> Resolved:
-    """Resolve a host name as the client's pod does."""
+    """Simulate the lookup of the host `name` in `pod`: hostAliases, search path and DNS."""
     meta = pod.metadata
     whole = reader.one(POD, agent.Pod, meta.name, meta.namespace) or agent.Pod()
     for alias in whole.spec.host_aliases:

@@ -1,4 +1,4 @@
-"""How a packet gets from node to node, by the overlay's own reading of the leases. Pure."""
+"""Traces a packet from node to node, with the overlay's code and the SubnetLeases. Pure."""
 
 from ipaddress import ip_address, ip_interface
 

@@ -1,4 +1,4 @@
-"""Whether NetworkPolicies let a connection pass, by the proxy's `isolate`. Pure.
+"""Checks whether NetworkPolicies allow a connection, with the proxy's own code. Pure.
 
 Policies only add to what is allowed, so each is asked alone, which tells the one that decides.
 """

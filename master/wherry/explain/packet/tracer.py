@@ -67,7 +67,7 @@ class Tracer:
             self._chains[jump.chain].append(jump.rule)
 
     def trace(self, packet: Packet) -> Mapping[Outcome, float]:
-        """Return every possible outcome and its probability."""
+        """Return each possible fate of `packet` in the iptables rules, with its probability."""
         outcomes: dict[Outcome, float] = defaultdict(float)
         for way in self.ways(packet):
             end = way.packet

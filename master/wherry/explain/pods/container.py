@@ -79,7 +79,7 @@ class Trouble:
 
 
 def unwrapped(message: str) -> str:
-    """Return a message without the layers that containerd and runc put around it."""
+    """Strip the generic prefixes that containerd and runc add to an error message."""
     return _RUNTIME_WRAPPING.sub("", message)
 
 

@@ -354,7 +354,10 @@ def _distance(each: Sequence[Obstacle]) -> tuple[int, float]:
 
 
 def _counted(what: str, on: Mapping[str, Obstacle], total: int) -> str:
-    """Format one reason: `insufficient cpu on all (n3: requests 64, 31.8 of 32 free)`."""
+    """Format one reason why a pod does not fit, with the nodes to which it applies.
+
+    For example: `insufficient cpu on all (n3: requests 64, 31.8 of 32 free)`.
+    """
     node, nearest = next(iter(on.items()))
     where = f" on {len(on)}"
     if len(on) == total:

@@ -25,7 +25,7 @@ class Responsible:
 
 
 def responsible(name: str, reader: CachedReader) -> Responsible | None:
-    """Return the scheduler of this `spec.schedulerName`, None if no Lease publishes it."""
+    """Return the profile and Lease of the scheduler `name`; None if no Lease publishes it."""
     for lease in _leases(reader):
         for profile in _told(lease):
             if profile.name == name:

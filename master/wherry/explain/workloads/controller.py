@@ -79,7 +79,7 @@ class _Cache:
 
 
 class _Caches:
-    """`framework.Caches` over the objects that `wherry why` reads."""
+    """The informer caches that a controller's `reconcile` reads, filled by `wherry why`."""
 
     def __init__(self, controller: Controller, namespace: str, reader: CachedReader) -> None:
         self._controller = controller
@@ -101,7 +101,7 @@ class _Caches:
 
 @dataclass(frozen=True, slots=True)
 class _Pass:
-    """A `framework.Environment` that answers from the objects that `wherry why` reads."""
+    """The environment for one dry `reconcile` call, served from what `wherry why` has read."""
 
     caches: _Caches
     now: float

@@ -1,4 +1,4 @@
-"""Encrypts the files that all masters share, for one that joins. Pure.
+"""Encrypts the files that all masters share, for handing them to a joining master. Pure.
 
     SECRET bootstrap-token-ID   token-id, token-secret, expiration ...    who may ask (kubeadm's)
     of kube-system              master-files                              AES-256-GCM, with the key

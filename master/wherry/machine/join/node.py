@@ -170,7 +170,10 @@ class Join:
             self._pairs.install(file, certificate)
 
     async def _machine(self, ca: bytes, host: Host, port: int) -> JoinedMachine:
-        """Read the masters' gRPC addresses and the cluster's ranges with the new certificate."""
+        """Read the masters' gRPC addresses and the IP ranges, and return `machine.yaml`'s data.
+
+        The requests use the node's new certificate.
+        """
         file = f"agent-{host.name}"
         certificate, key = self._pairs.path(file, "crt"), self._pairs.path(file, "key")
         api = self._server.by_certificate(ca, certificate, key)

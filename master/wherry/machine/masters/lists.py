@@ -16,7 +16,7 @@ another cluster."""
 
 
 def read_masters(directory: Path) -> ClusterFile:
-    """Read `cluster.yaml`; it is empty on a new master."""
+    """Read the masters and their shared flags from `cluster.yaml`; empty on a new master."""
     return parse_cluster_file(_read(directory / cluster_file.FILE_NAME)) or ClusterFile(())
 
 
@@ -54,7 +54,7 @@ def _read(path: Path) -> bytes:
 
 
 def write_changed(path: Path, data: bytes) -> None:
-    """Write a file unless it has this content, so that a start needs no room on the disk."""
+    """Write `data` to `path` only if it differs, so that a start works on a full disk."""
     if not path.exists() or _read(path) != data:
         path.parent.mkdir(parents=True, exist_ok=True)
         atomic_write(path, data)

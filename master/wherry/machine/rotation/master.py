@@ -215,7 +215,10 @@ class MasterRotation:
 async def ask(
     address: Address, pairs: Pairs, path: str, credentials: StaticCredentials | None = None
 ) -> bytes:
-    """GET a path from one API server, by default as the administrator; see `RestServer.request`."""
+    """GET `path` from the API server at `address`, by default with the admin certificate.
+
+    The errors are those of `RestServer.request`.
+    """
     admin = StaticCredentials(certificate=pairs.read("admin"), key=pairs.read("admin", "key"))
     config = ClientConfig(address.url, pairs.read("ca"), credentials or admin)
     return await RestServer(address).request(config, "GET", path, b"")

@@ -183,7 +183,7 @@ class GiveTurn:
 def next_for_masters(
     state: State, masters: Sequence[str], reports: Mapping[str, Report], down: Collection[str]
 ) -> Wait | GiveTurn | None:
-    """Return what the step needs next from the masters, None once all have taken it.
+    """Decide whether a rotation step waits, or which master acts next; None if all are done.
 
     Args:
         state: The rotation.

@@ -54,10 +54,10 @@ def has_address(address: str) -> bool:
 
 
 async def end_at_new_address(address: str, directory: Path, apiservers: Sequence[str]) -> None:
-    """Wait until the machine has lost its address and has another one.
+    """Wait until the machine has lost `address` and has another one, then raise to restart.
 
     Raises:
-        ConfigError: then, so that systemd starts `wherry up` again; pods keep running.
+        ConfigError: at that point, so that systemd starts `wherry up` again; pods keep running.
     """
     while True:
         await asyncio.sleep(_LOOK_S)

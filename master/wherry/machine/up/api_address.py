@@ -1,4 +1,4 @@
-"""`--api-address`: one address for all API servers, which a master with a ready one announces."""
+"""`--api-address`: a floating IP for all API servers, announced by a master that is ready."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor

@@ -35,7 +35,10 @@ class _Subset(View, frozen=True):
 
 
 class Endpoints(View, frozen=True):
-    """The addresses of an Endpoints object; the controllers' view would import every kind."""
+    """The IP addresses of an Endpoints object.
+
+    This view is separate because importing the controllers' would load every kind.
+    """
 
     metadata: ObjectMeta = ObjectMeta()
     subsets: tuple[_Subset, ...] = ()

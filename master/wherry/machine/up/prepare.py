@@ -135,7 +135,7 @@ def _with_own_name(machine: Machine, given: str) -> Machine:
 
 
 def _with_masters(machine: Machine) -> Machine:
-    """Add the masters that earlier starts have recorded and the command line lacks."""
+    """Return `machine` with the masters from `cluster.yaml` added, and write the master lists."""
     if "master" not in machine.roles:
         write_lists(machine, read_api_servers(machine))
         return machine

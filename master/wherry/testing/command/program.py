@@ -48,7 +48,7 @@ class NotStartedError(WherryError):
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """How a program has ended.
+    """The result of running a test program: its exit code, and whether it was interrupted.
 
     Attributes:
         code: Its exit code, negative for a signal.

@@ -1,4 +1,4 @@
-"""Faults on demand, and the sweep that tries one at each write of an operator (ADR 117).
+"""API fault injection, and the sweep that tries a fault at each operator write (ADR 117).
 
     the test's process                          the cluster's process
     plugin.py    pytest's options               schedule.py   which request gets which fault

@@ -127,7 +127,7 @@ class Faults:
         return int(ask(self._cluster, "revision"))
 
     def stale_reads(self, revision: int | str, resource: str = "") -> AbstractContextManager[None]:
-        """Act as an API server whose cache is at `revision`, and catches up after the block.
+        """Serve reads as if the API server's cache lagged at `revision`, during the block.
 
         Reads that allow old data see that revision, and watches deliver nothing newer.
         """

@@ -123,7 +123,7 @@ class Call:
 
     @property
     def whole(self) -> str:
-        """The resource without the subresource."""
+        """The resource without its subresource, such as `deployments.apps`."""
         return self.resource.partition("/")[0]
 
     @property
@@ -206,7 +206,10 @@ def parse_effect(text: str) -> Effect:
 
 
 def parse_fault(text: str) -> Fault:
-    """Read `EFFECT at VERB RESOURCE [[NAMESPACE/]NAME] [#N] [by the test]`, `rebuild` or `teardown`.
+    """Parse a fault's text, the inverse of `str(fault)`.
+
+    The forms are `EFFECT at VERB RESOURCE [[NAMESPACE/]NAME] [#N] [by the test]`, `rebuild` and
+    `teardown`.
 
     Raises:
         ConfigError: the text has another form.

@@ -84,7 +84,7 @@ class _Start:
 
     @property
     def is_behind(self) -> bool:
-        """Whether a restarted operator has not yet watched or asked as its previous process did."""
+        """Whether a restarted operator has yet to send the watch or request it sent before."""
         if self.watched_before:
             return not self.watched_at
         return self.asked_before and not self.asked_at
@@ -126,7 +126,7 @@ class Operators:
         self.leases.clear()
 
     def pid_of(self, user: str) -> int:
-        """Return the id of the process that the test has started as a user, or 0."""
+        """Return the pid of the operator process that runs as the API user `user`, or 0."""
         return max((p.pid for p in self._host.processes.values() if p.user == user), default=0)
 
     def mark(self, text: str) -> None:
@@ -205,7 +205,7 @@ class Operators:
         return any(map(self._is_starting, self._wanted().values()))
 
     def are_awaited(self) -> bool:
-        """Tell whether the clock must wait for a starting operator; that wait is bounded."""
+        """Tell whether clock skipping must pause for a starting operator, within a time limit."""
         now = REAL.monotonic()
         for process in self._wanted().values():
             start = self._start_of(process)

@@ -103,7 +103,10 @@ class Sweep:
 
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
-        """Take the end state after the test's function, while the operator still runs."""
+        """After the test's body, capture the cluster's end state while the operator still runs.
+
+        In the run that pytest reports, also fail the test if the sweep's verdict is a failure.
+        """
         yield
         if (test := self._test) is None:
             return

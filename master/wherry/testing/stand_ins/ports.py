@@ -10,7 +10,10 @@ from wherry.testing.stand_ins.session import Session, Stream, copy_in, copy_out
 
 
 async def forward(ports: Mapping[int, int], session: Session) -> None:
-    """Serve connections for as long as the client opens any; `ports` maps the pod's to local ones."""
+    """Relay each connection of a port-forward `session` to a server on loopback.
+
+    `ports` maps the pod's ports to local ones.
+    """
     halves: dict[str, Stream] = {}
     async with asyncio.TaskGroup() as tasks:
         while stream := await session.opened.get():
