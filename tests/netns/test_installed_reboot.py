@@ -115,7 +115,7 @@ def test_a_drop_in_that_containerd_refuses_is_taken_back(machines: Machines) -> 
     before = master.run("cat", config)
     no_start = 'debug.level = "loud"'
     no_cri = 'plugins."io.containerd.grpc.v1.cri".stream_idle_timeout = "soon"'
-    for text, cause in ((no_start, "loud"), (no_cri, "RuntimeService")):
+    for text, cause in ((no_start, "loud"), (no_cri, "serves no CRI")):
         master.run("install", "-D", "/dev/stdin", path, stdin=text)
         done = master.attempt("wherry", "install", "--timeout=600", timeout_s=900)
         print(done.stdout, done.stderr)
@@ -123,6 +123,8 @@ def test_a_drop_in_that_containerd_refuses_is_taken_back(machines: Machines) -> 
         assert cause in done.stderr
         assert "the earlier containerd.toml is back" in done.stderr
         assert master.run("cat", config) == before
+    log = master.run("journalctl", "--unit=wherry-containerd")
+    assert re.search("failed to load plugin.*soon", log)
     create(master, pod("plain"))
     ready_uids(master, restarts=0)
     assert path in master.run("wherry", "uninstall", "--purge").partition("these stay")[2]

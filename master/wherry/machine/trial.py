@@ -51,6 +51,11 @@ def run_trial(trial: Trial, warn: Callable[[str], None]) -> None:
     try:
         warning = asyncio.run(_repeat(trial))
     except WherryError as error:
+        if isinstance(error, RuntimeRefusedError) and error.code == "Unimplemented":
+            raise StartFailedError(
+                f"no pod can start: the runtime at {trial.endpoint} serves no CRI ({error}); "
+                "containerd logs the cause as 'failed to load plugin'"
+            ) from error
         kind = ConfigError if isinstance(error, UnavailableError) else StartFailedError
         raise kind(f"{error}\nto go on without this trial: --no-trial") from error
     if warning:
