@@ -1,16 +1,17 @@
-"""YAML as Kubernetes reads it, built from the parser's events and bounded while it is built. Pure.
+"""Reads and writes YAML as Kubernetes does, with limits on depth and alias expansion. Pure.
 
-A library loader would compose first and resolve aliases as shared objects, which costs
-nothing to build and gigabytes to write out ("billion laughs"). Here every alias is paid for
-with the size of what it stands for. Only what JSON can say is understood: no tags, no
-timestamps, keys are strings. Booleans are those of YAML 1.1, as in Go's sigs.k8s.io/yaml.
+Values are built from the parser's events. PyYAML's loader would share one object among all aliases
+of an anchor, so a small text could take gigabytes when it is encoded as JSON ("billion laughs").
+Here each alias counts with the size of its anchor's value. Only JSON's types are supported: there
+are no custom tags or timestamps, and keys are strings. Booleans are those of YAML 1.1 (`yes`,
+`off`), as in Go's sigs.k8s.io/yaml.
 
 `decode` reads request bodies. `decode_all` reads files, for `wherry.process.config_file`.
 """
 
 import contextlib
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -19,16 +20,16 @@ import yaml
 from wherry.api.errors import UnreadableError
 
 MAX_DEPTH = 128
-"""The encoder gives up at 254 levels, the decoder at 1024, Python at its recursion limit. No
-Kubernetes type comes near 128, so deeper request bodies and patch results are refused."""
+"""The deepest nesting that a request body or the result of a patch may have. No Kubernetes type
+comes near it; the JSON encoder fails at 254 levels, and the JSON decoder at 1024."""
 MAX_ALIASED = 300_000
-"""The most values that a document's aliases may expand to; a long text counts as many. Values
-that are written out are not counted: the size of the text bounds them."""
+"""The most values that a document's aliases may expand to; a long string counts as several.
+Values outside aliases are not counted, because the size of the input limits them."""
 MAX_NODES = MAX_ALIASED
-"""A released name of the same limit."""
+"""The name that `MAX_ALIASED` had in earlier releases."""
 _NODE_CHARACTERS = 32
-"""Each this many characters of a scalar count as one more value, because an alias of a megabyte
-takes only five bytes."""
+"""A scalar counts as one more value for every 32 characters, because an alias of five bytes can
+expand to a string of a megabyte."""
 
 _TRUE = frozenset({"true", "True", "TRUE", "yes", "Yes", "YES", "on", "On", "ON", "y", "Y"})
 _FALSE = frozenset({"false", "False", "FALSE", "no", "No", "NO", "off", "Off", "OFF", "n", "N"})
@@ -43,25 +44,25 @@ _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 @dataclass(slots=True)
 class _Open:
-    """A collection whose end has not come yet."""
+    """A mapping or sequence whose end the parser has not reached yet."""
 
     value: dict[str, Any] | list[Any]
     anchor: str | None
     size_before: int
     line: int
     height: int = 1
-    """Levels of collections, this one included."""
+    """The deepest nesting found in this collection so far, counting itself."""
     key: str | None = None
     key_line: int = 0
     key_lines: dict[str, int] = field(default_factory=dict)
     merging: bool = False
-    """The key is a plain `<<`: what follows are defaults for this mapping."""
+    """Whether `key` is the merge key `<<`, whose value holds defaults for this mapping."""
     merged: list[dict[str, Any]] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class Repeat:
-    """A key that stands twice in one mapping; the later value counts."""
+    """A duplicate key in a mapping. The later value replaces the earlier one."""
 
     key: str
     line: int
@@ -73,28 +74,47 @@ class Repeat:
         return f'line {self.value_line}: key "{self.key}" already set in map'
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, init=False)
 class Document:
     """One document of a stream.
 
     Attributes:
-        value: What it says.
-        line: Where it begins.
-        repeats: The repeated keys, at any depth.
-        entries: Line, key and value of each entry of the outermost mapping, repeated ones too.
+        value: The decoded content.
+        line: The line on which the content begins, counted from 1.
+        repeats: The duplicate keys, at any depth.
+        entries: Line, key and value of each entry of the top-level mapping, duplicates included.
+        duplicates: Kubernetes' message for each duplicate key.
     """
 
     value: Any
     line: int
     repeats: list[Repeat]
     entries: list[tuple[int, str, Any]]
+    duplicates: list[str]
+
+    def __init__(
+        self,
+        value: Any,
+        line: int,
+        repeats: Sequence[Repeat | str] = (),
+        entries: Sequence[tuple[int, str, Any]] = (),
+        *,
+        duplicates: Sequence[str] = (),
+    ) -> None:
+        """Also accept the form of release 8e0634af, `Document(value, line, duplicates)`."""
+        object.__setattr__(self, "value", value)
+        object.__setattr__(self, "line", line)
+        object.__setattr__(self, "repeats", [each for each in repeats if isinstance(each, Repeat)])
+        object.__setattr__(self, "entries", list(entries))
+        object.__setattr__(self, "duplicates", [str(each) for each in duplicates or repeats])
 
 
 def decode(data: bytes) -> tuple[Any, list[str]]:
-    """Return the value of the one document and a message for each repeated key.
+    """Return the value of a single YAML document, and a message for each duplicate key.
 
     Raises:
-        UnreadableError: The text is not YAML, not JSON-like, or larger than the bounds.
+        UnreadableError: The input is not YAML, has several documents or a value that JSON cannot
+            express, or exceeds `MAX_DEPTH` or `MAX_ALIASED`.
     """
     builder = _Builder()
     try:
@@ -105,36 +125,42 @@ def decode(data: bytes) -> tuple[Any, list[str]]:
     return builder.document, [str(repeat) for repeat in builder.repeats]
 
 
-def decode_all(text: str, *, as_written: bool = False) -> list[Document]:
-    """Return all documents of a file, for each of which the bounds count anew.
+def decode_all(
+    text: str | bytes = "", *, as_written: bool = False, data: str | bytes | None = None
+) -> list[Document]:
+    """Return all documents of a YAML file. The limits apply to each document separately.
 
     Args:
-        text: The file.
-        as_written: Lose no spelling, so that the type of a field can decide later. A scalar is a
-            number or a boolean only if `spell` gives its text back: `12` and `true` are, while
-            `012`, `1.10` and `yes` stay texts. Tags are ignored.
+        text: The content of the file.
+        as_written: Keep the spelling of scalars, so that the caller can convert them by the type
+            of their field. A scalar becomes a number or a boolean only if `spell` returns the same
+            text: `12` and `true` do, while `012`, `1.10` and `yes` stay strings. Tags are ignored.
+        data: The name that `text` had in release 8e0634af.
 
     Raises:
-        UnreadableError: As `decode`; nothing of the stream is returned then.
+        UnreadableError: A document is not YAML, has a value that JSON cannot express, or exceeds
+            a limit.
     """
+    text = text if data is None else data
     try:
         return _documents(yaml.parse(text, Loader=_LOADER), as_written=as_written)
-    except yaml.YAMLError as error:
+    except (yaml.YAMLError, UnicodeDecodeError) as error:
         if as_written:  # PyYAML's own parser also takes `{key:}`, which libyaml refuses
             with contextlib.suppress(yaml.YAMLError, ValueError):
                 return _documents(yaml.parse(text, Loader=yaml.SafeLoader), as_written=True)
-        raise UnreadableError(f"yaml: {_why_in_file(error, text)}") from error
+        why = _why_in_file(error, text) if isinstance(text, str) else _why(error)
+        raise UnreadableError(f"yaml: {why}") from error
 
 
 def encode_all(values: Iterable[Any], *, allow_unicode: bool = False) -> str:
-    """Return documents from which `decode_all` and kubectl read the same values again."""
+    """Return YAML with one document for each value; `decode_all` and kubectl read it back equal."""
     return yaml.dump_all(
         values, Dumper=_Dumper, sort_keys=False, allow_unicode=allow_unicode, width=1 << 30
     )
 
 
 class _Dumper(yaml.SafeDumper):
-    """Also quotes what only kubectl reads as a boolean or number, such as `y` and `1e3`."""
+    """Also quotes strings that kubectl, unlike PyYAML, reads as booleans or numbers: `y`, `1e3`."""
 
     def represent_str(self, data: str) -> yaml.ScalarNode:
         style = "|" if "\n" in data else None if isinstance(guess(data), str) else "'"
@@ -150,7 +176,7 @@ _Dumper.add_representer(str, _Dumper.represent_str)
 
 
 def spell(value: str | float) -> str:
-    """Return the text of a scalar that was read `as_written`."""
+    """Return the original text of a scalar that `decode_all` has read with `as_written`."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
@@ -181,7 +207,7 @@ class _Builder:
         self._documents = 0
 
     def take(self, event: yaml.Event) -> None:
-        """Add what one event says."""
+        """Add one event of the parser to the document."""
         if isinstance(event, yaml.ScalarEvent):
             value = _written(event) if self._as_written else _scalar(event)
             size = 1 + len(event.value) // _NODE_CHARACTERS
@@ -272,7 +298,7 @@ class _Builder:
 
 
 def _why(error: Exception) -> str:
-    """Return on one line what a parser says on several."""
+    """Return the parser's error message as a single line."""
     mark = getattr(error, "problem_mark", None)
     if mark is None:
         return " ".join(str(error).split())
@@ -280,7 +306,7 @@ def _why(error: Exception) -> str:
     return f"line {mark.line + 1}: {problem}"
 
 
-def _why_in_file(error: yaml.YAMLError, text: str) -> str:
+def _why_in_file(error: Exception, text: str) -> str:
     if not isinstance(error, yaml.MarkedYAMLError) or error.problem_mark is None:
         return _why(error)
     mark, lines = error.problem_mark, text.split("\n")
@@ -323,7 +349,7 @@ def _scalar(event: yaml.ScalarEvent) -> Any:
 
 
 def _tagged(event: yaml.ScalarEvent, text: str) -> Any:
-    """Accept the tags of JSON's own types, if the text is of that type."""
+    """Return the value of a scalar with a tag such as `!!int`; the text must be of that type."""
     value = guess(text)
     wanted = {"int": int, "float": (int, float), "bool": bool, "null": type(None)}
     name = str(event.tag).removeprefix("tag:yaml.org,2002:")
@@ -335,7 +361,7 @@ def _tagged(event: yaml.ScalarEvent, text: str) -> Any:
 
 
 def guess(text: str) -> Any:
-    """Return what YAML makes of a scalar without quotes."""
+    """Return the value of an unquoted scalar: None, a boolean, a number, or the text itself."""
     if text in _NULL:
         return None
     if text in _TRUE or text in _FALSE:
