@@ -35,7 +35,7 @@ def create(path: str, root: Path = ROOT) -> None:
 
 def members(top: Path) -> list[int]:
     """The pids of all processes in a cgroup and below."""
-    return [int(pid) for path in _below(top) for pid in _read(path / "cgroup.procs").split()]
+    return [int(pid) for path in below(top) for pid in _read(path / "cgroup.procs").split()]
 
 
 def kill(top: Path) -> None:
@@ -43,7 +43,7 @@ def kill(top: Path) -> None:
     with contextlib.suppress(OSError):  # cgroup v2 since Linux 5.14; kills forks, too
         (top / "cgroup.kill").write_text("1")
         return
-    for path in _below(top):
+    for path in below(top):
         # A frozen process of cgroup v1 does not see the signal until it is thawed.
         with contextlib.suppress(OSError):
             if (path / "freezer.state").exists():
@@ -56,7 +56,7 @@ def kill(top: Path) -> None:
 
 def remove(found: Iterable[Path], timeout_s: float = REMOVE_S) -> None:
     """Remove these cgroups and all below; one deadline for all, and what resists it stays."""
-    left = [path for top in found for path in _below(top)]
+    left = [path for top in found for path in below(top)]
     deadline = CLOCK.monotonic() + timeout_s
     while left := [path for path in left if not _removed(path)]:
         if CLOCK.monotonic() > deadline:
@@ -64,7 +64,7 @@ def remove(found: Iterable[Path], timeout_s: float = REMOVE_S) -> None:
         time.sleep(0.02)
 
 
-def _below(top: Path) -> Sequence[Path]:
+def below(top: Path) -> Sequence[Path]:
     """The cgroup and all below it, innermost first, without those that vanish meanwhile."""
     return [Path(folder) for folder, _, _ in os.walk(top, topdown=False)]
 

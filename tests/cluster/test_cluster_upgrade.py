@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from lablib import cgroups
 from support import released
 from support.clusters.lab import CONTRACT_PAUSE_S, ROOT, UP_S, Lab, call
 from support.pauses import attempts
@@ -47,8 +48,14 @@ def test_each_process_is_replaced_under_load(old: Path) -> None:
             lab.holds_the_contract(attempt, "upgrade")
             assert programs(lab) == {ROOT}
             # The lab's containerd has the driver cgroupfs: no pod moves to a slice of systemd's.
-            groups = Path("/sys/fs/cgroup").rglob(f"wherry/{lab.name}/node-1/kubepods*/**/*pod*")
-            assert {"slice" in str(group) for group in groups} == {False}
+            assert {"slice" in str(group) for group in pod_cgroups(lab, "node-1")} == {False}
+
+
+def pod_cgroups(lab: Lab, node: str) -> list[Path]:
+    """Relative to the node's cgroup. `Path.rglob` would fail at a cgroup that vanishes meanwhile."""
+    tops = [top / node for top in cgroups.tops(lab.name)]
+    found = [group.relative_to(top) for top in tops for group in cgroups.below(top)]
+    return [group for group in found if len(group.parts) > 1 and "pod" in group.name]
 
 
 def programs(lab: Lab) -> set[Path]:
