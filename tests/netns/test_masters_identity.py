@@ -160,6 +160,8 @@ def test_the_others_rejoin_a_recovered_master_while_one_of_them_runs(three: Mach
     assert three.kubectl("m3", "create", "configmap", "before")
     three.stop("m1")
     three.stop("m3")
+    # For up to 2 s m2 still believes in a leader, and `recover` takes that for a majority.
+    until(lambda: three.has_no_leader("m2"), "m2 notices that it is alone")
     three.done("m3", "store", "recover", "--yes", "--data-dir", str(three.data("m3") / "store"))
     three.up("m3")
     assert three.kubectl("m3", "create", "configmap", "after")

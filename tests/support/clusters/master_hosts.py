@@ -23,6 +23,7 @@ from support.store.real.hosts import Hosts
 from wherry.api.errors import UnavailableError
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.probe import Found, probe
 
 HERE = Path(__file__)
 UP_S = 180.0
@@ -135,6 +136,13 @@ class Machines:
                 await client.close()
 
         return asyncio.run(ask())
+
+    def has_no_leader(self, name: str) -> bool:
+        """Tell whether a machine's store answers, and is unready although it has applied all commits."""
+        found = asyncio.run(probe(f"unix://{self.data(name) / 'store.sock'}", Sockets()))
+        if not isinstance(found, Found):
+            return False
+        return not found.status.ready and found.status.applied >= found.status.index
 
     def member_id(self, name: str, through: str) -> str:
         listed = self.done(through, "store", "member", "list", "-w", "json", *self.socket(through))
