@@ -1,71 +1,227 @@
-"""The public names, flags and routes of the last release are all still there."""
+"""The public names, parameters, fields, flags and routes of every release are all still there."""
 
 import ast
 import importlib
+import inspect
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from types import ModuleType
+from typing import Any
 
 import click
+import pytest
 
 from support import released
+from wherry.api import yaml_text
+from wherry.api.errors import UnreadableError
 from wherry.cli.main import wherry
 
+PAGE = "docs/public-interface.md"
+every_release = pytest.mark.parametrize("revision", released.ALL, ids=lambda each: each[:8])
+HARMLESS = {
+    "wherry.client.grpc_api.log is gone": "a logger, of a release that called no package public",
+    "wherry.api.yaml_text.Document: repeats has taken the place of duplicates": "it takes both",
+    "wherry.api.yaml_text.decode_all: text has taken the place of data": "it takes both",
+}
+"""Findings that break no program, each with the reason."""
+Function = ast.FunctionDef | ast.AsyncFunctionDef
 
-def public_names(body: list[ast.stmt]) -> Iterator[list[str]]:
-    """Yield each constant, function, class and method as a path of attributes."""
+
+def documented(revision: str, page: str) -> str:
+    """Return a page of a release. The first had no such pages, and is held to the second's."""
+    return released.texts(released.SECOND if revision == released.FIRST else revision, page)[page]
+
+
+def public_modules(revision: str) -> Iterator[tuple[str, list[ast.stmt]]]:
+    """Yield the name and the public statements of each module that a release calls public."""
+    packages = re.findall(r"^\| `wherry\.(\w+)` \| (.*)", documented(revision, PAGE), re.MULTILINE)
+    assert {"api", "client", "wire"} <= dict(packages).keys()
+    for package, about in packages:
+        root = "master" if package == "testing" else "proto"
+        bodies = {
+            re.sub(r"^\w+/|(/__init__)?\.py$", "", path).replace("/", "."): ast.parse(text).body
+            for path, text in released.texts(revision, f"{root}/wherry/{package}").items()
+            if path.endswith(".py")
+        }
+        if about.startswith("the names that the package exports"):
+            yield f"wherry.{package}", exported(f"wherry.{package}", bodies)
+        else:
+            yield from bodies.items()
+
+
+def exported(package: str, bodies: dict[str, list[ast.stmt]]) -> list[ast.stmt]:
+    """Return the definitions of the names that a package imports from its own modules."""
+    return [
+        definition
+        for node in ast.walk(ast.Module(bodies[package], []))
+        if isinstance(node, ast.ImportFrom)
+        for definition in bodies.get(node.module, [])
+        if defined(definition) in {alias.name for alias in node.names}
+    ]
+
+
+def defined(node: ast.stmt) -> str:
+    """Return the public name that a statement defines, or ""."""
+    match node:
+        case (
+            ast.ClassDef(name)
+            | ast.FunctionDef(name)
+            | ast.AsyncFunctionDef(name)
+            | ast.Assign([ast.Name(name)])
+            | ast.AnnAssign(ast.Name(name))
+        ) if name[0] != "_" or name in ("__init__", "__call__"):
+            return name
+    return ""
+
+
+def breaks(body: list[ast.stmt], owner: Any, path: str) -> Iterator[str]:
+    """Yield what a program that was written against `body` misses in today's module or class."""
     for node in body:
-        match node:
-            case ast.ClassDef(name) if name[0] != "_":
-                yield [name]
-                functions = (ast.FunctionDef, ast.AsyncFunctionDef)
-                methods = [each for each in node.body if isinstance(each, functions)]
-                yield from ([name, *method] for method in public_names(methods))
-            case (
-                ast.FunctionDef(name)
-                | ast.AsyncFunctionDef(name)
-                | ast.Assign([ast.Name(name)])
-                | ast.AnnAssign(ast.Name(name))
-            ) if name[0] != "_":
-                yield [name]
+        if not (name := defined(node)):
+            continue
+        where = f"{path}.{name}"
+        if not hasattr(owner, name):
+            if not any(name in inspect.get_annotations(base) for base in bases(owner)):
+                yield f"{where} is gone"
+        elif isinstance(node, ast.ClassDef):
+            yield from breaks(node.body, getattr(owner, name), where)
+            if fields := constructor(node):
+                yield from refusals(fields, getattr(owner, name), where)
+        elif isinstance(node, Function) and not decorated(node, "property|setter|overload"):
+            bound = inspect.isclass(owner) and not decorated(node, "staticmethod")
+            now = getattr(owner, name)
+            if bound and not inspect.ismethod(now):
+                now = now.__get__(object(), owner)
+            yield from refusals(node.args, now, where, skip=int(bound))
 
 
-def test_public_names():
-    folders = [f"proto/wherry/{name}" for name in ("api", "client", "wire")]
-    found = {}
-    for path, text in released.texts(released.LAST, *folders).items():
-        if path.endswith(".py"):
-            module = path.removeprefix("proto/").removesuffix(".py").removesuffix("/__init__")
-            for name in public_names(ast.parse(text).body):
-                value = importlib.import_module(module.replace("/", "."))
-                for part in name:
-                    value = getattr(value, part, released)
-                found[f"{path}: {'.'.join(name)}"] = value is not released
-    assert len(found) > 500
-    assert [name for name, there in found.items() if not there] == []
+def bases(owner: Any) -> tuple[type, ...]:
+    return getattr(owner, "__mro__", ())
 
 
-def test_flags():
-    (page,) = released.texts(released.LAST, "docs/flags.md").values()
+def decorated(node: Function | ast.ClassDef, pattern: str) -> bool:
+    return any(re.search(pattern, ast.unparse(each)) for each in node.decorator_list)
+
+
+def constructor(node: ast.ClassDef) -> ast.arguments | None:
+    """Return the fields of a dataclass, Struct or NamedTuple as the parameters that they make."""
+    head = ast.unparse([*node.decorator_list, *node.bases, *node.keywords])
+    if not re.search("dataclass|Struct|NamedTuple", head):
+        return None
+    parameters, keyword_only = [], "kw_only=True" in head
+    for field in node.body:
+        if isinstance(field, ast.AnnAssign) and not re.search(
+            "ClassVar|init=False", ast.unparse(field)
+        ):
+            value = ast.unparse(field.value) if field.value else ""
+            required = not value or ("field(" in value and "default" not in value)
+            parameters.append(field.target.id + ("" if required else "=None"))
+    if not parameters:
+        return None
+    return ast.parse(f"def f({'*, ' * keyword_only}{', '.join(parameters)}): ...").body[0].args
+
+
+def refusals(old: ast.arguments, now: Callable, where: str, skip: int = 0) -> Iterator[str]:
+    """Yield each call that `old` allowed and that `now` refuses, or binds to other parameters."""
+    signature = inspect.signature(now)
+    positional = [each.arg for each in old.posonlyargs + old.args][skip:]
+    unnamed = max(len(old.posonlyargs) - skip, 0)
+    keywords = [each.arg for each in old.kwonlyargs]
+    required = positional[: len(positional) - len(old.defaults)]
+    required_keywords = [k for k, value in zip(keywords, old.kw_defaults, strict=True) if not value]
+    for by_position, by_name in [
+        (positional, keywords),
+        (required, required_keywords),
+        (positional[:unnamed], positional[unnamed:] + keywords),
+    ]:
+        try:
+            bound = signature.bind(*by_position, **{name: name for name in by_name})
+        except TypeError as error:
+            call = ", ".join([*by_position, *(f"{name}=" for name in by_name)])
+            yield f"{where}({call}): {error}"
+            return
+        for name, given in bound.arguments.items():
+            if given != name and given in by_position and given in signature.parameters:
+                yield f"{where}: {name} has taken the place of {given}"
+
+
+@every_release
+def test_names_parameters_and_fields(revision):
+    modules = dict(public_modules(revision))
+    assert sum(bool(defined(node)) for body in modules.values() for node in body) > 250
+    found = [
+        each
+        for name, body in modules.items()
+        for each in breaks(body, importlib.import_module(name), name)
+        if each not in HARMLESS
+    ]
+    assert not found, "\n".join(found)
+
+
+@pytest.mark.parametrize(
+    ("then", "now", "said"),
+    [
+        ("def f(a, b=1): ...", "def f(a, b=1, c=2): ...", ""),
+        ("def f(a, /): ...", "def f(b): ...", ""),
+        ("X = 1", "", "m.X is gone"),
+        ("def f(a): ...", "def f(b): ...", "m.f(a=)"),
+        ("def f(a=1): ...", "def f(a): ...", "m.f()"),
+        ("def f(a, b=1): ...", "def f(a, *, b=1): ...", "m.f(a, b)"),
+        ("def f(a, b): ...", "def f(b, a): ...", "b has taken the place of a"),
+        ("class C:\n def __init__(self, a): ...", "class C:\n def __init__(self): ...", "__(a)"),
+        ("@dataclass\nclass C: a: int", "@dataclass\nclass C: b: int", "m.C.a is gone"),
+        ("@dataclass\nclass C: a: int", "@dataclass\nclass C: a: int; b: int", "m.C(a)"),
+    ],
+)
+def test_a_break_is_found(then, now, said):
+    module = ModuleType("m")
+    exec(f"from dataclasses import dataclass\n{now}", vars(module))  # noqa: S102
+    found = "\n".join(breaks(ast.parse(then).body, module, "m"))
+    assert said in found if said else not found
+
+
+def test_yaml_text_takes_the_calls_of_the_second_release():
+    said = ['line 2: key "a" already set in map']
+    (document,) = yaml_text.decode_all(data=b"a: 1\na: 2\n")
+    assert (document.value, document.line, document.duplicates) == ({"a": 2}, 1, said)
+    assert yaml_text.Document({}, 1, said) == yaml_text.Document({}, 1, duplicates=said)
+    assert yaml_text.Document({}, 1, said).duplicates == said
+    for broken in (b"a: [", b"a: \xff"):
+        with pytest.raises(UnreadableError):
+            yaml_text.decode_all(broken)
+
+
+def flags_of(words: list[str]) -> set[str]:
+    command = wherry
+    for word in words:
+        command = command.get_command(click.Context(command), word)
+        assert command, words
+    return {flag for param in command.params for flag in param.opts + param.secondary_opts}
+
+
+@pytest.mark.parametrize("revision", released.ALL[1:], ids=lambda each: each[:8])
+def test_flags(revision):
+    page = documented(revision, "docs/flags.md")
     sections = re.findall(r"^## wherry (.+)\n((?:(?!## ).*\n)*)", page, re.MULTILINE)
     assert len(sections) > 30
     for words, text in sections:
-        command = wherry
-        for word in words.split():
-            command = command.get_command(click.Context(command), word)
-        flags = {flag for param in command.params for flag in param.opts + param.secondary_opts}
         first_cells = " ".join(re.findall(r"^\| `(-[^`]*)`", text, re.MULTILINE))
-        assert set(re.findall(r"(?<!\S)--?[a-zA-Z][\w-]*", first_cells)) <= flags, words
+        flags = set(re.findall(r"(?<!\S)--?[a-zA-Z][\w-]*", first_cells))
+        assert flags <= flags_of(words.split()), words
 
 
-def test_routes():
+@every_release
+def test_routes(revision):
     """Other tests compare the list of resources with discovery, and the `.proto` with the stubs."""
     proto = "proto/wherry/wire/v1/cluster.proto"
+    resources = "tests/support/objects/api_resources.txt"
+    moved = revision in (released.FIRST, released.SECOND)
     for then, now in [
-        ("tests/support/api_resources.txt", "tests/support/objects/api_resources.txt"),
+        ("tests/support/api_resources.txt" if moved else resources, resources),
         (proto, proto),
     ]:
-        (old,) = released.texts(released.LAST, then).values()
-        assert statements(old) <= statements((released.ROOT / now).read_text())
+        (old,) = released.texts(revision, then).values()
+        assert statements(old) - statements((released.ROOT / now).read_text()) == set()
 
 
 def statements(text: str) -> set[tuple[str, ...]]:

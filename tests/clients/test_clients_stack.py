@@ -16,7 +16,7 @@ from wherry.cli.stack import command
 
 pytestmark = pytest.mark.integration
 
-BEFORE_STORAGE_CHECK = "1dd1378a"
+BEFORE_STORAGE_CHECK = released.THIRD
 SOURCES_OF_STACK = ("master/wherry/stack", "master/wherry/cli/stack.py")
 FIRST = """
 services:

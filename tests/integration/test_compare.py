@@ -29,9 +29,9 @@ def test_every_difference_is_in_the_manual():
 
 
 @pytest.mark.release
-def test_it_finds_the_faults_of_the_last_release(tmp_path):
+def test_it_finds_the_faults_of_the_second_release(tmp_path):
     subprocess.run(
-        ["tar", "-xf", released.archive(released.LAST, tmp_path / "old.tar"), "-C", tmp_path],
+        ["tar", "-xf", released.archive(released.SECOND, tmp_path / "old.tar"), "-C", tmp_path],
         check=True,
     )
     done = compare(

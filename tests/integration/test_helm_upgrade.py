@@ -13,7 +13,7 @@ from support.clusters.helm import apply, wait_for
 from support.clusters.lab import Kubectl, until
 
 pytestmark = [pytest.mark.integration, pytest.mark.release]
-WAITED_BY_DEFAULT = "1dd1378a"
+WAITED_BY_DEFAULT = released.THIRD
 CONTENT = helm.inline({"templates/app.yaml": helm.WORKLOAD})
 BEFORE = {"silent": "", "waiting": "true", "hasty": "false"}
 """The annotation `wherry.io/helm-wait` by name."""

@@ -138,8 +138,8 @@ def test_workers_share_one_history() -> None:
 
 
 @pytest.mark.release
-def test_a_master_of_the_last_release_works_beside_one_with_history(tmp_path: Path) -> None:
-    old = released.checkout(released.LAST, tmp_path)
+def test_a_master_of_a_release_without_history_works_beside_one_with_it(tmp_path: Path) -> None:
+    old = released.checkout(released.SECOND, tmp_path)
 
     async def main() -> None:
         stores = Processes(3)

@@ -1,33 +1,18 @@
-"""The last release stored zero values. An upgrade, and Go clients after it, must roll nothing out."""
+"""Release 8e0634af stored zero values. An upgrade, and Go clients after it, must roll nothing out."""
 
 import copy
-import subprocess
-from contextlib import contextmanager
 
 import pytest
 
 from support import released
 from support.clusters import hollow
-from support.clusters.hollow import HollowCluster, until
+from support.clusters.hollow import lasting_cluster, until
 
 pytestmark = [pytest.mark.integration, pytest.mark.release]
 APPS = "/apis/apps/v1/namespaces/default"
 PODS = "/api/v1/namespaces/default/pods"
 OWNERS = {"deployments": 1, "statefulsets": 1, "daemonsets": hollow.NODES}
 MERGE = {"Content-Type": "application/merge-patch+json"}
-
-
-@contextmanager
-def running(python, directory, port):
-    flags = [each for each in hollow.command(directory / "data", port) if each != "--ephemeral"]
-    log, argv = directory / "up.log", [python, "-P", "-m", "wherry.cli", *flags]
-    with log.open("wb") as out, subprocess.Popen(argv, stdout=out, stderr=out) as process:
-        try:
-            until(lambda: process.poll() is not None or hollow.READY in log.read_text(), "up")
-            assert process.poll() is None, log.read_text()
-            yield HollowCluster(directory / "data", port, process.pid)
-        finally:
-            process.terminate()
 
 
 def workload(plural):
@@ -74,12 +59,13 @@ def settled(cluster):
 
 def test_an_upgrade_and_a_write_back_start_no_rollout(tmp_path):
     port = hollow.first_port()
-    with running(released.checkout(released.LAST, tmp_path / "old"), tmp_path, port) as old:
+    python = released.checkout(released.SECOND, tmp_path / "old")
+    with lasting_cluster(tmp_path / "data", port, python=python) as old:
         for plural in OWNERS:
             assert old.ask(f"{APPS}/{plural}", method="POST", body=workload(plural))[0] == 201
         before = settled(old)
         stored = {plural: listed(old, f"{APPS}/{plural}")[0] for plural in OWNERS}
-    with running(released.ROOT / ".venv/bin/python", tmp_path, port) as new:
+    with lasting_cluster(tmp_path / "data", port) as new:
         for plural, was in stored.items():
             path, sent = f"{APPS}/{plural}/{plural}", as_go_writes(was)
             sent["metadata"]["labels"] = {"seen": "yes"}

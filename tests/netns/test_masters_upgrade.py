@@ -11,7 +11,7 @@ from support.clusters.hollow import until
 from support.clusters.master_hosts import machines
 
 pytestmark = [pytest.mark.netns, pytest.mark.release]
-BEFORE_CLUSTER_IDS = "1dd1378a15473c8f295bc0693d5a90e5c2c28b46"
+BEFORE_CLUSTER_IDS = released.THIRD
 """The last release whose clients take a store of any cluster."""
 NAMES = ("m1", "m2", "m3")
 

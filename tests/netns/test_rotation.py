@@ -21,10 +21,10 @@ from support.clusters.rotation import (
     watching,
     words,
 )
-from support.released import checkout
+from support.released import THIRD, checkout
 
 pytestmark = [pytest.mark.netns, pytest.mark.needs("kubectl", "etcdctl")]
-WITHOUT_ROTATE = "1dd1378a"
+WITHOUT_ROTATE = THIRD
 NOW = "--grace=0s"
 
 

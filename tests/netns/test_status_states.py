@@ -28,7 +28,7 @@ from wherry.pki.trust import read
 
 pytestmark = pytest.mark.netns
 Story = Generator[None, str, None]
-BEFORE_RECORDS = "1dd1378a15473c8f295bc0693d5a90e5c2c28b46"
+BEFORE_RECORDS = released.THIRD
 STATES: dict[str, Callable[[Owner], Story]] = {}
 BY_DEFAULT = ("m3's store cannot be reached by its peers", "m3's log is damaged")
 

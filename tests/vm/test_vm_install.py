@@ -144,7 +144,7 @@ def test_debian_13_joins_runs_a_pod_and_reboots(layout: Layout) -> None:
     assert not traces.snapshot(machine)["processes"]
 
 
-def test_a_node_of_the_last_release_keeps_its_pods_and_volumes(
+def test_a_node_of_a_release_without_installer_keeps_its_pods_and_volumes(
     layout: Layout, tmp_path: Path
 ) -> None:
     # The slow steps of that release's provisioning; on the machine it finds them done.
@@ -155,7 +155,7 @@ def test_a_node_of_the_last_release_keeps_its_pods_and_volumes(
         {PROJECT}/scripts/env runtime
         python3 -m compileall -qq {PROJECT}/{{.venv,proto,master,node,overlay}} || true
     """
-    old = released.archive(released.LAST, tmp_path / "old.tar")
+    old = released.archive(released.SECOND, tmp_path / "old.tar")
     machine = bare.start(layout, NODE, "bookworm", provided, [old])
     cluster.start_master_outside(layout)
     cluster.provision_node(layout, machine, str(OUTSIDE))

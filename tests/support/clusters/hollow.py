@@ -184,6 +184,21 @@ def hollow_cluster(
     raise AssertionError(f"no free ports: {log.read_text()}")
 
 
+@contextlib.contextmanager
+def lasting_cluster(
+    directory: Path, first_port: int, *more: str, python: Path | str = sys.executable
+) -> Iterator[HollowCluster]:
+    """Run a cluster that keeps its store in `directory`, so that another version can start on it."""
+    flags = [each for each in command(directory, first_port, *more) if each != "--ephemeral"]
+    log, argv = directory.with_name("up.log"), [python, "-P", "-m", "wherry.cli", *flags]
+    with log.open("wb") as output, subprocess.Popen(argv, stdout=output, stderr=output) as process:
+        try:
+            assert _started(process, log), log.read_text()
+            yield HollowCluster(directory, first_port, process.pid)
+        finally:
+            process.terminate()
+
+
 def _started(process: "subprocess.Popen[bytes]", log: Path) -> bool:
     """Wait until the cluster is ready; False if somebody else took a port meanwhile."""
 

@@ -37,7 +37,7 @@ MARKS: Final = [
     pytest.mark.needs("debootstrap", "docker-registry"),
 ]
 CHECKOUT: Final = "checkout"
-PREVIOUS: Final = "1dd1378a15473c8f295bc0693d5a90e5c2c28b46"
+PREVIOUS: Final = released.THIRD
 """The last revision whose installer kept no earlier copy."""
 NODE, NODE_2, NODE_3 = nodes(3)
 SHARE: Final = Path("/srv/share")
