@@ -71,7 +71,7 @@ class Expectations:
         """The expected writes by key, ordered so that the key with the latest write is last."""
 
     def wrote(self, key: str, kind: Kind, meta: ObjectMeta, *, now_s: float) -> None:
-        """Expect a creation or a change; `meta` is the server's answer."""
+        """Expect the cache to show a write made for `key`; `meta` is from the response."""
         revision = int(meta.resource_version) if meta.resource_version.isdigit() else 0
         if revision:
             self._add(key, Expected(kind, meta.key, meta.uid, revision, now_s + TIMEOUT_S))

@@ -575,7 +575,10 @@ class Connection(asyncio.Protocol):
         return not request.keep_alive or self._host.draining or self._ending
 
     async def _stream(self, request: Request, stream: Stream) -> bool:
-        """Send pieces as they come. Ends the connection when the stream breaks in the middle."""
+        """Send a streaming response; return whether the connection stays open.
+
+        If the stream fails midway, the connection is aborted.
+        """
         framing = encode.Framing(stream, http_1_0=request.http_1_0)
         chunked = framing.chunked
         close = self._closing(request) or request.http_1_0 or request.upgrade
@@ -638,7 +641,7 @@ def _no_room() -> Response:
 
 
 async def _compress(body: bytes | Pieces) -> bytes:
-    """Gzip at the fastest level, letting others run between slices of a large body."""
+    """Gzip `body` at the fastest level, yielding to the event loop between slices."""
     gzip = zlib.compressobj(1, zlib.DEFLATED, 31)
     out: list[bytes] = []
     for piece in encode.slices(b"", body):

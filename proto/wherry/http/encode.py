@@ -26,7 +26,7 @@ def response_head(
     extra: Headers = (),
     http_1_0: bool = False,
 ) -> bytes:
-    """Render the head of `response`, whose body as it is sent has so many bytes."""
+    """Render the status line and headers of `response`, with Content-Length `body_bytes`."""
     headers = [*response.headers, *extra, ("Date", date)]
     if response.status not in (204, 304):
         headers.append(("Content-Length", str(body_bytes)))
@@ -40,7 +40,7 @@ def response_head(
 def stream_head(
     stream: Stream, *, date: str, chunked: bool, close: bool, extra: Headers = ()
 ) -> bytes:
-    """Render the head of a stream; one that says its length has no chunks."""
+    """Render the status line and headers of a streaming response, chunked or with a length."""
     headers = [*stream.headers, *extra, ("Date", date)]
     headers += [("Content-Length", str(stream.length))] if stream.length is not None else []
     headers += [("Transfer-Encoding", "chunked")] if chunked else []
@@ -49,12 +49,12 @@ def stream_head(
 
 
 def chunk(piece: bytes) -> bytes:
-    """Frame a piece of a stream; an empty one would end it."""
+    """Frame `piece` as one HTTP chunk; it must not be empty, as that would end the body."""
     return b"%x\r\n%b\r\n" % (len(piece), piece)
 
 
 class Framing:
-    """How the pieces of one stream are sent."""
+    """Frames the body of a streaming HTTP response: chunked, or checked against its length."""
 
     __slots__ = ("_left", "chunked")
 
@@ -63,10 +63,10 @@ class Framing:
         self.chunked = not http_1_0 and stream.length is None
 
     def frame(self, piece: bytes) -> bytes:
-        """Return a piece, which is not empty, as it is sent.
+        """Return the non-empty `piece` as it goes on the wire: as an HTTP chunk, or unchanged.
 
         Raises:
-            InternalError: there is more of the body than was said.
+            InternalError: the body exceeds its declared length.
         """
         if self._left is not None:
             self._left -= len(piece)
@@ -75,17 +75,20 @@ class Framing:
         return chunk(piece) if self.chunked else piece
 
     def check_complete(self) -> None:
-        """Refuse to end the answer as if it were whole.
+        """Check that a stream with a Content-Length has sent all its bytes.
 
         Raises:
-            InternalError: it is not.
+            InternalError: bytes are missing.
         """
         if self._left:
             raise InternalError(f"the body lacks {self._left} bytes")
 
 
 def slices(head: bytes, body: bytes | Pieces) -> Iterator[bytes | memoryview]:
-    """Yield an answer, a large body in slices: TLS would copy all of it twice, and keep a buffer."""
+    """Yield a response's head and body in slices of about 128 KiB.
+
+    Given a large body whole, TLS would copy all of it twice and keep a large buffer.
+    """
     if isinstance(body, Pieces):
         yield from body.slices(_SLICE_BYTES, head)
         return

@@ -1,4 +1,4 @@
-"""Requests, answers and their limits, as values. Pure."""
+"""The value types of the HTTP server: requests, responses, streams and limits. Pure."""
 
 import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
@@ -82,20 +82,20 @@ class Pieces:
         self._bytes = sum(map(len, pieces))
 
     def __len__(self) -> int:
-        """Return how many bytes there are."""
+        """Return the total length of the body in bytes."""
         return self._bytes
 
     def __bytes__(self) -> bytes:
         return b"".join(self._pieces)
 
     def followed_by(self, piece: bytes) -> "Pieces":
-        """Return a body with one more piece."""
+        """Return a new body that has `piece` appended."""
         return Pieces([*self._pieces, piece])
 
     def slices(self, about_bytes: int, head: bytes) -> Iterator[bytes | memoryview]:
-        """Join so many pieces at a time as come to `about_bytes`, if all are equally long.
+        """Yield `head` and the body, joined into slices of roughly `about_bytes` each.
 
-        Where they are not, a slice has up to twice as many bytes. The first begins with `head`.
+        If the pieces differ in length, a slice may have up to twice that size.
         """
         count = max(1, len(self._pieces) * about_bytes // max(1, self._bytes))
         for at in range(0, max(1, len(self._pieces)), count):
@@ -110,7 +110,7 @@ class Pieces:
 
 @dataclass(slots=True)
 class Peer:
-    """The other end of a connection; lives as long as the connection does."""
+    """The client of an HTTP connection: its address, certificate and per-connection cache."""
 
     address: str = ""
     certificate: bytes | None = None
@@ -123,7 +123,7 @@ class Peer:
 
 @dataclass(slots=True)
 class Request:
-    """A complete request."""
+    """A fully received HTTP request, with its body."""
 
     method: str
     target: str
@@ -144,7 +144,7 @@ class Request:
 
 @dataclass(slots=True)
 class Response:
-    """An answer whose body is known."""
+    """An HTTP response whose whole body is known in advance."""
 
     status: int = 200
     body: bytes | Pieces = b""
@@ -155,7 +155,7 @@ class Response:
 
 @dataclass(slots=True)
 class Stream:
-    """An answer whose body comes in pieces; each piece is sent as it comes.
+    """A streaming HTTP response, such as a watch: each piece of `chunks` is sent as it comes.
 
     The iterator is closed when the client goes away. When the server drains, it is cancelled
     where it waits, and the answer ends properly.
@@ -173,10 +173,10 @@ class Stream:
     """Called when the response is over, for whatever reason."""
 
     def push(self, piece: bytes) -> bool:
-        """Send a piece at once, while the iterator waits; False: it has to be yielded.
+        """Send `piece` directly while `chunks` waits; return False if it must be yielded instead.
 
-        Without a task woken for it. Pieces must be small: the client's pace is looked at before
-        the next one, and not after this.
+        This avoids waking a task. Pieces must be small, because back-pressure is checked only
+        before the next one.
         """
         return self.sink is not None and self.sink(piece)
 
@@ -189,13 +189,13 @@ class Tunnel(Protocol):
         ...
 
     async def write(self, data: bytes) -> None:
-        """Send; returns when the client keeps up. Raises `ConnectionError` when it is gone."""
+        """Send `data`, waiting for a slow client; raise `ConnectionError` if it is gone."""
         ...
 
 
 @dataclass(slots=True)
 class Upgrade:
-    """The connection becomes a byte stream: `run` owns it (and writes the 101 itself)."""
+    """A reply that hands the raw connection to `run`, which writes the 101 response itself."""
 
     run: Callable[[Tunnel], Awaitable[None]]
     streams: bool = False
@@ -219,7 +219,7 @@ def status_response(error: StatusError, *, close: bool = False) -> Response:
 
 
 def refusal(code: int, reason: str, message: str) -> Response:
-    """Return the Status of a request that HTTP itself refuses; the connection ends with it."""
+    """Return a Status response that refuses a request at HTTP level and closes the connection."""
     status = {
         "kind": "Status",
         "apiVersion": "v1",
@@ -270,17 +270,17 @@ class Query:
             raise BadRequestError(f"cannot read the query: {error}") from error
 
     def text(self, name: str, default: str = "") -> str:
-        """Return the first value."""
+        """Return the first value of the query parameter `name`, or `default` if it is absent."""
         if not self._pairs:
             return default
         return next((value for key, value in self._pairs if key == name), default)
 
     def texts(self, name: str) -> Sequence[str]:
-        """Return every value, in order."""
+        """Return all values of the query parameter `name`, in order."""
         return [value for key, value in self._pairs if key == name]
 
     def flag(self, name: str) -> bool:
-        """Return a boolean: false if absent, `0` or `false`, true for anything else.
+        """Return the query parameter `name` as a boolean: False if absent, `0` or `false`.
 
         Source: apimachinery `runtime.Convert_Slice_string_To_bool`; clients send `true`,
         `True` and `1`.
@@ -289,10 +289,10 @@ class Query:
         return value != "0" and value.lower() != "false"
 
     def number(self, name: str) -> int | None:
-        """Return an integer, None if absent or empty.
+        """Return the query parameter `name` as an integer; None if it is absent or empty.
 
         Raises:
-            BadRequestError: it is not one.
+            BadRequestError: the value is not a 64-bit integer.
         """
         value = self.text(name)
         if not value:

@@ -38,7 +38,7 @@ def _nobody(*_: object) -> None:
 
 
 class RequestParser:
-    """One connection's requests.
+    """An incremental parser of the HTTP requests on one connection.
 
     `feed` calls `on_request` for each complete request. Afterwards `refused` is the answer to
     a request that cannot be accepted (nothing can be parsed after it), and `upgraded` the
@@ -78,7 +78,7 @@ class RequestParser:
 
     @property
     def held(self) -> int:
-        """Bytes of a request that is not complete."""
+        """The number of bytes buffered for the request that is still incomplete."""
         return self._partial_bytes + (self._body_bytes if self.in_body else 0)
 
     def detach(self) -> None:
@@ -92,7 +92,7 @@ class RequestParser:
         self._on_request = self._on_expect = _nobody
 
     def feed(self, data: bytes, more: Callable[[], bool]) -> bytes:
-        """Parse; returns the rest when `more()` says that enough requests are waiting."""
+        """Parse `data`; if `more()` returns False, stop early and return the unparsed rest."""
         view = memoryview(data)
         at = 0
         while at < len(view) and self.refused is None:
@@ -138,18 +138,18 @@ class RequestParser:
     # httptools' callbacks, in the order in which they come
 
     def on_message_begin(self) -> None:
-        """A request begins."""
+        """Reset the parser's state for a new request (httptools callback)."""
         self._reset()
         self.in_headers = True
 
     def on_url(self, url: bytes) -> None:
-        """Part of the request target."""
+        """Append a fragment of the request target; refuse with 414 if it gets too long."""
         self._target += url
         if len(self._target) > self._limits.target_bytes:
             self._stop(414, "BadRequest", "the request's URL is too long")
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """One header, or a trailer after the body, which is dropped."""
+        """Store a header, refusing oversized or illegally repeated ones; drop trailers."""
         size = len(name) + len(value) + 4
         if not self.in_headers:
             self._trailer_bytes += size
@@ -171,7 +171,7 @@ class RequestParser:
         self._lines.append((key, text))
 
     def on_headers_complete(self) -> None:
-        """All headers are here: decide whether the body is wanted."""
+        """Validate the request line and headers, and handle `Expect: 100-continue`."""
         self.in_headers = False
         self._check_head()
         headers = self._headers
@@ -219,11 +219,11 @@ class RequestParser:
             self._stop(400, "BadRequest", "malformed Host header")
 
     def on_chunk_header(self) -> None:
-        """A chunk begins."""
+        """Count a chunk of the request body, for the limit on framing overhead."""
         self._chunks += 1
 
     def on_body(self, data: bytes) -> None:
-        """Part of the body."""
+        """Buffer a fragment of the request body; refuse with 413 if it gets too large."""
         self._body_bytes += len(data)
         if self._body_bytes > self._limits.body_bytes:
             self._refuse_body()
@@ -236,7 +236,7 @@ class RequestParser:
         )
 
     def on_message_complete(self) -> None:
-        """The request is complete."""
+        """Build the Request from the parsed parts, and pass it to `on_request`."""
         self.in_body = False
         parser = self._parser
         body = self._body

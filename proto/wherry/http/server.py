@@ -45,9 +45,9 @@ class HttpServer:
     `run` listens until it is cancelled, then drains: no new connections, idle ones close,
     requests are answered, streams end, and after `limits.drain_s` what is left is cut.
 
-    When there are `limits.connections`, a new one takes the place of who has kept the server
-    waiting for longest: a crowd that says nothing shuts nobody out. Where all are being
-    served, the new one is told so (429).
+    At `limits.connections` connections, a new one replaces those that have been waiting longest for
+    a request, so silent clients cannot lock others out. If all connections are being served, the
+    new one gets 429.
     """
 
     def __init__(
@@ -159,7 +159,11 @@ class HttpServer:
                 self._cut = self._refused = 0
 
     def _check(self) -> None:
-        """Check all deadlines. In a method, so that no loop variable keeps a connection alive."""
+        """Check the deadlines of all connections.
+
+        This is a method of its own so that the loop variable does not keep a closed connection
+        alive.
+        """
         for connection in tuple(self._connections):
             connection.check(self.now)
 
@@ -199,7 +203,7 @@ class HttpServer:
         return self._tasks.create_task(connection.serve())
 
     def closed(self, connection: Connection) -> None:
-        """Forget the connection."""
+        """Remove a connection that has ended, and count its memory as freed."""
         self._turnover.let_go(_CONNECTION_BYTES + connection.held)
         self._connections.pop(connection, None)
         if not self._connections:

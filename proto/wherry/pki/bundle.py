@@ -31,7 +31,10 @@ def issued_by(certificate: bytes, authority: bytes) -> bool:
 
 
 def subject_of(certificate: bytes) -> Subject:
-    """Return the subject for which a certificate (PEM) is issued anew; without usages, a client's."""
+    """Return a PEM certificate's subject, hosts and usages, for issuing it again.
+
+    A certificate without extended key usages counts as a client certificate.
+    """
     try:
         extensions = x509.load_pem_x509_certificate(certificate).extensions
         uses = list(extensions.get_extension_for_class(x509.ExtendedKeyUsage).value)

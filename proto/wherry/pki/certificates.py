@@ -30,7 +30,7 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519Public
 
 
 def create_ca(common_name: str, *, now_s: float, key_pem: bytes | None = None) -> KeyPair:
-    """Create a self-signed certificate authority; with `key_pem`, what that key signed stays valid.
+    """Create a self-signed CA; reusing `key_pem` keeps the certificates it signed valid.
 
     Raises:
         ValueError: `key_pem` is no EC key.
@@ -99,7 +99,7 @@ def create_signing_key() -> bytes:
 
 
 def public_key_of(key: bytes) -> object | None:
-    """Return the public half of a private key (PEM) of any type, None if it is none."""
+    """Return the public key of a PEM private key of any type; None if it cannot be parsed."""
     try:
         return serialization.load_pem_private_key(key, password=None).public_key()
     except (TypeError, UnsupportedAlgorithm, ValueError):
@@ -107,10 +107,10 @@ def public_key_of(key: bytes) -> object | None:
 
 
 def has_key(certificate: bytes, key: bytes) -> bool:
-    """Tell whether a private key of any type is that of a certificate, both PEM.
+    """Tell whether the PEM private `key`, of any type, belongs to the PEM `certificate`.
 
     Raises:
-        ValueError: the certificate is none.
+        ValueError: the certificate cannot be parsed.
     """
     return x509.load_pem_x509_certificate(certificate).public_key() == public_key_of(key)
 
@@ -175,13 +175,13 @@ def _builder(
 
 
 def distinguished_name(subject: Subject) -> x509.Name:
-    """Return user and groups as X.509 writes them."""
+    """Return the X.509 name of `subject`: its groups as O, and its user as CN."""
     groups = [x509.NameAttribute(NameOID.ORGANIZATION_NAME, g) for g in subject.groups]
     return x509.Name([*groups, x509.NameAttribute(NameOID.COMMON_NAME, subject.user)])
 
 
 def alternative_names(hosts: Sequence[str]) -> list[x509.GeneralName]:
-    """Return addresses and DNS names as X.509 writes them."""
+    """Convert IP addresses and DNS names into subjectAltName entries."""
     names: list[x509.GeneralName] = []
     for host in hosts:
         try:

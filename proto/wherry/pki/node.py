@@ -65,7 +65,7 @@ def why_no_node_name(name: str) -> str:
 
 
 def usages(subject: Subject) -> list[str]:
-    """Return `spec.usages` of a request for `subject`."""
+    """Return `spec.usages` of a CertificateSigningRequest for `subject`."""
     wanted = ["digital signature"]
     if subject.client:
         wanted.append("client auth")

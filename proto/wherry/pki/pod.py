@@ -44,7 +44,7 @@ def requested_key(spec: Mapping[str, Any]) -> PublicKey:
     """Return the public key of a PodCertificateRequest's spec.
 
     Raises:
-        ValueError: it is none, is too weak, or the requester has not shown that it holds the key.
+        ValueError: the key is unreadable or too weak, or its possession is not proven.
     """
     if not spec.get("stubPKCS10Request"):
         return _proven_key(spec)
@@ -59,7 +59,10 @@ def requested_key(spec: Mapping[str, Any]) -> PublicKey:
 
 
 def _proven_key(spec: Mapping[str, Any]) -> PublicKey:
-    """Read the fields that kubelets before 1.36 send: a key, and its signature of the pod's uid."""
+    """Return a request's `pkixPublicKey`, after verifying its `proofOfPossession`.
+
+    Kubelets before 1.36 send these fields. The proof is the key's signature of the pod's uid.
+    """
     try:
         found = serialization.load_der_public_key(base64.b64decode(spec["pkixPublicKey"]))
     except _UNREADABLE as error:
@@ -90,7 +93,7 @@ def _supported(key: object) -> PublicKey:
 
 
 def leaf_validity(chain: Sequence[bytes], key: PublicKey) -> tuple[float, float]:
-    """Return notBefore and notAfter, in epoch seconds, of the first of some certificates (DER).
+    """Return (notBefore, notAfter) in epoch seconds of the first DER certificate in `chain`.
 
     Raises:
         ValueError: one is no certificate, or the first is not for `key`.

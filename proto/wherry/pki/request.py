@@ -23,7 +23,7 @@ _BLOCK = b"-----BEGIN CERTIFICATE REQUEST-----"
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What a request asks for, its signature checked; `other` are names of other kinds."""
+    """The content of a verified PKCS #10 request; `other` has the SANs that are no DNS or IP."""
 
     user: str
     groups: tuple[str, ...]
@@ -34,7 +34,7 @@ class Request:
 
 
 def create_request(key: bytes, subject: Subject) -> bytes:
-    """Return a request for `subject`, PEM, signed with `key` (PEM, EC).
+    """Return a PEM certificate signing request for `subject`, signed with the EC `key` (PEM).
 
     Raises:
         ValueError: the key cannot be read.
@@ -48,10 +48,11 @@ def create_request(key: bytes, subject: Subject) -> bytes:
 
 
 def parse_request(pem: bytes) -> Request:
-    """Read a request.
+    """Parse a PEM certificate signing request, and verify its signature.
 
     Raises:
-        ValueError: it is none, or not signed by its own key. The texts are Kubernetes'.
+        ValueError: the request is unreadable, or not signed by its own key. The messages follow
+            those of Kubernetes.
     """
     if not pem.lstrip().startswith(_BLOCK):
         raise ValueError("PEM block type must be CERTIFICATE REQUEST")
@@ -84,9 +85,10 @@ def parse_request(pem: bytes) -> Request:
 
 
 def request_name(key: bytes, subject: Subject, requester: str) -> str:
-    """Return the name of a CertificateSigningRequest, which is the same for the same content.
+    """Return the CertificateSigningRequest name `node-csr-<digest>` for key, subject, requester.
 
-    So a run that was killed finds its own request. As the kubelet's `node-csr-` digest.
+    The name is deterministic, like the kubelet's, so a run that was killed finds its earlier
+    request.
     """
     digest = hashlib.sha256(_public_bytes(_private(key).public_key()))
     for part in (subject.user, *subject.groups, "", *subject.hosts, "", requester):
@@ -128,9 +130,10 @@ def signed_by(certificate: bytes, ca: bytes, *, now_s: float) -> bool:
 
 
 def _is_signed_with_sha1(request: x509.CertificateSigningRequest) -> bool:
-    """Verify a signature that Kubernetes accepts and `is_signature_valid` does not.
+    """Tell whether a CSR has a valid SHA-1 signature, which `is_signature_valid` rejects.
 
-    It only proves that the requester has the key. The certificate is never signed with SHA-1.
+    Kubernetes accepts such requests. The signature only proves that the requester has the key; the
+    certificate is never signed with SHA-1.
     """
     key, algorithm = request.public_key(), request.signature_algorithm_oid
     signed, sha1 = (request.signature, request.tbs_certrequest_bytes), hashes.SHA1()  # noqa: S303
@@ -170,7 +173,7 @@ def _alternative_names(request: x509.CertificateSigningRequest) -> Sequence[x509
 
 
 def _is_host(name: x509.GeneralName) -> bool:
-    """Select DNS names and IP addresses; `x509.IPAddress` may also hold a range."""
+    """Tell whether a SAN is a DNS name or one IP address; `x509.IPAddress` may be a range."""
     return isinstance(name, x509.DNSName) or isinstance(name.value, IPv4Address | IPv6Address)
 
 

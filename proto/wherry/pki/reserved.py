@@ -18,7 +18,7 @@ and by aggregated API servers where the front proxy shares the cluster's authori
 
 
 def canonical_host(host: str) -> str:
-    """Return one spelling for all that TLS clients take for the same DNS name or IP address."""
+    """Normalize a DNS name or IP address, so that spellings equal to TLS clients are equal."""
     name = host.lower().removesuffix(".")
     try:
         address = ipaddress.ip_address(name)
@@ -29,6 +29,6 @@ def canonical_host(host: str) -> str:
 
 
 def is_reserved(host: str, reserved: Collection[str]) -> bool:
-    """Tell whether canonical hosts include this one, by itself or by a wildcard (RFC 6125)."""
+    """Tell whether `host` is in `reserved` (canonical names), directly or by a wildcard."""
     host = canonical_host(host)
     return host in reserved or f"*.{host.partition('.')[2]}" in reserved

@@ -38,16 +38,16 @@ _TOLD: Final = ("NO_SHARED_CIPHER", "UNSUPPORTED_PROTOCOL")
 class _ServerSide(ssl.SSLObject):
     """Sends the TLS alert that tells a client why its certificate or version is refused.
 
-    asyncio and uvloop cut the connection where a handshake fails, and the alert, which waits
-    to be sent, with it: the client sees a reset. So the failure is reported as "more is needed"
-    once, upon which they send what waits; the client ends the connection, or the next attempt
-    fails for good.
+    asyncio and uvloop abort the connection when a handshake fails, which drops the pending alert,
+    so the client sees only a reset. The first failure is therefore raised as `SSLWantReadError`,
+    which makes them flush the alert. Then the client closes the connection, or the next handshake
+    attempt fails for good.
     """
 
     _told = False
 
     def do_handshake(self) -> None:
-        """Continue the handshake."""
+        """Advance the TLS handshake; delay a refusal once, so that its alert gets sent."""
         try:
             super().do_handshake()
         except ssl.SSLError as error:

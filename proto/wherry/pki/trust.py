@@ -19,7 +19,7 @@ Certificate = x509.Certificate
 
 
 def read(certificates: bytes) -> list[Certificate]:
-    """Read certificates, PEM, or a single one, DER.
+    """Parse a bundle of PEM certificates, or a single DER certificate.
 
     Raises:
         ValueError: there are none, or one cannot be read.
@@ -35,7 +35,7 @@ def end_s(certificate: Certificate) -> float:
 
 
 def lasts(certificate: Certificate, now_s: float) -> bool:
-    """Tell whether a certificate is valid now."""
+    """Tell whether `now_s` (epoch seconds) lies within the certificate's validity period."""
     return certificate.not_valid_before_utc.timestamp() <= now_s <= end_s(certificate)
 
 
@@ -53,15 +53,15 @@ class Authorities:
         self._anchors = read(file)
 
     def until(self, chain: Sequence[Certificate], now_s: float) -> float | None:
-        """Return until when the first of `chain` is valid, epoch seconds.
+        """Verify a client's certificate chain; return when it expires, in epoch seconds, or None.
 
         Args:
             chain: A peer's certificate, and those that it sent along, in any order.
             now_s: The time.
 
         Returns:
-            The earliest end among it, the authority and those between; None where it does not
-            come from an authority, or one on the way is not valid now.
+            The earliest notAfter of the leaf, the intermediates and the CA; None if the chain leads
+            to no trusted CA, or one of its certificates is not valid at `now_s`.
         """
         return self._until(chain[0], list(chain[1:_MAX_CHAIN_LENGTH]), now_s)
 

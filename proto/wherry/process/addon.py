@@ -1,4 +1,4 @@
-"""What an add-on gets that works on every master, and not only on the leading one."""
+"""The context passed to add-ons that run on every master, not only on the leader."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

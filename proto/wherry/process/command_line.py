@@ -22,7 +22,7 @@ _lines: list[ctypes.Array[ctypes.c_char]] = []
 
 
 def set_command_line(argv: Sequence[str]) -> bool:
-    """Show `argv`; False where the system does not allow it."""
+    """Make `ps` show `argv` for this process; return False if the system does not allow it."""
     if not hasattr(_libc, "prctl"):
         return False
     line = ctypes.create_string_buffer(b"\0".join(map(os.fsencode, argv)))

@@ -26,8 +26,8 @@ def parse_flags(
     """Return the values of a command's flags, by parameter name.
 
     Args:
-        command: Whose flags they are.
-        text: The file.
+        command: The command whose flags the file sets.
+        text: The content of the YAML file.
         home: What `~` at the beginning of a path stands for.
         warn: Is told of a key that is repeated after it stood without a value.
 
@@ -85,7 +85,7 @@ def _text(option: click.Option, value: Any, home: str) -> str:
 
 
 def one_line(error: yaml.YAMLError) -> str:
-    """Return what is wrong, on one line where a YAML parser takes several."""
+    """Format a YAML parser's multi-line error as one line, with the line number if known."""
     if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark is not None:
         problem = str(error.problem)
         if "'\\t'" in problem:

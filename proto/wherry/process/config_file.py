@@ -39,10 +39,10 @@ _SCALARS: Final = {bool: inspect.BoolType, int: inspect.IntType, float: inspect.
 
 
 def read_config(path: Path, shape: type[T]) -> T:
-    """Return a file that must not be empty, as a struct.
+    """Read the YAML or JSON file at `path`, which must not be empty, into the struct `shape`.
 
     Raises:
-        ConfigError: it is none; the message names the file, and the line or the field.
+        ConfigError: the content does not fit; the message names the file, and the line or the field.
     """
     try:
         found = document(read_text(path))
@@ -55,10 +55,10 @@ def read_config(path: Path, shape: type[T]) -> T:
 
 
 def parse_config(data: bytes, shape: type[T], warn: Warn | None = None) -> T:
-    """Return a file as a struct; an empty file is an empty mapping.
+    """Parse YAML or JSON `data` into the struct `shape`; empty data is an empty mapping.
 
     Raises:
-        ValueError: it is none; the message names the line or the field.
+        ValueError: the content does not fit; the message names the line or the field.
     """
     found = document(decode(data))
     name_repeats(found, warn)
@@ -102,14 +102,17 @@ def is_json(text: str) -> bool:
 
 
 def _yaml_string(found: re.Match[str]) -> str:
-    """Respell a JSON string, on its line. YAML has no surrogate pairs, and long keys need a `?`."""
+    """Rewrite a matched JSON string so that YAML reads the same value, on the same line.
+
+    YAML has no surrogate pairs, and long keys need the explicit `?` form.
+    """
     string = orjson.dumps(orjson.loads(found[1])).decode()
     string = _NOT_ASCII.sub(lambda each: f"\\U{ord(each[0]):08x}", string)
     return f"? {string}{found[2]} " if found[2] else string
 
 
 def name_repeats(found: Document, warn: Warn | None) -> None:
-    """Tell `warn` of each repeated key.
+    """Call `warn` with a message for each key that is repeated in the YAML document.
 
     Raises:
         ValueError: a key is repeated, and there is no `warn`.
@@ -136,7 +139,7 @@ def convert(value: Any, shape: type[T]) -> T:
 
 
 def _typed(value: Any, wanted: inspect.Type) -> Any:
-    """Respell a value for its type. What does not fit stays, and msgspec reports it."""
+    """Coerce a YAML value towards the type `wanted`; leave mismatches for msgspec to report."""
     options = wanted.types if isinstance(wanted, inspect.UnionType) else (wanted,)
     if isinstance(value, str | int | float):
         return _scalar(value, options)

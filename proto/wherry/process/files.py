@@ -13,7 +13,7 @@ def atomic_write(
 
     Args:
         path: The file.
-        data: All of it.
+        data: The whole new content.
         mode: Its permissions.
         owner: Its user and group; default: ours.
 

@@ -34,7 +34,7 @@ PORT: Final = click.IntRange(0, 65535)
 
 
 class Flag:
-    """Spellings other than the field's name, and arguments of `click.option`."""
+    """An annotation for a flag's field: other spellings, and arguments for `click.option`."""
 
     def __init__(self, *spellings: str, **details: Any) -> None:
         self.spellings = spellings
@@ -112,7 +112,7 @@ def _option(field: Field[Any], of: Any) -> Callable[[Any], Any]:
 
 
 def _of_type(of: Any) -> dict[str, Any]:
-    """Return what a field's type says to click."""
+    """Return the `click.option` arguments that follow from a flag field's Python type."""
     origin, parts = get_origin(of), get_args(of)
     if origin is tuple:
         return {**_of_type(parts[0]), "multiple": True}

@@ -32,7 +32,10 @@ asks, and connect to itself."""
 
 
 class Health:
-    """Named readiness checks; alive as long as the event loop answers."""
+    """The readiness checks and problem reports behind a process's health endpoints.
+
+    The process counts as live as long as its event loop answers.
+    """
 
     def __init__(self) -> None:
         self._checks: dict[str, Check] = {}
@@ -80,7 +83,7 @@ class Health:
         return 404, "text/plain", b"404 page not found\n"
 
     async def serve(self, port: int) -> asyncio.Server:
-        """Listen on loopback; the caller closes the server."""
+        """Serve the health endpoints on 127.0.0.1:`port`; the caller closes the server."""
         return await asyncio.start_server(self._connection, _LOOPBACK, port, limit=_HEAD_LIMIT)
 
     async def _connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -128,7 +131,7 @@ async def problems(port: int) -> dict[str, str] | None:
 
 @cache
 def _source() -> tuple[str, int] | None:
-    """Return `_FROM`, or None where loopback has only one address, as on macOS."""
+    """Return the probes' source address 127.0.0.2; None if it cannot be bound, as on macOS."""
     with socket.socket() as attempt:
         try:
             attempt.bind(_FROM)

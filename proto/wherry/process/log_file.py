@@ -32,13 +32,13 @@ class LogFile:
 
     @property
     def last_line(self) -> str:
-        """Return the last line that came through the newest pipe."""
+        """Return the last output line of the child's latest run, or else a hint to the log file."""
         lines = self._tail.decode(errors="replace").strip().splitlines()
         return lines[-1] if lines else f"see {self._path}"
 
     @contextmanager
     def pipe(self) -> Iterator[int]:
-        """Give a descriptor for a child's output, and copy from it on the running loop."""
+        """Yield a pipe's write end for a child's output; the event loop copies it to the log."""
         reading, writing = os.pipe()
         os.set_blocking(reading, False)
         if hasattr(fcntl, "F_SETPIPE_SZ"):
@@ -62,7 +62,7 @@ class LogFile:
             os.close(writing)
 
     def write(self, data: bytes) -> None:
-        """Append to the file; what the disk does not take is counted, and reported there later."""
+        """Append `data` to the log, rotating it if full; note lost bytes in a later write."""
         self._tail = (self._tail + data)[-_TAIL_BYTES:]
         written = 0
         with suppress(OSError):

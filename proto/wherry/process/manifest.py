@@ -11,7 +11,7 @@ from wherry.process.config_file import Warn, documents, is_json, name_repeats
 
 
 class Item(NamedTuple):
-    """What should be an object, and the line on which its document begins."""
+    """One unvalidated object of a manifest, and the line on which its YAML document begins."""
 
     value: Any
     line: int

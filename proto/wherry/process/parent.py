@@ -18,7 +18,10 @@ _prctl = getattr(ctypes.CDLL(None), "prctl", None)
 
 
 def child_environment(given: Mapping[str, str] | None) -> Mapping[str, str] | None:
-    """Return the environment for a child; None stands for our own."""
+    """Return a child's environment, with the supervisor's pid where PDEATHSIG is missing.
+
+    None, as argument or result, stands for this process's own environment.
+    """
     if _prctl is not None:
         return given
     return {**(os.environ if given is None else given), _VARIABLE: str(os.getpid())}

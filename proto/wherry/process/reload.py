@@ -15,14 +15,14 @@ EVERY_S: Final = 10.0
 
 
 class Reload:
-    """Loads files whenever one of them was written.
+    """Reloads files, such as certificates, whenever the modification time of one changes.
 
-    While they cannot be loaded, what was loaded stays in use, and they are looked at again.
+    If loading fails, the old content stays in use and the next check tries again.
 
     Args:
         files: The files; the first one is named in the log.
-        load: Reads them. Raises OSError, ValueError or ConfigError where they cannot be used.
-        what: What the log calls them.
+        load: Reads the files. Raises OSError, ValueError or ConfigError if they are unusable.
+        what: The word for the files in log messages.
     """
 
     def __init__(
@@ -40,7 +40,7 @@ class Reload:
             self.check()
 
     def check(self) -> None:
-        """Load the files if they are not those that were loaded last."""
+        """Reload the files if a modification time has changed; keep the old state on failure."""
         times = self._times()
         if not times or times == self._seen:
             return

@@ -47,7 +47,7 @@ _LETTER: Final = {"DEBUG": "D", "INFO": "I", "WARNING": "W", "ERROR": "E", "CRIT
 class ProcessOptions:
     """Flags that every process has; `health_port` 0 serves no health.
 
-    `drain_s` is how long it may take to stop, before it kills itself.
+    `drain_s` is how many seconds the process may take to stop before it kills itself.
     """
 
     name: str
@@ -59,7 +59,7 @@ class ProcessOptions:
 
 @dataclass(frozen=True, slots=True)
 class Runtime:
-    """What a process gives its component."""
+    """The clock, random source and health checks that a process passes to its `main`."""
 
     clock: Clock
     rng: Random
@@ -78,7 +78,10 @@ def run(main: Callable[[Runtime], Awaitable[None]], options: ProcessOptions) -> 
 
 
 def _allow_open_files() -> None:
-    """Raise the soft limit, as Go's runtime does: systemd and login shells leave it at 1,024."""
+    """Raise the soft limit of open files, which systemd and login shells leave at 1,024.
+
+    Go's runtime raises it too.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
     if 0 <= soft < wanted:
@@ -87,7 +90,10 @@ def _allow_open_files() -> None:
 
 
 def _keep_descriptors() -> None:
-    """Pass no inherited descriptor on: a mount helper must not keep the data directory's lock."""
+    """Mark inherited file descriptors close-on-exec, except the three standard streams.
+
+    Otherwise a mount helper could keep the data directory's lock.
+    """
     with suppress(OSError):
         for path in list(Path("/proc/self/fd").iterdir()):
             if int(path.name) > 2:
@@ -127,7 +133,7 @@ def _give_up(drain_s: float) -> None:
 
 
 def _explain(name: str, error: BaseException) -> int:
-    """Print what ended the process; a configuration error is the user's, the rest is ours."""
+    """Report the error that ended the process; return exit code 2 for ConfigErrors, else 1."""
     causes = list(leaves(error))
     if all(isinstance(cause, ConfigError) for cause in causes):
         for said in dict.fromkeys(map(str, causes)):
@@ -140,7 +146,7 @@ def _explain(name: str, error: BaseException) -> int:
 
 
 def leaves(error: BaseException) -> Iterator[BaseException]:
-    """Yield what is inside groups of exceptions: tasks may fail for the same reason together."""
+    """Yield the single exceptions inside nested ExceptionGroups, or else `error` itself."""
     if isinstance(error, BaseExceptionGroup):
         for inner in error.exceptions:
             yield from leaves(inner)
@@ -170,10 +176,10 @@ def _extra(record: logging.LogRecord) -> dict[str, object]:
 
 
 class _TextFormatter(logging.Formatter):
-    """`I 2026-11-20T10:00:00.000000Z scheduler: bound pod=default/a`."""
+    """Formats log records as `I 2026-11-20T10:00:00.000000Z scheduler: bound pod=default/a`."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line."""
+        """Format a log record as a text line, with its `extra` values as key=value pairs."""
         pairs = "".join(f" {k}={v}" for k, v in _extra(record).items())
         where = record.name.removeprefix("wherry.")
         line = f"{_LETTER.get(record.levelname, '?')} {format_micro_time(record.created)} {where}: {record.getMessage()}{pairs}"
@@ -183,10 +189,10 @@ class _TextFormatter(logging.Formatter):
 
 
 class _JsonFormatter(logging.Formatter):
-    """One JSON object a line, keys as Kubernetes' component-base writes them."""
+    """Formats each log record as one line of JSON, with the keys that Kubernetes uses."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line."""
+        """Format a log record as one JSON object, including its `extra` values."""
         entry: dict[str, object] = {
             "ts": format_micro_time(record.created),
             "level": record.levelname.lower(),

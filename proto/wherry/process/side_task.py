@@ -1,4 +1,4 @@
-"""Restarts a task of the agent that the node's pods can do without for a while.
+"""Restarts non-essential tasks of the node agent after an exception, instead of crashing.
 
 Such tasks read what drivers, other programs and older masters have written. A bug that one of these
 inputs meets would otherwise end the agent, and each agent that is started after it.
@@ -14,7 +14,7 @@ RESTART_S: Final = 30.0
 
 
 async def keep_running(run: Callable[[], Awaitable[None]]) -> None:
-    """Call `run` until it returns or is cancelled."""
+    """Await `run`; after an exception, log it and start `run` again 30 seconds later."""
     while True:
         try:
             return await run()

@@ -30,7 +30,10 @@ _MAX_DESCRIPTORS: Final = 16
 
 
 class Spare:
-    """One fork; once it has `become` a child, it is used like an `asyncio.subprocess.Process`."""
+    """A pre-forked process that waits to become a child of the supervisor.
+
+    After `become`, the object is used like an `asyncio.subprocess.Process`.
+    """
 
     def __init__(self, earlier: Sequence["Spare"]) -> None:
         self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -43,14 +46,17 @@ class Spare:
         self.pid = self._process.pid or 0
 
     def become(self, argv: Sequence[str], output: int, inherits: Sequence[int]) -> bool:
-        """Have it run `python -m MODULE ...` and write to `output`; False if it cannot."""
+        """Make the fork run `argv` (`python -m MODULE ...`); return False if it cannot be told.
+
+        `output` is the descriptor for its stdout and stderr; `inherits` are further ones to pass.
+        """
         with self._orders, suppress(OSError):  # it was killed, or the arguments are too long
             socket.send_fds(self._orders, [json.dumps(argv).encode()], [output, *inherits])
             return True
         return False
 
     async def wait(self) -> int:
-        """Return its exit code, or the negative number of the signal that ended it."""
+        """Wait for the process to exit; return its exit code, or minus the signal's number."""
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
         handle = os.pidfd_open(self.pid)
         loop.add_reader(handle, ended.set)
@@ -64,20 +70,23 @@ class Spare:
         return code
 
     def terminate(self) -> None:
-        """Send SIGTERM."""
+        """Send SIGTERM to the forked process."""
         self._process.terminate()
 
     def kill(self) -> None:
-        """Send SIGKILL."""
+        """Send SIGKILL to the forked process."""
         self._process.kill()
 
     def dismiss(self) -> None:
-        """End it, unless it has become a child."""
+        """Make the fork exit if it is still unused, by closing its control socket."""
         self._orders.close()
 
 
 def fork_spares(count: int) -> list[Spare]:
-    """Return so many spares, or fewer where they cannot be had; call `dismiss` on each at the end."""
+    """Fork up to `count` spare processes; the caller must `dismiss` each in the end.
+
+    The list is shorter or empty where the system does not support spares, or threads already run.
+    """
     spares: list[Spare] = []
     if not hasattr(os, "pidfd_open"):  # conda-forge's and uv's Pythons are built without it
         return spares

@@ -52,7 +52,7 @@ _FAILING: Final = 3
 
 
 class State(StrEnum):
-    """Where a child is in its life."""
+    """The lifecycle state of a supervised child process; WAITING is the restart back-off."""
 
     STARTING = "starting"
     RUNNING = "running"
@@ -107,7 +107,7 @@ class _Life:
 
 
 def stop_order(children: Sequence[Child]) -> list[list[str]]:
-    """Return the names of children to stop together, and then the next ones."""
+    """Return the children's names in groups to stop in turn, each before those it uses."""
     order: TopologicalSorter[str] = TopologicalSorter()
     for child in children:
         order.add(child.name)
@@ -123,10 +123,10 @@ def stop_order(children: Sequence[Child]) -> list[list[str]]:
 
 
 def probe_delay_s(elapsed_s: float) -> float:
-    """Return how long to wait before a child that started so long ago is asked again.
+    """Return the seconds until the next readiness probe of a child started `elapsed_s` ago.
 
-    A tenth of the time that it has taken: a start of 2 s is noticed within 0.2 s, and on a
-    machine where it takes a minute the questions do not take the processor that it needs.
+    The delay is a tenth of `elapsed_s`, between 0.05 and 1 s: a start of 2 s is noticed within 0.2
+    s, and on a slow machine the probes do not take the CPU that the child needs.
     """
     return min(max(PROBE_FIRST_S, elapsed_s / 10), MAX_PROBE_S)
 
@@ -169,11 +169,11 @@ class Supervisor:
         return {name: (life.state, life.pid, life.restarts) for name, life in self._lives.items()}
 
     def failures(self) -> dict[str, str]:
-        """Return a sentence for each child that keeps ending, by its name."""
+        """Return a message for each child that is crash-looping, by the child's name."""
         return {name: life.failure for name, life in self._lives.items() if life.failure}
 
     async def ready(self, *, unless_failing: Collection[str] = ()) -> None:
-        """Wait until every child has been ready once; those that are named may fail instead."""
+        """Wait until each child has been ready once, or, if in `unless_failing`, is failing."""
         for name, life in self._lives.items():
             await (life.tried if name in unless_failing else life.ready_once).wait()
 
@@ -191,7 +191,7 @@ class Supervisor:
             raise ConfigError(life.failure)
 
     async def run(self) -> None:
-        """Start everything, keep it running, and on cancellation stop it.
+        """Start the children and restart those that exit; stop them in order on cancellation.
 
         Raises:
             ConfigError: a child cannot run as it was configured; the others were stopped.
@@ -324,7 +324,7 @@ class Supervisor:
 
 
 def _note_end(child: Child, life: _Life, code: int, said: str) -> None:
-    """Log the first ends of a child; from then on it is failing, which is reported once."""
+    """Record a child's exit: log it, or set `life.failure` once the child is crash-looping."""
     life.short_lives += 1
     has_said = code > 0 and child.log_file is not None  # below 0: a signal, which it cannot report
     if has_said and (code == CONFIG_CODE or life.short_lives >= _FAILING):

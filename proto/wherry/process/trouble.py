@@ -1,4 +1,4 @@
-"""Logs a failure that lasts when it begins, changes and ends, and not at each attempt."""
+"""Logs a lasting failure only when it begins, changes or ends, not at every attempt."""
 
 import logging
 
@@ -12,13 +12,13 @@ class Trouble:
         self.message: str | None = None
 
     def failed(self, message: str) -> None:
-        """Note a failed attempt."""
+        """Record a failed attempt, and log `message` unless it repeats the last failure."""
         if message != self.message:
             self._log.warning("%s", message)
         self.message = message
 
     def succeeded(self) -> None:
-        """Note an attempt that worked."""
+        """Record a successful attempt, and log the recovery if the previous attempt failed."""
         if self.message is not None:
             self._log.info("%s", self._ended)
         self.message = None

@@ -1,1 +1,1 @@
-"""Below every layer that does I/O: tuning of malloc, random names, text files, and the release."""
+"""Low-level helpers for all layers: malloc tuning, random names, files and release data."""

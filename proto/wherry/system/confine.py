@@ -1,4 +1,4 @@
-"""Becomes a program, in a root directory of its own and without privileges.
+"""Executes a program in a chroot, without privileges and with resource limits.
 
     python -I -S confine.py PARENT-PID ROOT PROGRAM ARGUMENTS...
 

@@ -29,13 +29,19 @@ _ATTRIBUTES: Final = ("user.", "system.posix_acl_", "security.capability")
 
 
 class Type(enum.IntEnum):
-    """`MORE` continues a file, `END` closes a directory, and `LINK` is a hard link."""
+    """The type of a file tree entry; `MORE` continues a file, `END` closes a directory.
+
+    `LINK` is a hard link.
+    """
 
     DIRECTORY, END, FILE, MORE, LINK, SYMLINK, FIFO = range(7)
 
 
 class Entry(msgspec.Struct, array_like=True, gc=False):
-    """`data` is a piece of a file, a symbolic link's target, or a hard link's path from the top."""
+    """One item in the stream of a directory tree: a directory, file piece, link or FIFO.
+
+    `data` is a piece of a file, a symbolic link's target, or a hard link's path from the top.
+    """
 
     type: Type
     name: bytes = b""
@@ -48,7 +54,7 @@ class Entry(msgspec.Struct, array_like=True, gc=False):
 
 
 class Tally(msgspec.Struct):
-    """What was read or written.
+    """The counts and the checksum of a directory tree that was read or written.
 
     `digest` sums a hash of each path with its type, owner, mode, attributes and content, so that
     the order of a directory does not matter. `skipped` counts sockets and devices.
@@ -63,7 +69,7 @@ class Tally(msgspec.Struct):
 
 
 def _named(error: OSError, path: bytes) -> OSError:
-    """Return the error with the whole path, in which a pod's control characters do no harm."""
+    """Return `error` with `path` as its file name, escaping control characters from a pod."""
     return OSError(error.errno, error.strerror, repr(path.decode(errors="replace") or ".")[1:-1])
 
 
@@ -79,7 +85,10 @@ def _described(type_: Type, name: bytes, status: os.stat_result, fd: int | None 
 
 
 class TreeReader:
-    """Reads a tree. Its methods raise `OSError`; a file that vanishes meanwhile is left out."""
+    """Reads a directory tree as a stream of entries, skipping files that vanish meanwhile.
+
+    The methods raise `OSError`.
+    """
 
     def __init__(self, top: Path) -> None:
         self.tally = Tally()
@@ -89,7 +98,7 @@ class TreeReader:
         """By device and inode: the first path, its fingerprint, and the links yet to come."""
 
     def batches(self) -> Generator[list[Entry], None, None]:
-        """Yield the entries in lists of about 512 KiB."""
+        """Yield the directory tree's entries in lists of about 512 KiB."""
         batch, size_bytes = [], 0
         fd = os.open(self._top, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -180,7 +189,10 @@ def _fingerprint(entry: Entry) -> bytes:
 
 
 class TreeWriter:
-    """Fills an empty directory, and replaces nothing. Its methods raise `OSError`."""
+    """Recreates a tree from a stream of entries in an empty directory, overwriting nothing.
+
+    The methods raise `OSError`.
+    """
 
     def __init__(self, top: Path) -> None:
         self.tally = Tally()
@@ -190,15 +202,15 @@ class TreeWriter:
 
     @property
     def complete(self) -> bool:
-        """Whether the end of the top directory has come."""
+        """Whether the whole tree has been written: the top directory's END entry has arrived."""
         return not self._open
 
     def path(self, entry: Entry) -> bytes:
-        """Return the path from the top of the entry that is written next."""
+        """Return the path of `entry`, the next one to write, relative to the top directory."""
         return b"/".join([*self._names, entry.name])
 
     def close(self) -> None:
-        """Close what an incomplete stream has left open."""
+        """Close the file descriptors that an incomplete stream has left open."""
         if self._file is not None:
             os.close(self._file[0])
         for fd in self._open:
@@ -206,7 +218,7 @@ class TreeWriter:
         self._file, self._open = None, []
 
     def write(self, entries: Iterable[Entry]) -> None:
-        """Write the next entries."""
+        """Create the files, directories and links for the next `entries` of the stream."""
         for entry in entries:
             try:
                 self._write(entry)
@@ -274,7 +286,10 @@ class TreeWriter:
             rest = rest[os.write(fd, rest) :]
 
     def _finish(self, fd: int, entry: Entry) -> None:
-        """Set the owner first, because that clears capabilities and set-id bits."""
+        """Apply the entry's owner, extended attributes, mode and mtime to `fd`.
+
+        The owner comes first, because changing it clears capabilities and set-id bits.
+        """
         mode = entry.mode
         try:
             os.fchown(fd, entry.uid, entry.gid)

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 
 def sync_data(fd: int) -> None:
-    """Return when the file's data is on the disk.
+    """Flush the file's data to the disk, and block until it is durable.
 
     On macOS, fsync leaves the data in the drive's cache, and only F_FULLFSYNC does not.
     """
@@ -21,7 +21,7 @@ def sync_data(fd: int) -> None:
 
 
 def reserve(fd: int, size: int) -> None:
-    """Take disk space for the first `size` bytes of a file without holes; its data stays."""
+    """Preallocate disk space for the first `size` bytes of a non-sparse file, keeping its data."""
     if hasattr(os, "posix_fallocate"):
         os.posix_fallocate(fd, 0, size)
         return
@@ -31,6 +31,6 @@ def reserve(fd: int, size: int) -> None:
 
 
 def drop_cached(fd: int) -> None:
-    """Make the next read of a file come from the disk, where the system can be told so."""
+    """Drop the file from the page cache, where `posix_fadvise` exists."""
     if hasattr(os, "posix_fadvise"):
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -29,7 +29,7 @@ _POLL_S: Final = 0.1
 
 
 class Jail:
-    """One root directory; `out` and `err` hold what the last run has printed."""
+    """A chroot directory for one program; the files `out` and `err` hold its last output."""
 
     def __init__(self, program: str, directory: Path) -> None:
         self.program = program
@@ -37,7 +37,7 @@ class Jail:
         self._in, self.out, self.err = (directory / name for name in ("in", "out", "err"))
 
     def give(self, name: str, data: bytes, mode: int = 0o444) -> None:
-        """Write a file; a relative name is in the working directory."""
+        """Write a file into the chroot; a relative `name` is under its working directory."""
         path = self.root / str(Path("/input", name)).lstrip("/")
         for folder in reversed(path.relative_to(self.root).parents):
             (self.root / folder).mkdir(exist_ok=True)
@@ -56,7 +56,10 @@ class Jail:
     async def run(
         self, arguments: Sequence[str], environment: Mapping[str, str], stdin: bytes = b""
     ) -> int:
-        """Return the exit status, `confine.FAILED` if it was not started. Cancelling kills it."""
+        """Run the program in the chroot, and return its exit status; cancellation kills it.
+
+        The status is `confine.FAILED` if the program could not be started.
+        """
         script = (confine.__file__, str(os.getpid()), str(self.root), self.program)
         # Files, not pipes: the limit of the program's file size then bounds its output too.
         self._in.write_bytes(stdin)
@@ -97,7 +100,7 @@ def jail(program: str) -> Iterator[Jail]:
 
 
 def remove_leftovers(name: str) -> None:
-    """Remove a program's directories of processes that were killed; they hold credentials."""
+    """Remove the chroots of program `name` that killed processes left; they hold credentials."""
     prefix = f"wherry-{name}-"
     for path in Path(tempfile.gettempdir()).glob(f"{prefix}*-*"):
         pid = path.name.removeprefix(prefix).partition("-")[0]

@@ -59,9 +59,9 @@ def collect_regularly(after_s: float = _COLLECT_S) -> None:
 class Turnover:
     """Returns freed memory to the system once enough connections or streams have ended.
 
-    And once more a little later: what is counted is not all freed yet (a connection is when it
-    is accepted, for who never says a word is not heard going), and the end of a storm may be
-    little by itself.
+    Memory is released once more a little later, because not all that was counted is free yet: a
+    connection is counted when it is accepted, since the close of one that never completes its
+    handshake goes unnoticed. Also, the tail of a burst may be too small to reach the threshold.
     """
 
     def __init__(self, most_bytes: int = _MAX_LET_GO) -> None:
@@ -70,11 +70,11 @@ class Turnover:
         self._rest_in = 0  # sweeps; 0: there is none
 
     def let_go(self, size: int) -> None:
-        """Note that something of this size has ended."""
+        """Count `size` bytes as freed, towards the threshold at which `sweep` trims the heap."""
         self._bytes += size
 
     def sweep(self) -> None:
-        """Give back what was let go, if it is much; called about every second."""
+        """Collect garbage and trim the heap if enough was freed; call about once a second."""
         much = self._bytes >= self._most
         rest = self._rest_in == 1
         self._rest_in = _REST_SWEEPS if much else max(0, self._rest_in - 1)
@@ -85,7 +85,10 @@ class Turnover:
 
 
 def keep_freed(most_bytes: int) -> None:
-    """Keep so much freed memory at the end of the heap, and large blocks in the heap."""
+    """Make glibc keep up to `most_bytes` of freed heap, and avoid mmap for blocks that large.
+
+    The mmap threshold is capped at 32 MiB.
+    """
     if _set is not None:
         _set(_TRIM_THRESHOLD, most_bytes)
         _set(_MMAP_THRESHOLD, min(most_bytes, _LARGEST_MMAP_THRESHOLD))

@@ -12,7 +12,7 @@ _UUID_VERSION_4 = 0x4 << 76 | 0x2 << 62
 
 
 def generate_name(base: str, rng: random.Random) -> str:
-    """Return `base` (cut so that the whole has 63 characters) and five random ones."""
+    """Append five random characters to `base`, shortened so that the name has at most 63."""
     return base[:_LONGEST_BASE] + "".join(rng.choices(_SUFFIX_ALPHABET, k=_SUFFIX_LENGTH))
 
 

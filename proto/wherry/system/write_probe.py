@@ -1,4 +1,4 @@
-"""Finds out again and again whether a directory can be written, and spares its disk.
+"""Checks repeatedly whether a directory is writable, with few actual writes to its disk.
 
 A temporary file costs ext4 about 40 KB in its journal. So most calls only ask for permissions and
 free space. That misses a quota, and an ext4 that has turned read-only after an error, which the next
@@ -16,7 +16,10 @@ _PLENTY_INODES: Final = 1000
 
 
 class WriteProbe:
-    """Writes a file at every `period`-th call, and at each one while something looks wrong."""
+    """Checks that a directory is writable, with a test file at every `period`-th check.
+
+    Every check writes while permissions or free space look wrong, or after a failure.
+    """
 
     def __init__(self, directory: Path, period: int) -> None:
         self.directory = directory
@@ -24,7 +27,7 @@ class WriteProbe:
         self._skips = 0
 
     def check(self) -> None:
-        """Look at the directory; no file is left.
+        """Check that the directory is writable, leaving no file behind.
 
         Raises:
             OSError: it cannot be written.

@@ -1,4 +1,4 @@
-"""The file with which a sidecar starts: where its relay is, its probe, its metrics. Pure."""
+"""Builds a sidecar's Envoy bootstrap: the xDS relay, the health and metrics listeners. Pure."""
 
 from typing import Final
 
@@ -66,7 +66,7 @@ def _cluster(name: str, at: Json) -> Json:
 
 
 def _page(name: str, ip: str, port: int, path: str, of_admin: str) -> Json:
-    """Return a listener that shows one page of the admin interface, and none of its others."""
+    """Return an Envoy listener that serves only the admin page `of_admin`, under `path`."""
     route = {"match": {"path": path}, "route": {"cluster": "admin", "prefix_rewrite": of_admin}}
     hosts = [{"name": name, "domains": ["*"], "routes": [route]}]
     http = connection_manager(stat_prefix=name, route_config={"virtual_hosts": hosts})

@@ -1,4 +1,4 @@
-"""The node's part: follows one Pilot, keeps what it says on disk, and serves the node's sidecars.
+"""The node's xDS relay: subscribes to one Pilot, checkpoints its resources, serves sidecars.
 
 DIRECTORY/checkpoint           all resources, written before any sidecar gets them
 DIRECTORY/UID/bootstrap.json   mounted into the sidecar of that pod, with
@@ -44,7 +44,7 @@ _CHANNEL: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Pilots:
-    """The masters' hosts and the node's certificate; both are asked anew for each connection."""
+    """How a relay reaches Pilot; `hosts` and `credentials` are called for each connection."""
 
     hosts: Callable[[], Sequence[str]]
     credentials: Callable[[], grpc.ChannelCredentials]
@@ -53,7 +53,10 @@ class Pilots:
 
 
 class Relay:
-    """Serves the pods that were opened and not closed, also those of an earlier process."""
+    """Relays Pilot's xDS configuration to a node's sidecars, on one Unix socket per pod.
+
+    A pod is served from `open` until `close`, also across restarts of the agent.
+    """
 
     def __init__(self, directory: Path, upstream: Pilots) -> None:
         self._directory = directory
@@ -78,7 +81,7 @@ class Relay:
         return path
 
     async def close(self, uid: str) -> None:
-        """Remove what `open` made."""
+        """Stop serving the sidecar of the pod `uid`, and remove its socket and bootstrap file."""
         async with self._pods_changed:
             if server := self._servers.pop(uid, None):
                 await server.stop(None)
@@ -86,7 +89,10 @@ class Relay:
             self._pods_changed.notify_all()
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Restore the checkpoint and sockets, then follow Pilot while any sidecar is served.
+
+        Runs until cancelled.
+        """
         try:
             self._store = await asyncio.to_thread(self._recall)
             self._notify(list(self._store))
@@ -209,7 +215,10 @@ class Relay:
                 yield response
 
     async def _apply(self, response: DeltaDiscoveryResponse) -> None:
-        """Apply Pilot's update, saving it first: after a crash an older checkpoint could undo a policy."""
+        """Checkpoint an xDS update from Pilot, and then pass it to the sidecars.
+
+        Saving comes first because after a crash an older checkpoint could undo a policy.
+        """
         changed = dict(_unpacked(response.resources))
         removed = [Key.parse(name) for name in response.removed_resources]
         if changed or removed or not self._saved:
@@ -246,7 +255,10 @@ class Relay:
 
 
 def _unpacked(resources: Iterable[Resource]) -> Iterable[tuple[Key, Resource]]:
-    """Give each resource the name that Envoy knows. A copy does not keep its whole response alive."""
+    """Yield (key, copy of the resource under its Envoy name) for each of Pilot's resources.
+
+    Copies are made so that a resource does not keep its whole response in memory.
+    """
     for each in resources:
         key = Key.parse(each.name)
         yield key, Resource(name=key.name, version=each.version, resource=each.resource)

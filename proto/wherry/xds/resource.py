@@ -17,7 +17,7 @@ has come."""
 
 
 class Key(NamedTuple):
-    """Names a resource. `pod` is the uid of the only pod that may have it, "" for all pods."""
+    """The key of an xDS resource; `pod` is the uid of the only pod that gets it, "" for all."""
 
     pod: str
     type: str
@@ -28,7 +28,7 @@ class Key(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read a name of the stream between Pilot and a node, which has resources of all types.
+        """Parse a resource name of the form `<pod> <type> <name>`, as Pilot sends it to nodes.
 
         Raises:
             ValueError: it is not of that form.
@@ -38,28 +38,28 @@ class Key(NamedTuple):
 
 
 def typed(kind: str, **fields: Any) -> Json:
-    """Return a message of one of Envoy's extensions."""
+    """Return the JSON of a protobuf Any for the Envoy extension type `kind`, with `fields`."""
     return {"@type": f"{ENVOY}extensions.{kind}", **fields}
 
 
 def extension(name: str, kind: str, **fields: Any) -> Json:
-    """Return a filter, a transport socket or the like."""
+    """Return an Envoy extension, such as a filter, as its `name` and `typed_config`."""
     return {"name": name, "typed_config": typed(kind, **fields)}
 
 
 def address(ip: str, port: int) -> Json:
-    """Return a TCP address."""
+    """Return the JSON of an Envoy `socket_address` for a TCP `ip` and `port`."""
     return {"socket_address": {"address": ip, "port_value": port}}
 
 
 def protocol_options(**fields: Any) -> Json:
-    """Return the field of a cluster that says which HTTP it speaks."""
+    """Return an Envoy cluster's `typed_extension_protocol_options` for upstream HTTP."""
     kind = "upstreams.http.v3.HttpProtocolOptions"
     return {"typed_extension_protocol_options": {f"envoy.extensions.{kind}": typed(kind, **fields)}}
 
 
 def connection_manager(*filters: Json, **fields: Any) -> Json:
-    """Return the network filter that speaks HTTP, with the router after the given HTTP filters."""
+    """Return Envoy's HttpConnectionManager filter, with the router after the HTTP `filters`."""
     router = extension("router", "filters.http.router.v3.Router", suppress_envoy_headers=True)
     kind = "filters.network.http_connection_manager.v3.HttpConnectionManager"
     return extension("http", kind, http_filters=[*filters, router], **fields)

@@ -1,4 +1,4 @@
-"""What one Envoy is sent, and when: the state of its stream of incremental xDS. Pure.
+"""The state of one Envoy's incremental xDS stream: which resources to send, and when. Pure.
 
 Envoy answers 503 for a route whose cluster it lacks, so a change goes out in three steps:
 
@@ -47,7 +47,10 @@ def _empty(kind: str, name: str) -> Resource:
 
 
 class Session:
-    """The stream of the sidecar of the pod with that uid. It never sees another pod's resources."""
+    """The delta xDS session of the sidecar in the pod with uid `pod`.
+
+    A session never sends resources that belong to another pod.
+    """
 
     def __init__(self, pod: str) -> None:
         self._pod = pod
@@ -61,7 +64,7 @@ class Session:
         self._refused = False
 
     def receive(self, request: DeltaDiscoveryRequest, store: Store) -> None:
-        """Take note of a subscription or an acknowledgement.
+        """Record a delta xDS request from Envoy: its subscriptions, and its ACK or NACK.
 
         Raises:
             ValueError: the client asks for an unknown type, or for too many names.
@@ -90,14 +93,14 @@ class Session:
             self._refused = True
 
     def notice(self, keys: Iterable[Key]) -> None:
-        """Take note of resources that were added, changed or removed."""
+        """Mark the changed or removed resources `keys` for sending, if this Envoy subscribes."""
         for pod, kind, name in keys:
             one = self._types.get(kind)
             if one and pod in ("", self._pod) and (kind in _WILDCARD or name in one.versions):
                 one.changed.add(name)
 
     def responses(self, store: Store) -> Iterator[DeltaDiscoveryResponse]:
-        """Yield what can be sent now. While Pilot does not know the pod, its sidecar stays as it is."""
+        """Yield the xDS responses that may be sent now; none while Pilot does not know the pod."""
         if Key(self._pod, LISTENER, INBOUND) not in store:
             return
         if self._refused:

@@ -27,7 +27,7 @@ machine has lost power."""
 def server(
     handler: Handler, *options: tuple[str, int], streams: int | None = None
 ) -> grpc.aio.Server:
-    """Return a server without a port, for so many streams at most."""
+    """Return a gRPC server for delta xDS, with no port yet and at most `streams` streams."""
     method: Any = grpc.stream_stream_rpc_method_handler(
         handler, DeltaDiscoveryRequest.FromString, DeltaDiscoveryResponse.SerializeToString
     )
@@ -41,7 +41,7 @@ def server(
 def call(
     channel: grpc.aio.Channel,
 ) -> "grpc.aio.StreamStreamCall[DeltaDiscoveryRequest, DeltaDiscoveryResponse]":
-    """Open a stream."""
+    """Open a bidirectional `DeltaAggregatedResources` xDS stream on `channel`."""
     method: Any = channel.stream_stream(
         f"/{_SERVICE}/{_METHOD}",
         DeltaDiscoveryRequest.SerializeToString,
