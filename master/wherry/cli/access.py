@@ -1,4 +1,4 @@
-"""Finds the cluster for a command: as kubectl does, or else the one of this machine."""
+"""Finds the kubeconfig for a command: as kubectl does, or else this machine's admin kubeconfig."""
 
 import os
 from pathlib import Path
@@ -12,7 +12,7 @@ def load(path: Path | None, context: str) -> ClientConfig:
     """Load a kubeconfig; where the user has none, `admin.kubeconfig` of the default data directory.
 
     Raises:
-        ConfigError: as `kubeconfig.load`; or the installed cluster is root's.
+        ConfigError: `kubeconfig.load` fails, or only root may read the installed cluster's files.
     """
     return kubeconfig.load(path or _of_machine(), context)
 

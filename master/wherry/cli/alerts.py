@@ -1,4 +1,4 @@
-"""`wherry alerts test`: has the leading master send a test message, and prints what came of it."""
+"""`wherry alerts test`: asks the leading master to send a test alert, and prints the results."""
 
 import asyncio
 import sys

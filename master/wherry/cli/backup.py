@@ -17,7 +17,7 @@ from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What is saved."""
+    """The flags of `wherry backup`, which select the data directory and extra files to save."""
 
     data_dir: Annotated[
         Path | None,

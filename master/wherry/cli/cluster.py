@@ -41,7 +41,7 @@ from wherry.client.rest import RestApi
 from wherry.machine.plan import at
 
 FIRST_LISTEN_PORT: Final = 51830
-"""The overlay's WireGuard has 51820 and 51821."""
+"""The first UDP port for cluster links; the overlay's WireGuard uses 51820 and 51821."""
 _decode: Final = Decoder(ClusterLink)
 Json = dict[str, Any]
 
@@ -157,7 +157,10 @@ def _run(kubeconfig: Path | None, context: str, use: Callable[[Api], Awaitable[N
 
 
 def _read_input() -> str:
-    """PowerShell writes UTF-16 or a byte order mark; a token is ASCII."""
+    """Read a link token from standard input as ASCII.
+
+    NUL and non-ASCII bytes are dropped, because PowerShell writes UTF-16 or a byte order mark.
+    """
     data = sys.stdin.buffer.read(1 << 16)
     return data.replace(b"\0", b"").decode("ascii", errors="ignore")
 
@@ -248,7 +251,7 @@ async def _accept(
 
 
 async def _wait(api: Api, name: str, timeout_s: float) -> str:
-    """Return the gateway once the link is connected."""
+    """Wait until the ClusterLink `name` is connected, and return the name of its gateway node."""
     why = "the add-on's controller has not answered"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
@@ -278,7 +281,7 @@ async def _links(api: Api) -> list[ClusterLink]:
 
 
 async def _nodes(api: Api, names: Sequence[str]) -> list[Node]:
-    """Return the nodes of these names, or all."""
+    """Return the Nodes listed in `names`, or all Nodes if `names` is empty."""
     nodes = [Decoder(Node)(raw) for raw in (await api.list(kinds.NODE)).items]
     if unknown := set(names) - {node.metadata.name for node in nodes}:
         raise ConfigError(f"--gateway: there is no node {min(unknown)!r}")
@@ -295,7 +298,7 @@ def _address(node: Node) -> str:
 
 
 def _collision(id_: str, others: Sequence[ClusterLink]) -> ClusterLink | None:
-    """Return the link whose tunnel has the addresses that this id gives."""
+    """Return the ClusterLink in `others` with the tunnel addresses of link id `id_`, or None."""
     own = LinkSpec(id=id_).tunnel_addresses()[0]
     return next((each for each in others if own in each.spec.tunnel_addresses()), None)
 
@@ -315,7 +318,7 @@ def _reference(kind: kinds.Kind, owner: Meta | ClusterLink) -> Json:
 
 
 async def _create(api: Api, name: str, spec: Json, keys: dict[str, str]) -> str:
-    """Create a link and save its keys; return the cluster's private key."""
+    """Create a ClusterLink and save `keys`; return this cluster's WireGuard private key."""
     meta = {"name": name, "ownerReferences": [_reference(kinds.CLUSTER_ROLE, await _owner(api))]}
     body = {"apiVersion": CLUSTER_LINK.api_version, "kind": CLUSTER_LINK.kind, "metadata": meta}
     try:
@@ -328,7 +331,10 @@ async def _create(api: Api, name: str, spec: Json, keys: dict[str, str]) -> str:
 
 
 async def _save_keys(api: Api, owner: ClusterLink, keys: dict[str, str]) -> str:
-    """Add keys to the Secret, which all links own, so that it goes with the last of them."""
+    """Add `keys` to the Secret of the ClusterLinks; return this cluster's WireGuard private key.
+
+    Every link is an owner of the Secret, so it is garbage-collected with the last link.
+    """
     while True:
         try:
             secret = orjson.loads(await api.get(kinds.SECRET, NAME, NAMESPACE))

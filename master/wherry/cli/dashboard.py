@@ -69,7 +69,7 @@ def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context
 
 
 def _has_screen() -> bool:
-    """Tell whether there is a graphical browser; without one, Python would start lynx."""
+    """Tell whether a graphical browser can be opened; otherwise `webbrowser` would start lynx."""
     named = ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")
     return platform.system() != "Linux" or any(map(os.environ.get, named))
 

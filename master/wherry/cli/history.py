@@ -1,4 +1,4 @@
-"""`wherry history`: prints who changed an object and what, or what changed in a namespace."""
+"""`wherry history`: prints the changes of one object with their authors, or of a namespace."""
 
 import asyncio
 import sys
@@ -173,7 +173,10 @@ async def _changes(api: RestApi, kind: Kind, name: str, namespace: str) -> Async
 
 
 async def _print(changes: AsyncIterator[Change], span: Span, flags: Flags) -> bool:
-    """Print the changes that the flags ask for, and the gaps; return whether there is an object."""
+    """Print the `changes` that `flags` select, and the gaps in the history.
+
+    Return False if `changes` is empty, which means that the history does not know the object.
+    """
     since = _moment("--since", flags.since, span.now, 0.0)
     until = _moment("--until", flags.until, span.now, float("inf"))
     gaps = [gap for gap in span.gaps if gap.until > since and gap.since < until]
@@ -194,7 +197,7 @@ async def _print(changes: AsyncIterator[Change], span: Span, flags: Flags) -> bo
 
 
 def _print_gaps(gaps: list[Gap], until: float, output: str) -> None:
-    """Print the gaps that begin before a time, and remove them from the list."""
+    """Print the gaps in the history that begin before `until`, and remove them from `gaps`."""
     while gaps and gaps[0].since < until:
         _say(gap_line(gaps.pop(0), None), err=output == "json", fg="yellow")
 
@@ -213,6 +216,6 @@ def _print_change(before: Change | None, change: Change, gaps: list[Gap], output
 
 
 def _say(text: str, *, err: bool = False, fg: str | None = None, bold: bool | None = None) -> None:
-    """Print a line; control characters, with which a name could erase others, are escaped."""
+    """Print a line with control characters escaped, so that a name cannot erase other output."""
     printable = "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
     click.secho(printable, err=err, fg=fg, bold=bold)

@@ -1,4 +1,4 @@
-"""`wherry image load`: gives the images of an archive to nodes."""
+"""`wherry image load`: imports the container images of a `docker save` archive on nodes."""
 
 import asyncio
 from pathlib import Path

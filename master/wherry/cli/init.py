@@ -1,4 +1,4 @@
-"""`wherry init`: make the authority, certificates, tokens and kubeconfig of a cluster."""
+"""`wherry init`: creates the CA, certificates, tokens and kubeconfig of a cluster."""
 
 from pathlib import Path
 

@@ -197,7 +197,10 @@ def _directory(text: str) -> str:
 
 
 def _roll_back() -> NoReturn:
-    """Become the earlier copy's `wherry install`, which writes the units that this copy needs."""
+    """Replace this process with `wherry install` of the version before the last upgrade.
+
+    The earlier version's installer writes the systemd units that the earlier version needs.
+    """
     with as_root("install"):
         record = read_record()
         installed = observe_installed(Path(record.data_dir) if record else paths.DATA)
@@ -225,7 +228,7 @@ def _recovery(file: Path | None, server: str | None, *, has_flags: bool) -> Reco
 
 
 def _for_recovery(given: Settings) -> Settings:
-    """The saved master may have run no pods."""
+    """Return `given` with both roles, master and node: the saved master may have run no pods."""
     return {**given, "role": ["master", "node"]}
 
 

@@ -1,4 +1,4 @@
-"""`wherry logs`: reads the flags, searches, prints."""
+"""`wherry logs`: searches and follows the logs of many pods, including deleted pods."""
 
 import asyncio
 import re
@@ -133,7 +133,7 @@ def command(
 
 @dataclass(slots=True)
 class _Printer:
-    """Writes lines and problems; `held` keeps the last lines for `--tail` until `flush`."""
+    """Prints log lines and warnings; `held` buffers the last lines for `--tail` until `flush`."""
 
     namespace: str
     output: str
@@ -170,7 +170,7 @@ class _Printer:
 async def _search(
     api: RestApi, namespace: str, kind: Kind, query: LogQuery, printer: _Printer
 ) -> None:
-    """Search a namespace, or else what the nodes keep of a deleted one of its name."""
+    """Search and print the pod logs of `namespace`; use the nodes' archives if it was deleted."""
     missing: NotFoundError | None = None
     began = False
 
@@ -204,7 +204,10 @@ async def _search(
 async def _mismatch(
     api: RestApi, namespace: str, kind: Kind, query: LogQuery, selected: Selected
 ) -> tuple[str, bool] | None:
-    """Return why a name of the query has selected nothing, and whether that is an error."""
+    """Return (message, is an error) if the query's container or owner name matched no logs.
+
+    Return None if the names matched, or if the query has none.
+    """
     if query.container and selected.containers and query.container not in selected.containers:
         known = ", ".join(sorted(selected.containers))
         return f"no container {query.container!r} has a log; these have: {known}", True
@@ -220,7 +223,7 @@ async def _mismatch(
 
 
 def _object(text: str, config: ClientConfig) -> tuple[Kind, str]:
-    """Return kind and name of an argument that may use kubectl's short names."""
+    """Parse `POD` or `TYPE/NAME` into (kind, name); TYPE may be one of kubectl's short names."""
     word, slash, name = text.partition("/")
     if not slash:
         return POD, text
@@ -231,7 +234,7 @@ def _object(text: str, config: ClientConfig) -> tuple[Kind, str]:
 
 
 def format_text(line: LogLine, *, raw: bool, timestamps: bool, namespace: bool = False) -> str:
-    """Return a line for people."""
+    """Format a log line as text, prefixed with its pod and container unless `raw` is set."""
     stamp = f"{format_nano_time(line.time_ns)} " if timestamps else ""
     if raw:
         return f"{stamp}{line.text}\n"
@@ -240,7 +243,7 @@ def format_text(line: LogLine, *, raw: bool, timestamps: bool, namespace: bool =
 
 
 def format_json(line: LogLine, namespace: str) -> bytes:
-    """Return a line for programs."""
+    """Format a log line and its origin as one JSON object, followed by a newline."""
     fields = {
         "time": format_nano_time(line.time_ns),
         "node": line.node,

@@ -18,8 +18,11 @@ from wherry.cli.about import help as help_text
 from wherry.cli.about.commands import HEADINGS, SUBCOMMANDS
 
 _IMPORTED_OBJECTS: Final = 200_000
-"""No garbage collection until so many objects exist. During imports it takes a tenth of the time,
-and leaves holes in pages that forked processes would otherwise share."""
+"""The number of allocated objects before Python's first garbage collection.
+
+Collecting during imports takes a tenth of their time, and leaves holes in pages that forked
+processes would otherwise share.
+"""
 
 
 class _Lazy(click.Group):
@@ -45,7 +48,7 @@ class _Lazy(click.Group):
                 formatter.write_dl([(name.ljust(width), e.about) for name, e in group.items()])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Complete a command's name from the table; click would import every command."""
+        """Complete a subcommand's name from `SUBCOMMANDS`; click would import every command."""
         return [
             CompletionItem(name, help=entry.about)
             for name, entry in SUBCOMMANDS.items()
@@ -66,7 +69,7 @@ def wherry() -> None:
 
 
 def main() -> None:
-    """Entry point: errors that are the user's become one line and exit code 2."""
+    """Run the `wherry` command; print a `WherryError` as one line and exit with code 2."""
     # gRPC reads this when it is imported, which only happens below: its fork handlers would
     # write a warning for every command that the proxy or the agent starts.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

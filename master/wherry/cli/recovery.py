@@ -1,4 +1,4 @@
-"""`wherry recovery`: name the backup location, and try the recovery file (docs/recovery.md)."""
+"""`wherry recovery`: sets the backup location and checks the recovery file (docs/recovery.md)."""
 
 import asyncio
 import os

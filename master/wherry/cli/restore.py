@@ -17,7 +17,7 @@ from wherry.store.tools.old_cluster import FORCE_HELP
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """Where the master is restored, and as whom."""
+    """The flags of `wherry restore`: the restored master's data directory, name and address."""
 
     data_dir: Annotated[
         Path | None,

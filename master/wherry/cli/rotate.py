@@ -1,4 +1,4 @@
-"""`wherry rotate`: replaces the join token, the ServiceAccount key or the authority."""
+"""`wherry rotate`: replaces the join token, the ServiceAccount signing key or the CA."""
 
 import asyncio
 import logging
@@ -22,14 +22,14 @@ from wherry.process.flags import DIRECTORY, Flag, with_flags
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """Where the master is."""
+    """The flag that all `wherry rotate` commands share: the master's data directory."""
 
     data_dir: Annotated[Path | None, DIRECTORY, "That of 'wherry up' on this master."] = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AbortFlags(Flags):
-    """A later step is aborted only on request."""
+    """The flags of `wherry rotate abort`; aborting after the first step needs `--force`."""
 
     force: Annotated[
         bool, "Also in a later step. The old and the new credential may then both work."
@@ -38,7 +38,7 @@ class AbortFlags(Flags):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TokenFlags(Flags):
-    """The flags that every `wherry rotate` command has."""
+    """The flags of `wherry rotate token`, which `service-account` and `ca` have too."""
 
     timeout: Annotated[
         str,
@@ -49,7 +49,7 @@ class TokenFlags(Flags):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyFlags(TokenFlags):
-    """The flags of the rotations that nodes and pods take part in."""
+    """The flags of `wherry rotate service-account` and `ca`, which wait for nodes and pods."""
 
     skip_node: Annotated[
         tuple[str, ...], "Do not wait for this node; repeat for each.", Flag(metavar="NAME")
@@ -66,7 +66,7 @@ class KeyFlags(TokenFlags):
     ] = None
 
     def options(self) -> Options:
-        """Return the flags as the rotation takes them."""
+        """Convert the flags to the `Options` of a rotation, with durations in seconds."""
         return Options(
             skipped=self.skip_node,
             grace_s=_seconds("--grace", self.grace),

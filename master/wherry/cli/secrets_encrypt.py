@@ -1,4 +1,4 @@
-"""`wherry secrets-encrypt`: brings a master's disk in line with the encryption configuration."""
+"""`wherry secrets-encrypt`: checks and re-encrypts a master's data per EncryptionConfiguration."""
 
 import asyncio
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from wherry.process.flags import DIRECTORY, FILE, with_flags
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """Where the configuration and the master's files are."""
+    """The flags that locate the EncryptionConfiguration, the data directory and the snapshots."""
 
     encryption_provider_config: Annotated[Path, FILE, "The file that the API servers run with."]
     data_dir: Annotated[Path | None, DIRECTORY, "That of 'wherry up' on this master."] = None
@@ -41,7 +41,7 @@ class Flags:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReencryptFlags(Flags):
-    """Backups are deleted only on request."""
+    """The flags of `wherry secrets-encrypt reencrypt`; it deletes snapshots only on request."""
 
     delete_snapshots: Annotated[
         bool, "Also delete the saved snapshots that hold values in clear or with an old key."

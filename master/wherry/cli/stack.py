@@ -1,4 +1,4 @@
-"""`wherry stack`: reads the flags, converts, deploys, prints."""
+"""`wherry stack`: converts Compose files to Kubernetes objects, and deploys or removes those."""
 
 import asyncio
 import json

@@ -26,7 +26,7 @@ from wherry.process.flags import DIRECTORY, Flag, with_flags
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """Which machine, and in which form."""
+    """The flags of `wherry status`: the data directory to examine, and the output format."""
 
     data_dir: Annotated[
         Path | None,

@@ -1,4 +1,4 @@
-"""`wherry uninstall`: take away what `wherry install` has made."""
+"""`wherry uninstall`: removes the services, pods and files that `wherry install` has set up."""
 
 import asyncio
 from pathlib import Path

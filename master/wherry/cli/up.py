@@ -56,13 +56,13 @@ from wherry.store.backup.flags import SnapshotFlags
 
 log = logging.getLogger(__name__)
 _FILES = "wherry.up.files"
-"""The key in `Context.meta` of the files that were read."""
+"""The key in click's `Context.meta` that holds the configuration files read so far."""
 
 
 def _read_machine(
     context: click.Context, _param: click.Parameter, directory: Path | None
 ) -> Path | None:
-    """Take the flags in `machine.yaml` as defaults."""
+    """Load `machine.yaml` from `directory` as flag defaults; the callback of `--data-dir`."""
     if directory is None and context.params.get("ephemeral"):
         return None  # an ephemeral cluster ignores the default data directory
     path = (directory or own_directory()) / FILE_NAME
@@ -76,7 +76,11 @@ def _read_config(_command: click.Command, path: Path) -> dict[str, Any]:
 
 
 def _with_file(context: click.Context, which: str, path: Path) -> dict[str, Any]:
-    """Return the defaults from the files so far; click reads them in the command line's order."""
+    """Read the flag file `path`, and return the flag defaults of all files read so far.
+
+    `which` is "config" or "machine.yaml". click reads the two in command-line order, but `--config`
+    always wins.
+    """
     files: dict[str, tuple[Path, dict[str, Any]]] = context.meta.setdefault(_FILES, {})
     values = read_flags(context.command, path)
     if which == FILE_NAME:
@@ -93,7 +97,7 @@ def _with_file(context: click.Context, which: str, path: Path) -> dict[str, Any]
 
 
 def _names(parse: Callable[[Iterable[str]], tuple[str, ...]]) -> Flag:
-    """Return a flag whose values are lists of names, which `parse` checks."""
+    """Return a `Flag` whose values are lists of names, parsed and validated by `parse`."""
 
     def check(_context: click.Context, _param: click.Parameter, given: Iterable[str]) -> object:
         try:

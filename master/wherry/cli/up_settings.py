@@ -1,4 +1,7 @@
-"""Reads the settings of an installation with the flags of `wherry up`, whichever those are."""
+"""Builds the settings of `wherry install` from its saved and given `wherry up` flags.
+
+The flags are taken from the definition of `wherry up`, so a new flag needs no change here.
+"""
 
 import difflib
 import importlib
@@ -49,7 +52,7 @@ def _flag(option: click.Option) -> str:
 
 
 def parse(arguments: Sequence[str]) -> Flags:
-    """Return flags of `wherry up` as they were typed; a path becomes absolute."""
+    """Parse `arguments` as flags of `wherry up`; return the given ones, with absolute paths."""
     plain = [
         click.Option(
             [name or "", "/".join([each.opts[0], *each.secondary_opts]), *each.opts[1:]],
@@ -74,7 +77,10 @@ def parse(arguments: Sequence[str]) -> Flags:
 
 @dataclass(frozen=True, slots=True)
 class _Kept:
-    """The settings so far, and what stays of `machine.yaml`; the last two as in `Wanted`."""
+    """The saved settings (`flags`), and the flags that stay in `machine.yaml` (`identity`).
+
+    `machine_file` and `notes` have the same meaning as in `Wanted`.
+    """
 
     flags: Flags
     identity: Flags
@@ -83,7 +89,11 @@ class _Kept:
 
 
 def _kept(given: Flags) -> _Kept:
-    """Read the settings of an installation, of provisioning or the last start, and `machine.yaml`."""
+    """Read this machine's saved flags of `wherry up`, and combine them with `machine.yaml`.
+
+    They come from `config.yaml` and the unit of the old provisioning scripts, or else from the
+    record of the last start.
+    """
     flags = {**(_provisioned() or {}), **(_read(paths.SETTINGS) if paths.SETTINGS.exists() else {})}
     data_dir = Path(str(given.get("data-dir") or flags.get("data-dir") or paths.DATA))
     installed, file = observe_installed(data_dir), data_dir / machine_file.FILE_NAME
@@ -137,10 +147,10 @@ def _provisioned() -> Flags | None:
 
 
 def wanted(given: Flags, *, joining: bool = False) -> Wanted:
-    """Return the installation that the kept settings and the given flags describe.
+    """Return the desired installation: this machine's saved settings, changed by `given` flags.
 
     Raises:
-        ConfigError, click.UsageError: `wherry up` would refuse them.
+        ConfigError, click.UsageError: `wherry up` would refuse the resulting flags.
     """
     kept = _kept(given)
     merged = settings.merge(kept.flags, given)
@@ -218,9 +228,10 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
 
 
 def _check_process_flags(machine: Machine, values: Mapping[str, Any]) -> None:
-    """Refuse a `*-arg` that names no flag of its process, before the restart would stop there.
+    """Raise `ConfigError` if a `--*-arg` value names a flag that its process does not have.
 
-    After an edit of `config.yaml` there are no earlier settings to go back to.
+    Otherwise the restart would fail, and after an edit of `config.yaml` there are no earlier
+    settings to go back to.
     """
     for process in (each.name for each in plan(machine) if each.name in _PROCESS_FLAGS):
         option = _OPTIONS[_PROCESS_FLAGS[process]]
@@ -268,7 +279,7 @@ def _trial(machine: Machine, node: Node, values: Mapping[str, Any]) -> Trial | N
 
 
 def _values(flags: Flags) -> dict[str, Any]:
-    """Return the parameters of `wherry up` for these flags alone, without `machine.yaml`."""
+    """Return click's parsed parameters of `wherry up` for `flags`, ignoring `machine.yaml`."""
     own = {flag: value for flag, value in flags.items() if flag != "data-dir"}
     return up.command.make_context("wherry up", ["--ephemeral", *_arguments(own)]).params
 

@@ -1,4 +1,4 @@
-"""`wherry why`: reads the flags, asks, prints."""
+"""`wherry why`: explains the state of an object, a namespace or a connection between pods."""
 
 import json
 from contextlib import closing

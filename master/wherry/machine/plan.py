@@ -23,7 +23,7 @@ from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
 PORTS: Final = {port.name: port.number for port in TCP}
 """The well-known ports, by name."""
 _ADDON_HEALTH: Final = 10270
-"""The /readyz of the first add-on's process; the others follow."""
+"""The /readyz port of the first add-on's process; further add-ons use the following ports."""
 _NODE: Final = ("overlay", "agent", "proxy", "dns")
 _DISPENSABLE: Final = ("overlay", "dns")
 """The processes whose failure does not end `wherry up`: its cause may need the API server and
@@ -31,7 +31,7 @@ the agent to be mended."""
 
 
 def ports_from(first: int) -> dict[str, int]:
-    """Return consecutive ports instead, so that clusters can stand side by side on a machine."""
+    """Return consecutive ports from `first` by name, so that clusters can share a machine."""
     return {name: first + offset for offset, name in enumerate(PORTS)}
 
 
@@ -47,11 +47,11 @@ class Addon:
     name: str
     folder: Path
     image: str
-    """Stands for `$image` in its manifests."""
+    """The container image that replaces `$image` in the add-on's manifests."""
     has_process: bool
     """Whether the add-on runs a process on the masters: its folder has a `master.py`."""
     ports: tuple[Port, ...] = ()
-    """The TCP ports of that process which other machines use."""
+    """The TCP ports of the add-on's process that other machines connect to."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,15 +67,15 @@ class Machine:
     ephemeral: bool = False
     masters: tuple[Host, ...] = ()
     apiservers: tuple[str, ...] = ()
-    """gRPC doors of the masters, of a machine that joined; then `masters` means nothing."""
+    """The API servers' gRPC addresses on a node that has joined; if set, `masters` is ignored."""
     joins: bool = False
-    """The store's other members exist: with an empty disk it asks them and begins no cluster."""
+    """Whether the store joins existing members when its disk is empty, and founds no cluster."""
     signs: bool = True
-    """The authority's key is here: the controller manager signs nodes' certificates."""
+    """Whether this master has the CA's key, so its controller manager signs nodes' certificates."""
     front_proxy: bool = False
-    """The certificate towards aggregated API servers is here."""
+    """Whether this master has the front-proxy client certificate for aggregated API servers."""
     signing_duration: str = "8760h0m0s"
-    """How long they last."""
+    """The lifetime of the certificates that the controller manager signs."""
     runtime_endpoint: str = "unix:///run/containerd/containerd.sock"
     cluster_cidr: str = CLUSTER_CIDR
     service_cidr: str = SERVICE_CIDR
@@ -84,15 +84,15 @@ class Machine:
     detects_address: bool = False
     """Whether the machine runs with `--address auto`."""
     sans: tuple[str, ...] = ()
-    """Further names and addresses of the API server, of a lone master."""
+    """Further subject alternative names for the API server's certificate, on a single master."""
     api_address: str = ""
-    """One address of all API servers, which the masters announce by ARP."""
+    """The virtual IP address shared by all API servers, which the masters announce by ARP."""
     snapshots: tuple[str, ...] = ()
-    """Flags of the store about the snapshots that it saves."""
+    """The store's flags for scheduled snapshots."""
     history: tuple[str, ...] = ()
-    """Flags of the API server about the bounds of its history."""
+    """The API server's flags that limit its history of objects."""
     quota_backend_bytes: int | None = None
-    """None: the store's default."""
+    """The store's `--quota-backend-bytes`; None leaves the store's default."""
     apiserver_flags: tuple[str, ...] = ()
     """Further flags of the API server; they come last, so they win."""
     manager_flags: tuple[str, ...] = ()
@@ -103,66 +103,69 @@ class Machine:
     overlay_flags: tuple[str, ...] = ()
     dns_flags: tuple[str, ...] = ()
     disabled: tuple[str, ...] = ()
-    """Names of `wherry.machine.parts`."""
+    """The built-in parts that `--disable` turns off (see `wherry.machine.parts`)."""
     addons: tuple[Addon, ...] = ()
 
     @property
     def pki(self) -> Path:
-        """Return where the certificates are."""
+        """Return the directory of the certificates and keys."""
         return self.directory / "pki"
 
     @property
     def manifests(self) -> Path:
-        """Return the directory whose files a master applies."""
+        """Return the directory of manifests that a master applies to the cluster automatically."""
         return self.directory / "manifests"
 
     @property
     def is_worker(self) -> bool:
-        """Tell whether this is one node and no master: it has what `wherry join` writes."""
+        """Tell whether this machine is a single node and no master, as after `wherry join`."""
         one = self.runtime == "cri" or bool(self.apiservers)
         return "master" not in self.roles and one
 
     @property
     def doors(self) -> list[str]:
-        """Return the gRPC doors of the masters; a master prefers its own."""
+        """Return the API servers' gRPC addresses as HOST:PORT; a master's own comes first."""
         masters = sorted(self.masters, key=lambda m: m != self.host)
         return list(self.apiservers) or [at(m.address, self.ports["grpc"]) for m in masters]
 
     @property
     def other_stores(self) -> list[str]:
-        """Return where the other masters' stores serve API servers: for when the own one is down."""
+        """Return HOST:PORT of the other masters' stores, used while the local store is down."""
         port = self.ports["store-rpc"]
         return [at(m.address, port) for m in self.masters if m != self.host]
 
     @property
     def stores_file(self) -> Path:
-        """Return the file with these, which `wherry up` keeps current."""
+        """Return the file that lists the other masters' stores; `wherry up` keeps it current."""
         return self.directory / "stores"
 
     @property
     def masters_file(self) -> Path:
-        """Return the file with the masters' names, this one's first; `wherry up` keeps it current."""
+        """Return the file of the masters' names, this master first; `wherry up` updates it."""
         return self.directory / "masters"
 
     @property
     def api_servers(self) -> Path:
-        """Return the file with the doors, which `wherry up` keeps current."""
+        """Return the file of the API servers' gRPC addresses; `wherry up` keeps it current."""
         return self.directory / "apiservers"
 
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """A process to run: arguments after `python -m MODULE`, and the port of its /readyz on loopback."""
+    """A process for `wherry up` to run as `python -m MODULE ARGUMENTS`.
+
+    `health_port` is the loopback port of its /readyz.
+    """
 
     name: str
     arguments: tuple[str, ...]
     health_port: int
     after: tuple[str, ...] = ()
     uses: tuple[str, ...] = ()
-    """Processes that are stopped after this one, besides those that it starts after."""
+    """The processes that must be stopped after this process, besides those in `after`."""
     module: str = "wherry.cli"
     dispensable: bool = False
-    """While this process fails, the others run and `wherry up` counts as started."""
+    """Whether `wherry up` counts as started, and keeps running, while this process fails."""
 
 
 def plan(machine: Machine) -> list[Planned]:
@@ -201,7 +204,10 @@ def _tls(machine: Machine, identity: str) -> list[str | Path]:
 
 
 def _client(machine: Machine, identity: str) -> list[str | Path]:
-    """Flags of a client of the API servers, which follows their list as masters come and go."""
+    """Return the flags with which a process connects to the API servers as `identity`.
+
+    The addresses are read from a file, which changes as masters come and go.
+    """
     return ["--apiserver", f"file://{machine.api_servers}", *_tls(machine, identity)]
 
 
@@ -342,12 +348,15 @@ def _hollow(machine: Machine) -> Planned:
 
 
 def _hollow_identity(machine: Machine) -> str:
-    """Return the agent's certificate file; hollow nodes share one, unless the machine joined."""
+    """Return the base name of the hollow agent's certificate file.
+
+    Hollow nodes share the certificate `hollow`, unless the machine has joined a cluster.
+    """
     return agent_identity(machine.host) if machine.apiservers else "hollow"
 
 
 def agent_identity(host: Host) -> str:
-    """Return the file name of an agent's certificate."""
+    """Return the base name, `agent-NAME`, of the certificate and key files of a node's agent."""
     return f"agent-{host.name}"
 
 

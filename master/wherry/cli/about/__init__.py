@@ -1,1 +1,1 @@
-"""What Wherry says about itself: its commands, their help, the manual and the version."""
+"""Wherry's self-description: the table of commands, help formatting, the manual and the version."""

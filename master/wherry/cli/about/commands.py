@@ -4,7 +4,7 @@ from typing import Final, NamedTuple
 
 
 class Entry(NamedTuple):
-    """A command: the module whose attribute `command` it is, and its line in `wherry --help`."""
+    """A `wherry` subcommand: the module that defines `command`, and its line in `wherry --help`."""
 
     module: str
     about: str

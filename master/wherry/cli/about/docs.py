@@ -1,4 +1,7 @@
-"""`wherry docs`: the manual on a machine without a checkout. Messages cite pages by this command."""
+"""`wherry docs`: prints the manual, also on a machine without a checkout.
+
+Error messages refer to pages of the manual with this command.
+"""
 
 import re
 
@@ -34,7 +37,7 @@ def command(page: str) -> None:
 
 
 def section(text: str, anchor: str) -> str:
-    """Return the section of a Markdown page that has this anchor on GitHub, with its subsections.
+    """Return the section of Markdown `text` with the GitHub-style `anchor`, and its subsections.
 
     Raises:
         ConfigError: no heading has that anchor.

@@ -1,6 +1,7 @@
-"""What `--help` prints: flags under headings, each default once, and examples.
+"""Formats `--help`: flags grouped under headings, each default shown once, and examples.
 
-The examples are the lines of `examples.txt`. A process has none: `wherry up` writes its command line.
+The examples are the lines of `examples.txt`. Commands such as `wherry apiserver` have none, because
+`wherry up` writes their command lines.
 """
 
 from fnmatch import fnmatch
@@ -46,11 +47,14 @@ FLAG_HEADINGS: Final = {
         "Simulated nodes": "hollow-* nodes name-prefix quiet",
     },
 }
-"""For commands with many flags: each heading with shell patterns. The first match places a flag."""
+"""For commands with many flags: the help's headings, each with glob patterns of flag names.
+
+A flag is listed under the first heading that matches.
+"""
 
 
 class HelpContext(click.Context):
-    """Formats the help of any command, whichever click class it has."""
+    """A click context that prints help with examples and grouped flags, for any command class."""
 
     def get_help(self) -> str:
         formatter = self.make_formatter()
@@ -70,7 +74,7 @@ class HelpContext(click.Context):
 
 
 def use_for(command: click.Command) -> None:
-    """Give this help to a command and to all its subcommands."""
+    """Make `command` and all its subcommands format their help with `HelpContext`."""
     command.context_class = HelpContext
     if isinstance(command, click.Group):
         for subcommand in command.commands.values():
@@ -78,7 +82,7 @@ def use_for(command: click.Command) -> None:
 
 
 def examples(context: click.Context) -> list[str]:
-    """Return the example lines of a command; a group of commands has none of its own."""
+    """Return the lines of `examples.txt` that run the context's command; [] for a command group."""
     if isinstance(context.command, click.Group):
         return []
     words = _words(context)
@@ -90,9 +94,10 @@ def examples(context: click.Context) -> list[str]:
 
 
 def flag_rows(context: click.Context) -> list[tuple[str, str]]:
-    """Return the spelling and the text of each flag.
+    """Return (flag spelling, help text) for each option of the context's command.
 
-    click's note of the default is left out where that is empty, or where the text describes it.
+    click's `[default: ...]` note is left out if the default is empty or the help text already has
+    such a note.
     """
     rows = []
     for param in context.command.get_params(context):
@@ -121,7 +126,7 @@ def _by_heading(context: click.Context) -> dict[str, list[tuple[str, str]]]:
 
 
 def _words(context: click.Context) -> list[str]:
-    """Return the names that follow `wherry`, as ["store", "member", "add"]."""
+    """Return the subcommand names that follow `wherry`, such as ["store", "member", "add"]."""
     if context.parent is None:
         return []
     return [*_words(context.parent), context.info_name or ""]

@@ -1,4 +1,4 @@
-"""`wherry volume backup`, `backups`, `restore` and `dump`: each makes a BackupTask, and waits for it."""
+"""`wherry volume backup`, `backups`, `restore` and `dump`; each runs a BackupTask to its end."""
 
 import asyncio
 import contextlib
@@ -47,7 +47,7 @@ _at = click.option(
 async def run_task(
     api: RestApi, namespace: str, action: Action, claim: str = "", **spec: str
 ) -> BackupTask:
-    """Create a task, print its progress, and return it when it has succeeded."""
+    """Create a BackupTask, print its progress, and return it when it has succeeded."""
     body, clock = orjson.dumps(backup.task_body(action, claim, **spec)), SystemClock()
     try:
         task = _decode(await api.create(BACKUP_TASK, body, namespace))
@@ -74,7 +74,10 @@ async def run_task(
 
 
 def newest(found: Sequence[Listed], moment: float, *, dump: bool) -> list[Listed]:
-    """Return the files, or the dumps, of the last complete run up to a moment."""
+    """Return the snapshots of the last complete backup run at or before `moment` (Unix time).
+
+    With `dump`, consider only snapshots of dumps; otherwise only those of the volume's files.
+    """
     fit = [s for s in found if s.complete and s.dump == dump and backup.time_of(s.time) <= moment]
     return [each for each in fit if each.time == fit[-1].time]
 
@@ -177,7 +180,11 @@ async def fetch(api: RestApi, namespace: str, claim: str, folder: Path, at: str)
 
 @contextlib.asynccontextmanager
 async def _scratch_claim(api: RestApi, owner: ObjectMeta) -> AsyncIterator[str]:
-    """Yield the name of a new claim. A task owns it, so it ends within a day if this is killed."""
+    """Create a temporary PersistentVolumeClaim, yield its name, and delete it afterwards.
+
+    The BackupTask `owner` owns the claim, so it is garbage-collected within a day if this process
+    is killed.
+    """
     namespace = owner.namespace
     reference = controller_reference(BACKUP_TASK, owner) | {"blockOwnerDeletion": False}
     body = {

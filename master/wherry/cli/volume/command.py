@@ -1,4 +1,4 @@
-"""`wherry volume`: the files of claims."""
+"""`wherry volume`: the command group for the files in PersistentVolumeClaims."""
 
 import click
 

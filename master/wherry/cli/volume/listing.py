@@ -37,7 +37,7 @@ def _nodes(volume: PersistentVolume | None) -> str:
 
 
 async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
-    """Return a head, and a row for each claim; the namespace "" stands for all."""
+    """Return a table header and a row per PersistentVolumeClaim; `namespace` "" means all."""
     listed = (await api.list(PERSISTENT_VOLUME_CLAIM, namespace)).items
     pods = [msgspec.json.decode(raw, type=Pod) for raw in (await api.list(POD, namespace)).items]
     volumes, room = {}, asyncio.Semaphore(_AT_ONCE)
@@ -72,7 +72,10 @@ async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
 
 
 async def old_rows(api: RestApi) -> list[list[str]]:
-    """Return a head, and a row for each directory of a node that no volume has or is about to get."""
+    """Return a table header and a row per unused local-path directory on the nodes.
+
+    A directory is unused if no PersistentVolume has it or is being moved to it.
+    """
     found: list[tuple[str, str]] = []
     for raw in (await api.list(NODE)).items:
         name = msgspec.json.decode(raw, type=Meta).metadata.name

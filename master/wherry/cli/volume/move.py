@@ -1,4 +1,8 @@
-"""`wherry volume move`: checks that the pods can follow, then stops, copies, switches and starts."""
+"""`wherry volume move`: moves local-path volumes to another node.
+
+It checks that the pods can run there, stops them, copies the files, points the PersistentVolumes at
+the copies, and waits for the new pods.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -39,7 +43,10 @@ from wherry.client.rest import RestApi
 
 
 def obstacles(pod: Pod, node: Node, staying: Mapping[str, PersistentVolume]) -> Iterator[str]:
-    """Say why a pod's successor could not run on a node; `staying` are the claims that do not move."""
+    """Yield the reasons why a replacement of `pod` could not be scheduled on `node`.
+
+    `staying` has the PersistentVolumes that are not moved, by the name of their claim.
+    """
     spec, meta = pod.spec, node.metadata
     wanted = spec.affinity and spec.affinity.node_affinity and spec.affinity.node_affinity.required
     if not spec.node_selector.items() <= meta.labels.items():
@@ -61,18 +68,21 @@ def _owner(volume: PersistentVolume) -> str:
 
 
 def agent_path(node: str, volume: str = "all") -> str:
-    """Return the path at which an administrator reaches a volume on a node."""
+    """Return the API path of `volume` on the agent of `node`, by `nodes/proxy` (for admins)."""
     return f"{NODE.path('', node, 'proxy')}/volumes/{volume}"
 
 
 class Move:
-    """Moves claims of one namespace to the node `to`; each wait for pods lasts at most `timeout_s`."""
+    """Moves the local-path volumes of claims in one namespace to the node `to`.
+
+    Each wait for pods lasts at most `timeout_s`.
+    """
 
     def __init__(self, api: RestApi, namespace: str, to: str, timeout_s: float) -> None:
         self._api, self._namespace, self._to, self._timeout_s = api, namespace, to, timeout_s
 
     async def run(self, claims: Sequence[str], confirm: Callable[[], None]) -> None:
-        """Print the plan, call `confirm`, and move."""
+        """Check and print the plan, call `confirm` (which raises to abort), and move `claims`."""
         node = msgspec.json.decode(await self._api.get(NODE, self._to), type=Node)
         moving: dict[str, PersistentVolume] = {}
         for name in sorted(set(claims)):
@@ -128,7 +138,10 @@ class Move:
             raise UnavailableError(f"cannot copy files with node {node}: {error}") from error
 
     async def _check_room(self, moving: Mapping[str, PersistentVolume]) -> None:
-        """Print the size of each claim; a disk that fills up would get other pods evicted."""
+        """Print each claim's size, and raise `ConfigError` if the target node lacks the space.
+
+        A full disk would get other pods evicted.
+        """
         free_bytes, needed_bytes = (await self._ask(self._to, "all", "list")).free_bytes, 0
         for name, volume in moving.items():
             used = (await self._ask(_owner(volume), volume.metadata.name, "measure")).tally
@@ -138,7 +151,7 @@ class Move:
             raise ConfigError(f"node {self._to} has only {format_size(free_bytes)} free")
 
     async def _named_node(self, pod: Pod) -> str:
-        """Return the nodeName in the template of a pod's controller."""
+        """Return `spec.template.spec.nodeName` of the controller of `pod`; "" if there is none."""
         if (owner := pod.metadata.controller) is None:
             return ""
         group, _, version = owner.api_version.rpartition("/")

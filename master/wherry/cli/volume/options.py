@@ -1,4 +1,4 @@
-"""What the subcommands of `wherry volume` share: the flags that name a cluster, and the connection."""
+"""The flags and the API connection that all subcommands of `wherry volume` share."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -13,7 +13,7 @@ from wherry.client.rest import RestApi
 
 
 def with_cluster(work: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Turn `async def work(api, namespace, ...)` into a command with -n, --kubeconfig and --context."""
+    """Wrap `async def work(api, namespace, ...)` as a command with -n, --kubeconfig, --context."""
 
     @click.option("-n", "--namespace", default="", help="Of the claim.  [default: the context's]")
     @click.option(

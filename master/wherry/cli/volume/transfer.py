@@ -1,4 +1,4 @@
-"""The command's end of `wherry volume import` and `export`, and what `move` shares with them."""
+"""The client side of `wherry volume import` and `export`, and helpers that `move` also uses."""
 
 import asyncio
 import secrets
@@ -49,18 +49,18 @@ monotonic: Final = SystemClock().monotonic
 
 
 def say(text: str) -> None:
-    """Print a step to standard error, over the line of progress."""
+    """Print `text` to standard error; on a terminal it replaces the progress line."""
     click.echo((_ERASE if sys.stderr.isatty() else "") + plain(text), err=True)
 
 
 def amount(tally: Tally) -> str:
-    """Return `3 files, 1.5 MiB`."""
+    """Format the file count and size of `tally`, such as `3 files, 1.5 MiB`."""
     files = "1 file" if tally.files == 1 else f"{tally.files:,} files"
     return f"{files}, {format_size(tally.size_bytes)}"
 
 
 def warn_of_losses(*tallies: Tally) -> None:
-    """Say what a copy lacks."""
+    """Print warnings about special files, owners and extended attributes that a copy has lost."""
     if count := sum(tally.skipped for tally in tallies):
         say(f"warning: sockets and device files are not copied ({count})")
     if count := sum(tally.lost_owners for tally in tallies):
@@ -71,7 +71,10 @@ def warn_of_losses(*tallies: Tally) -> None:
 
 @asynccontextmanager
 async def to_agent(api: RestApi, path: str, **query: str) -> AsyncIterator[Channel]:
-    """Yield a channel that shows the agent's progress: in place on a terminal, else every 10 s."""
+    """Open a volume stream to a node's agent at the API path `path`, and yield its channel.
+
+    The agent's progress is printed: in place on a terminal, otherwise every 10 s.
+    """
     shown_at = monotonic()
 
     def show(progress: Progress) -> None:
@@ -94,12 +97,16 @@ async def to_agent(api: RestApi, path: str, **query: str) -> AsyncIterator[Chann
 
 
 def claims_path(namespace: str) -> str:
-    """Return the path at which a namespace's users reach the files of its claims."""
+    """Return the `pods/exec` API path at which users reach the claims' files in `namespace`."""
     return POD.path(quote(namespace, safe=""), ALL_PODS, "exec")
 
 
 async def persist(step: Callable[[], Awaitable[T]], *also: type[WherryError]) -> T:
-    """Repeat a step while no API server answers, for as long as a hold lasts and a little more."""
+    """Return the result of `step`, retrying while the API server is unavailable or times out.
+
+    Errors of the types in `also` are retried too. It gives up 30 s after a hold on a claim would
+    have expired.
+    """
     deadline, told = monotonic() + EXPIRES_S + 30, ""
     passing: tuple[type[WherryError], ...] = (UnavailableError, TimeoutStatusError, *also)
     while True:
@@ -115,13 +122,16 @@ async def persist(step: Callable[[], Awaitable[T]], *also: type[WherryError]) ->
 
 
 def holds_for(api: RestApi, namespace: str, claims: Sequence[str], reason: str) -> list[Hold]:
-    """Return holds with one new id."""
+    """Return a `Hold`, which keeps pods off a claim, for each of `claims`; all share a new id."""
     name = secrets.token_hex(4)
     return [Hold(api, namespace, claim, name, reason) for claim in claims]
 
 
 async def holding(holds: Sequence[Hold], work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-    """Do some work while the holds are taken and renewed; it is cancelled if one is lost."""
+    """Take `holds` on their claims, run `work` while renewing them, and release them afterwards.
+
+    `work` is cancelled if a hold is lost.
+    """
     taken: list[Hold] = []
 
     async def take_and_work() -> T:
@@ -148,7 +158,7 @@ async def holding(holds: Sequence[Hold], work: Callable[[], Coroutine[Any, Any, 
 
 
 async def stop_pods(holds: Sequence[Hold], timeout_s: float) -> None:
-    """Delete the pods of held claims, and wait until they are gone."""
+    """Delete the pods that use the claims of `holds`, and wait until the pods are gone."""
     deadline, told = monotonic() + timeout_s, set[str]()
     while left := {name for hold in holds for name in await persist(hold.stop_pods)}:
         for name in sorted(left - told):
@@ -161,7 +171,10 @@ async def stop_pods(holds: Sequence[Hold], timeout_s: float) -> None:
 
 
 async def give_volume(api: RestApi, namespace: str, name: str, node: str) -> None:
-    """Have a claim that no pod has used bound, on `node` or on the only node there is."""
+    """Provision a local-path volume for the unbound claim `name`, and wait until it is bound.
+
+    The volume is created on `node`, which may be "" if only one node offers such volumes.
+    """
     names = []
     with suppress(ForbiddenError):
         for raw in (await api.list(NODE)).items:
@@ -186,7 +199,11 @@ async def give_volume(api: RestApi, namespace: str, name: str, node: str) -> Non
 
 
 async def import_(api: RestApi, namespace: str, claim: str, folder: Path, existing: str) -> Done:
-    """Copy a folder into a bound claim; `existing` is "", "overwrite" or "replace"."""
+    """Copy `folder` into a bound PersistentVolumeClaim, and return the agent's result.
+
+    `existing` says how to treat files in the claim: "" refuses to overwrite, "overwrite" overwrites
+    those of the same name, and "replace" sets all aside.
+    """
     reader, query = TreeReader(folder), {"claim": claim, "existing": existing}
 
     async def send(channel: Channel) -> None:

@@ -42,7 +42,10 @@ _SYNC_BYTES: Final = 16 << 20
 
 @dataclass(frozen=True, slots=True)
 class Members:
-    """`Reader` on members of an open archive; `places` has the offset and the size of each."""
+    """Reads members of an open tar archive without extracting them; implements `Reader`.
+
+    `places` maps each member's name to its (offset, size) in bytes.
+    """
 
     file: IO[bytes]
     places: Mapping[str, tuple[int, int]]
@@ -61,7 +64,7 @@ class Members:
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """An open backup whose checksum fits; `files` are by their name in the data directory."""
+    """An open backup with a verified checksum; `files` is keyed by path in the data directory."""
 
     contents: Contents
     files: Mapping[str, bytes]
@@ -74,10 +77,10 @@ async def write_archive(
     files: Mapping[str, bytes],
     store: Mapping[str, AsyncIterator[bytes]],
 ) -> None:
-    """Write a backup with mode 0600; it gets its name when it is complete and on the disk.
+    """Write a backup archive with mode 0600, and rename it to `path` once complete and synced.
 
     Raises:
-        ConfigError: it cannot be written, or the snapshot is damaged; `path` is as it was.
+        ConfigError: writing fails, or the store's snapshot is damaged; `path` is unchanged.
     """
     small = {_CONTENTS: msgspec.json.encode(contents), **{_DATA + n: d for n, d in files.items()}}
     try:
@@ -113,7 +116,7 @@ async def _add_stream(
 
 @contextmanager
 def _replacing(path: Path) -> Iterator[IO[bytes]]:
-    """Yield a new file beside `path`, and rename it in the end; it is locked while it is written."""
+    """Yield a locked temporary file beside `path`; on success, sync it and rename it to `path`."""
     prefix, suffix = f".{path.name}.", ".wherry-part"
     for other in path.parent.glob(f"{glob.escape(prefix)}*{suffix}"):
         with suppress(OSError), other.open("r+b") as left:
@@ -144,7 +147,7 @@ def _member(name: str, data: bytes, at_s: int) -> bytes:
 
 
 def _trailer(file: IO[bytes], end: int) -> bytes:
-    """Return the four blocks that follow the first `end` bytes: checksum and end of archive."""
+    """Return the last four tar blocks: a SHA-256 of the first `end` bytes, and the end marker."""
     sha = hashlib.sha256()
     for offset in range(0, end, _PIECE_BYTES):
         sha.update(os.pread(file.fileno(), min(_PIECE_BYTES, end - offset), offset))
@@ -153,10 +156,10 @@ def _trailer(file: IO[bytes], end: int) -> bytes:
 
 @contextmanager
 def open_archive(path: Path) -> Iterator[Archive]:
-    """Check a whole backup, and keep it open.
+    """Verify the checksum of the backup at `path`, and yield the open `Archive`.
 
     Raises:
-        ConfigError: it cannot be read, is damaged or cut, or is no backup of this format.
+        ConfigError: the file is unreadable, damaged, truncated, or not a backup of this format.
     """
     try:
         file = path.open("rb")

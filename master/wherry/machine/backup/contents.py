@@ -1,4 +1,4 @@
-"""The records in a backup about a master and the start of its `wherry up`. Pure."""
+"""The metadata in a backup: its table of contents and the flags of `wherry up`. Pure."""
 
 from typing import Final
 
@@ -18,12 +18,12 @@ Flags = dict[str, str | bool | list[str]]
 
 
 class LastStart(msgspec.Struct, frozen=True, rename="camel"):
-    """A start of `wherry up`.
+    """The record of the last start of `wherry up`, saved as `last-start.json`.
 
     Attributes:
-        flags: Those that were given, in any way, and always `name` and `address`.
-        directory: Where the data directory was.
-        working_directory: What relative paths in the flags refer to.
+        flags: The flags from the command line or a file; always includes `name` and `address`.
+        directory: The path of the data directory at that start.
+        working_directory: The base of relative paths in `flags`.
     """
 
     flags: Flags
@@ -35,14 +35,14 @@ class Contents(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The table of contents of a backup.
 
     Attributes:
-        release: Of the Wherry that wrote it.
+        release: The version of Wherry that wrote the backup.
         saved_at: In seconds since 1970.
-        name, address: Of the master.
+        name, address: The saved master's name and IP address.
         directory: Its data directory.
-        flags: Of its `wherry up`; the files that they name have absolute paths.
-        all_flags: False if only those of `cluster.yaml` and `machine.yaml` were known.
-        named: For each path that a flag names, itself or through a file, its name in the archive.
-        referring: Names of the files that hold such paths.
+        flags: The flags of its `wherry up`, with absolute paths.
+        all_flags: False if only the flags in `cluster.yaml` and `machine.yaml` were known.
+        named: The name in the archive of each path that a flag or a configuration file names.
+        referring: The names of the configuration files that contain such paths.
     """
 
     format: int = FORMAT

@@ -20,7 +20,7 @@ _INPUT: Final = re.compile(
     r"|hollowrules"
 )
 _REFERRING: Final = frozenset({"config", "admission-control-config-file", "private-registry"})
-"""Flags whose files name further files."""
+"""The flags whose configuration files may contain the paths of further files."""
 _OPTIONAL: Final = frozenset({"manifests", "pod-manifest-path", "private-registry"})
 """Flags whose process also runs when the named file is missing."""
 
@@ -31,15 +31,15 @@ def names_input(key: str) -> bool:
 
 
 class Collection:
-    """The files of one master.
+    """The files of one master that go into a backup, apart from the store.
 
     Attributes:
-        files: Their content, by name in the data directory.
-        started_in: Where the data directory was at the start; it may have been moved since.
+        files: The content of each file, by its path relative to the data directory.
+        started_in: The data directory's path when `wherry up` started; it may have moved since.
         flags, named, referring: As in `Contents`.
 
     Raises:
-        ConfigError: one cannot be read.
+        ConfigError: a file cannot be read.
     """
 
     def __init__(self, directory: Path, start: LastStart) -> None:
@@ -60,7 +60,10 @@ class Collection:
         }
 
     def _argument(self, flag: str, text: str) -> str:
-        """Add the file that a process's FLAG=VALUE names; return the argument with an absolute path."""
+        """Collect the input file that `text`, a FLAG=VALUE of a `--*-arg` flag, names.
+
+        Return `text` with the path made absolute, or unchanged if it names no file to save.
+        """
         key, _, value = text.lstrip("-").partition("=")
         if not value or not names_input(key):
             return text
@@ -79,7 +82,7 @@ class Collection:
         return f"{key}={path}"
 
     def add(self, path: Path, why: str) -> str:
-        """Add a file or a directory by its absolute path, and return its name.
+        """Collect the file or directory at the absolute `path`; return its name in the backup.
 
         Raises:
             ConfigError: it cannot be read; `why` follows the path in the message.

@@ -12,20 +12,20 @@ FILE_NAME: Final = "last-backup.json"
 
 
 class LastBackup(msgspec.Struct, frozen=True, rename="camel"):
-    """A file that was saved, and when, in seconds since 1970."""
+    """The path of the last backup file, and when it was saved, in seconds since 1970."""
 
     file: str
     saved_at: int
 
 
 def write_last_backup(directory: Path, backup: LastBackup) -> None:
-    """Record a backup if the disk takes it: a full or read-only one must not fail the backup."""
+    """Write `last-backup.json`, ignoring errors: a full or read-only disk must fail no backup."""
     with suppress(OSError):
         atomic_write(directory / FILE_NAME, msgspec.json.encode(backup))
 
 
 def read_last_backup(directory: Path) -> LastBackup | None:
-    """Return the record, None if there is no readable one."""
+    """Read `last-backup.json` in `directory`; return None if it is missing or damaged."""
     try:
         return msgspec.json.decode((directory / FILE_NAME).read_bytes(), type=LastBackup)
     except (OSError, msgspec.MsgspecError):

@@ -1,4 +1,4 @@
-"""`last-restore.json`: the files that restores have created, which a purge may therefore remove."""
+"""`last-restore.json`: the files that restores created, which `uninstall --purge` may remove."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -10,13 +10,13 @@ from wherry.process.files import atomic_write
 
 
 def note_restored(directory: Path, names: Iterable[str]) -> None:
-    """Add names in the data directory, before their files are written."""
+    """Add `names`, relative to `directory`, to `last-restore.json`; call it before writing them."""
     every = sorted({*read_restored(directory), *names})
     atomic_write(directory / LAST_RESTORE, msgspec.json.encode(every), mode=0o600)
 
 
 def read_restored(directory: Path) -> list[str]:
-    """Return the names; none if the file is missing or damaged."""
+    """Return the file names in `last-restore.json`; [] if it is missing or damaged."""
     try:
         return msgspec.json.decode((directory / LAST_RESTORE).read_bytes(), type=list[str])
     except (OSError, msgspec.MsgspecError):

@@ -1,4 +1,4 @@
-"""Asks the masters of a backup, and those of the directory that it replaces, whether they run."""
+"""Checks before a restore that no majority of the old cluster's masters is still running."""
 
 import asyncio
 import tempfile
@@ -35,7 +35,10 @@ def refuse_majority(directory: Path, saved: Mapping[str, bytes]) -> None:
 
 @contextmanager
 def _saved_certificate(saved: Mapping[str, bytes]) -> Iterator[list[TlsFiles]]:
-    """Yield the backup's certificate as files, which OpenSSL needs; none if the disk is full."""
+    """Yield a list with the backup's TLS certificate as temporary files, which OpenSSL needs.
+
+    The list is empty if the files cannot be written, as on a full disk.
+    """
     with ExitStack() as stack:
         try:
             scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-")))

@@ -97,7 +97,7 @@ def restore(
 
 
 def _is_in_place(archive: Archive) -> bool:
-    """Tell whether this machine has the files from outside the data directory, unchanged."""
+    """Tell whether all saved files from outside the data directory exist here, unchanged."""
     outside = {n: data for n, data in archive.files.items() if is_outside(archive.contents, n)}
     return all(_holds(Path("/", *PurePath(n).parts[1:]), data) for n, data in outside.items())
 
@@ -110,7 +110,11 @@ def _holds(path: Path, data: bytes) -> bool:
 
 
 def _replace(directory: Path, plan: Restored, origin: rebuild.Origin, host: Host) -> list[Path]:
-    """Do steps 2 to 6; return where replaced files are."""
+    """Replace the store and the files in `directory` with those of the backup.
+
+    Return the directories to which the old files and the old store were moved. These are steps 2 to
+    6 of the module's docstring.
+    """
     store, marker = directory / "store", directory / UNFINISHED
     for path in (store, *(directory / name for name in REPLACED)):
         if path.is_mount():
@@ -152,7 +156,10 @@ def _build(path: Path, origin: rebuild.Origin, host: Host, peer_port: int, clust
 
 
 def _free_names(directory: Path) -> tuple[Path, Path]:
-    """Return places for old files and the old store; `secrets-encrypt` searches every `store*`."""
+    """Return unused paths for the replaced files and for the replaced store.
+
+    The second begins with `store`, because `wherry secrets-encrypt` searches every `store*`.
+    """
     pairs = (
         (directory / f"before-restore-{number}", directory / f"store.before-restore-{number}")
         for number in itertools.count(1)
@@ -181,7 +188,7 @@ def _put_files(directory: Path, files: Mapping[str, bytes], aside: Path) -> None
 
 
 def _make(path: Path) -> None:
-    """Make a directory and its parents, durably and for their owner alone."""
+    """Create the directory `path` and its missing parents with mode 0700, and sync them to disk."""
     if not path.is_dir():
         _make(path.parent)
         path.mkdir(mode=0o700)

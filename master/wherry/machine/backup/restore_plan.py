@@ -1,4 +1,4 @@
-"""Decides which files a restore writes, and at which revision the store goes on. Pure."""
+"""Decides which files a restore writes, and the store's first revision afterwards. Pure."""
 
 import re
 from collections.abc import Mapping
@@ -34,7 +34,7 @@ class Restored:
 
 
 def first_revision(saved: int, now_s: float) -> int:
-    """Return a revision above all that a client can have seen, however old the backup is.
+    """Return a restored store's first revision, above any that a client can have seen.
 
     A fixed step is not enough: ten writes a second pass a million in 28 hours, and a second restore
     of one backup would use the revisions of the first again. No store makes a million writes a
@@ -45,7 +45,7 @@ def first_revision(saved: int, now_s: float) -> int:
 
 
 def is_outside(saved: Contents, name: str) -> bool:
-    """Tell whether a file of the archive was outside the data directory."""
+    """Tell whether the archive's file `name` was saved from outside the data directory."""
     return any(
         known == f"{OUTSIDE}{path}" and PurePath(name).is_relative_to(known)
         for path, known in saved.named.items()
@@ -60,11 +60,11 @@ def restored(
     *,
     in_place: bool,
 ) -> Restored:
-    """Return the files of a lone master.
+    """Return the files to write so that a backup becomes the data directory of a single master.
 
     Args:
-        saved: What the backup says about itself.
-        files: Its files.
+        saved: The backup's table of contents.
+        files: The backup's files, by name in the data directory.
         host: Name and address of the restored master.
         directory: Its data directory.
         in_place: The files from outside the data directory are where they were, unchanged; flags
@@ -109,7 +109,7 @@ def _flags(saved: Contents, host: Host, moves: Mapping[str, str]) -> Flags:
 
 
 def _moved(text: str, moves: Mapping[str, str]) -> str:
-    """Replace whole paths, and the beginnings of paths below them."""
+    """Replace each old path of `moves` in `text` with its new path, also as a directory prefix."""
     paths = "|".join(map(re.escape, sorted(moves, key=len, reverse=True)))
     return re.sub(rf"(?<![\w./-])({paths})(?![\w.-])", lambda found: moves[found[1]], text)
 

@@ -1,4 +1,4 @@
-"""The settings of an installation's containerd: a backup saves them, and an install puts them back.
+"""Saves the settings of Wherry's own containerd in a backup; `wherry install` puts them back.
 
 Without its registry mirror, a restored cluster may be unable to start any pod. `wherry restore`
 writes only in the data directory, so the files wait in `files/etc/wherry` for `wherry install`.
@@ -12,7 +12,7 @@ from wherry.machine.install import paths, steps
 
 
 def to_save(flags: Flags) -> list[Path]:
-    """Return the files and folders of a master that has started with these flags."""
+    """Return the containerd settings to back up; [] unless `flags` select Wherry's containerd."""
     if flags.get("runtime-endpoint") != paths.OWN_ENDPOINT:
         return []
     places = (paths.CERTS, paths.DROP_INS, paths.CONTAINERD_CONFIG)
@@ -20,9 +20,10 @@ def to_save(flags: Flags) -> list[Path]:
 
 
 def put_back(directory: Path) -> list[steps.Step]:
-    """Return the steps that copy the files which the machine lacks, until the first start.
+    """Return the install steps that copy restored containerd settings which this machine lacks.
 
-    `containerd.toml` is not one of them: it has the old machine's paths and cgroup driver.
+    There are steps only between `wherry restore` and the next start. `containerd.toml` is not
+    copied: it has the old machine's paths and cgroup driver.
     """
     found: list[steps.Step] = []
     if lock.last_holder(directory).command != "wherry restore":

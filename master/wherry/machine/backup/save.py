@@ -87,7 +87,10 @@ def _keep_other_clusters(file: Path, directory: Path, warn: Warn) -> None:
 def write_backup(
     file: Path, directory: Path, include: Sequence[Path], now_s: int, warn: Warn
 ) -> Contents:
-    """Do what `save` does, but leave no record for `wherry status`: the file may not stay."""
+    """Write a backup archive as `save` does, but do not record it for `wherry status`.
+
+    This is for callers whose `file` may be temporary.
+    """
     try:
         check_master(directory)
         _check_target(file, directory)
@@ -101,7 +104,7 @@ def write_backup(
 
 
 def check_master(directory: Path) -> None:
-    """Raise `ConfigError` unless the directory is that of a master with a whole store."""
+    """Raise `ConfigError` if `directory` has no store, or a restore into it is unfinished."""
     if (directory / UNFINISHED).exists():
         raise ConfigError(f"'wherry restore' did not come to its end in {directory}: run it again")
     if not (directory / "store").is_dir():
@@ -167,7 +170,10 @@ async def _write(
 
 
 def _check_keys(directory: Path, files: Mapping[str, bytes], warn: Warn) -> None:
-    """Refuse keys that no restore could use: the new archive may replace a good backup."""
+    """Raise `ConfigError` if the CA certificate or a key in `files` is unusable for a restore.
+
+    The new archive might otherwise replace a good backup. A missing `ca.key` is only a warning.
+    """
     for name in _IDENTITY:
         if not files.get(name):
             raise ConfigError(f"{directory / name} is missing or empty: copy it from a backup")
@@ -181,7 +187,7 @@ def _check_keys(directory: Path, files: Mapping[str, bytes], warn: Warn) -> None
 
 
 def _stopped(directory: Path, warn: Warn) -> tuple[str, _Parts]:
-    """Return the name and the state of a stopped member."""
+    """Return a stopped store member's name, and byte streams of its snapshot and Raft log."""
     try:
         store = Stopped(directory / "store")
     except CorruptError as error:
@@ -203,7 +209,7 @@ async def _stream(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
 
 
 async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, _Parts]:
-    """Return the name and the state of a running member."""
+    """Return the running store member's name, and a byte stream of a snapshot fetched from it."""
     endpoint, network, rng = f"unix://{directory / 'store.sock'}", Sockets(), SystemRandom()
     client = StoreClient([endpoint], network, rng)
     try:
@@ -225,7 +231,10 @@ async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, _Parts
 
 
 async def _leaving_room(pieces: AsyncIterator[bytes], file: Path) -> AsyncIterator[bytes]:
-    """Stop before the store, on the same disk, lacks room for its next segment and snapshot."""
+    """Yield `pieces` while the disk that `file` shares with the store has enough space.
+
+    Raise `ConfigError` before the store would lack room for its next log segment and snapshot.
+    """
     size = 0
     async for piece in pieces:
         size += len(piece)
@@ -240,7 +249,7 @@ async def _leaving_room(pieces: AsyncIterator[bytes], file: Path) -> AsyncIterat
 async def _noting(
     pieces: AsyncIterator[bytes], name: str, encrypted: set[str]
 ) -> AsyncIterator[bytes]:
-    """Add `name` to `encrypted` if an encrypted value passes."""
+    """Yield `pieces` unchanged; add `name` to `encrypted` if one contains an encrypted object."""
     async for piece in pieces:
         if _ENCRYPTED in piece:
             encrypted.add(name)

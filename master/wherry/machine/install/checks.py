@@ -1,4 +1,4 @@
-"""Finds what would fail later, before anything is changed; each message has its remedy. Pure."""
+"""Preflight checks of `wherry install`, run before any change; messages name the remedy. Pure."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -15,12 +15,12 @@ _GIB: Final = 1 << 30
 _WRITTEN: Final = datetime(2026, 1, 1, tzinfo=UTC)
 """A date before this code was written; a clock that is earlier must be wrong."""
 _Found = Iterator[tuple[bool, str]]
-"""Whether the installation must stop, and the message."""
+"""The findings of a check, each as (whether the installation must stop, message)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The result of a check that did not pass."""
+    """A failed preflight check of `wherry install`; unless `fatal`, it is only a warning."""
 
     check: str
     fatal: bool
@@ -28,7 +28,7 @@ class Finding:
 
 
 def check(wanted: Wanted, facts: Facts) -> list[Finding]:
-    """Run all checks."""
+    """Run all preflight checks of `wherry install`, and return the failures and warnings."""
     return [
         Finding(name, fatal, message)
         for name, run in CHECKS.items()
@@ -37,7 +37,7 @@ def check(wanted: Wanted, facts: Facts) -> list[Finding]:
 
 
 def _is_first(facts: Facts) -> bool:
-    """Tell whether no routes and devices can be Wherry's own."""
+    """Tell whether no Wherry node is set up here yet, so no route or network device is Wherry's."""
     record = facts.installed.record
     return record.node is None if record else not facts.installed.ran_pods
 

@@ -1,4 +1,4 @@
-"""Runs the machine's programs."""
+"""Runs system programs, such as systemctl and apt-get, for `wherry install` and `uninstall`."""
 
 import fcntl
 import os
@@ -24,10 +24,10 @@ _ENVIRONMENT = {
 
 @contextmanager
 def as_root(command: str) -> Iterator[None]:
-    """Be the only `wherry install` or `uninstall` of this machine, with the usual umask.
+    """Require root, hold the machine-wide lock of install and uninstall, and set umask 022.
 
     Raises:
-        ConfigError: the user is not root, or another one runs.
+        ConfigError: the user is not root, or another install or uninstall is running.
     """
     if os.geteuid() != 0:
         raise ConfigError(f"'wherry {command}' needs root: run it with sudo")
@@ -48,15 +48,15 @@ def as_root(command: str) -> Iterator[None]:
 
 
 def find(program: str) -> str | None:
-    """Return the path of a program that a unit would find."""
+    """Return the path of `program` in the PATH of systemd units; None if it is not there."""
     return shutil.which(program, path=SYSTEM_PATH)
 
 
 def run(*command: str, stdin: str = "") -> str:
-    """Return the output of a command, in English.
+    """Run `command` in the C.UTF-8 locale, and return its standard output.
 
     Raises:
-        ConfigError: it failed; the message has its last lines.
+        ConfigError: the command failed; the message has the last lines of its output.
     """
     try:
         done = subprocess.run(  # noqa: S603  # no shell
@@ -77,7 +77,7 @@ def run(*command: str, stdin: str = "") -> str:
 
 
 def run_to_end(*command: str, say: Callable[[str], None]) -> None:
-    """Run a command that must not be interrupted, as dpkg while it unpacks.
+    """Run a command that must not be interrupted, such as dpkg while it unpacks.
 
     It has a session of its own and writes to a file, so it also outlives a closed terminal, and
     our own death.
@@ -124,5 +124,5 @@ def ask(*command: str) -> str | None:
 
 
 def tail(text: str) -> str:
-    """Return the last lines, indented."""
+    """Return the last 15 lines of `text`, indented for an error message."""
     return "\n".join(f"  {line}" for line in text.splitlines()[-_SHOWN_LINES:])

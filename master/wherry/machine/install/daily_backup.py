@@ -29,7 +29,10 @@ WantedBy=timers.target
 
 
 def files(record: Record) -> Iterator[tuple[Path, str, int]]:
-    """Yield the units: one file a weekday, named by the host, so that masters can share DIR."""
+    """Yield (path, text, mode) of the daily backup's systemd service and timer, if it is enabled.
+
+    The service writes one archive per weekday and host name, so masters can share a directory.
+    """
     if not record.daily_backup:
         return
     script = 'exec "$$0" backup --data-dir "$$1" "$$2/%H-$$(date +%%a).tar"'
@@ -53,10 +56,12 @@ TimeoutStartSec=6h
 
 
 def start(wanted: Wanted, record: Record, installed: Installed) -> Iterator[Step]:
-    """Yield the steps once the cluster is ready; a first backup shows that the flag works.
+    """Yield the steps that enable the backup timer, to be run once the cluster is ready.
+
+    If `--daily-backup` was given in this run, a first backup shows that it works.
 
     Raises:
-        ConfigError: the flag is given on a machine that cannot follow it.
+        ConfigError: `--daily-backup` is given on a node, or on a machine without systemd.
     """
     if wanted.daily_backup and not wanted.master:
         raise ConfigError("--daily-backup is a flag of the masters: a node has no store to save")
@@ -69,14 +74,14 @@ def start(wanted: Wanted, record: Record, installed: Installed) -> Iterator[Step
 
 
 def stop(record: Record, installed: Installed) -> Iterator[Step]:
-    """Yield the steps that end the timer, if Wherry has made one; the saved files stay."""
+    """Yield the steps that stop the backup timer and service that Wherry wrote; backups stay."""
     for path in _UNITS:
         if path in installed.files and str(path) in record.files:
             yield Stop(path.name)
 
 
 def remove(record: Record, installed: Installed) -> Iterator[Step]:
-    """Yield the steps of `--daily-backup ''`; a unit that the owner has changed stays."""
+    """Yield the steps that stop the backup timer and delete its units, except hand-edited ones."""
     yield from stop(record, installed)
     yield from (
         Remove(path) for path in _UNITS if record.wrote(path, installed.files.get(path, ""))

@@ -1,4 +1,4 @@
-"""Merges the owner's files in `containerd.toml.d` into Wherry's `containerd.toml`. Pure.
+"""Merges the administrator's files in `containerd.toml.d` into Wherry's `containerd.toml`. Pure.
 
 containerd's own `imports` cannot do this. In 1.6 and 1.7 an imported file replaces the whole table
 of each plug-in that it names, so `[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.nvidia]`
@@ -30,10 +30,10 @@ _VERSION_3: Final = ("io.containerd.cri.v1.runtime", "io.containerd.cri.v1.image
 
 
 def merge(config: str, drop_ins: Mapping[Path, bytes]) -> str:
-    """Return `config` with the drop-ins, in the order of their names.
+    """Return the containerd TOML `config` with `drop_ins` merged in, in the order of their names.
 
     Raises:
-        ConfigError: one is not TOML, or sets what Wherry depends on.
+        ConfigError: a drop-in is not TOML, or changes a setting that Wherry depends on.
     """
     if not drop_ins:
         return config
@@ -57,7 +57,10 @@ def merge(config: str, drop_ins: Mapping[Path, bytes]) -> str:
 
 
 def _check_default_runtime(config: Table) -> None:
-    """Refuse a `default_runtime_name` without a runtime: containerd would start without its CRI."""
+    """Raise `ConfigError` if `default_runtime_name` names a runtime that `config` lacks.
+
+    containerd would start without its CRI plug-in.
+    """
     name = _at(config, (*_CONTAINERD, "default_runtime_name"))
     if name is not None and _at(config, (*_CONTAINERD, "runtimes", str(name))) is None:
         table = ".".join(map(_key, (*_CONTAINERD, "runtimes", str(name))))

@@ -1,4 +1,4 @@
-"""What the user asks for, and what the machine is like. Pure."""
+"""The inputs of an install plan: the desired installation and the machine's actual state. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -14,12 +14,12 @@ from wherry.machine.install.record import Node, Record
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trial:
-    """What `machine/trial.py` tries on a node.
+    """The settings of the smoke test after an install, which runs a pod and resolves a DNS name.
 
     Attributes:
-        endpoint: Of its container runtime.
-        runs_pod: False without Wherry's pod network: the owner installs another afterwards.
-        dns_address: The one that pods ask; "" without Wherry's DNS.
+        endpoint: The CRI endpoint of the node's container runtime.
+        runs_pod: False if Wherry's pod network is disabled; the user installs another CNI later.
+        dns_address: The cluster DNS address that pods use; "" without Wherry's DNS.
     """
 
     data_dir: Path
@@ -31,23 +31,23 @@ class Trial:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """The installation that the settings describe.
+    """The desired state of an installation, from the saved settings and the given flags.
 
     Attributes:
         settings: The new text of `config.yaml`; None leaves the file alone.
-        old_settings: Its text so far, with what is moved into it.
+        old_settings: The previous text of `config.yaml`, plus settings moved from `machine.yaml`.
         machine_file: The new text of `machine.yaml`; "" removes the file, None leaves it alone.
-        notes: Tell of settings that are moved or lost.
-        trial: None if there is nothing to try.
-        new_ports: Those of add-ons that did not run so far.
+        notes: Messages for the user about settings that are moved or dropped.
+        trial: The smoke test to run at the end; None to skip it.
+        new_ports: The ports of newly enabled add-ons.
         node: None if the machine runs no pods.
-        ranges: Those of pods and Services; empty until a joining machine has learned them.
+        ranges: The pod and Service CIDRs; empty until a joining machine has learned them.
         listeners: (name, address, port) of all TCP ports.
         overlay: Wherry's own pod network is used.
         mirror, daily_backup: None leaves it as it is, "" removes it.
         firewall: None leaves the choice as it was.
         snapshot: An upgrade saves the store first.
-        dns: The arguments of the node's DNS; empty if it runs none.
+        dns: The command-line arguments of the node's DNS server; empty if it runs none.
     """
 
     settings: str | None
@@ -80,25 +80,28 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Which Wherry a copy is (`wherry.system.release`); by default, one that has not recorded it."""
+    """The version, git revision and data format of an installed copy of Wherry.
+
+    The defaults describe 0.1.0, which did not record them (see `wherry.system.release`).
+    """
 
     version: str = "0.1.0"
     revision: str = ""
     data_format: int = 1
 
     def __str__(self) -> str:
-        """Name it as `wherry version` does."""
+        """Format the version and revision as `wherry version` prints them."""
         return f"{self.version} ({self.revision})" if self.revision else self.version
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Software:
-    """The copy of the running Wherry that root will own.
+    """The root-owned virtual environment into which the installer copies the running Wherry.
 
     Attributes:
-        directory: Its virtual environment, named by its content.
+        directory: The environment's path, named by a hash of its content.
         python: The interpreter; "" if the machine has none that fits.
-        distributions: Those that are copied from the running environment, by name.
+        distributions: The names of the Python packages to copy from the running environment.
         required: Requirements that pip has to fetch: missing ones, and untested versions.
         extras: The same for the extras; Wherry also runs without them.
         complete: The directory has been made already.
@@ -115,19 +118,19 @@ class Software:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Installed:
-    """What is on the machine of an installation, and of others in the same places.
+    """The files and services found at the paths that a Wherry installation uses.
 
     Attributes:
         record: None before the first installation.
-        files: The digest of each file that exists, of `paths.FILES` and of the record.
-        present: Those of `paths.DIRECTORIES` and the data directory that exist.
+        files: The digest of each existing file that `paths.FILES` or the record lists.
+        present: The existing directories among `paths.DIRECTORIES` and the data directory.
         data: The names in the data directory.
-        own_files, others: Wherry's and the owner's files in folders that both may use.
+        own_files, others: Wherry's files and the administrator's, in folders that both may use.
         environments: The virtual environments in `paths.LIB`.
-        releases: Which Wherry each of them has.
+        releases: The Wherry release in each virtual environment.
         unit: The text of `wherry.service`.
         overrides: The drop-ins of that unit which set ExecStart.
-        running: That service runs.
+        running: Whether `wherry.service` is running.
         other_kubelet: The name of a running kubelet or k3s.
     """
 
@@ -146,7 +149,7 @@ class Installed:
     other_kubelet: str = ""
 
     def release_of(self, environment: Path) -> Release:
-        """Return which Wherry a virtual environment has."""
+        """Return the Wherry release in the virtual environment `environment`; 0.1.0 if unknown."""
         return self.releases.get(environment, Release())
 
     @property
@@ -157,22 +160,22 @@ class Installed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """The machine before an installation.
+    """The observed state of the machine before an installation, for the checks and the plan.
 
     Attributes:
-        system: The ID of the distribution.
+        system: The Linux distribution's `ID` in /etc/os-release.
         programs: The path of each of `packages.PROGRAMS` that is there.
         missing_modules: Kernel modules that are neither loaded nor installed.
-        knows_modules: The running kernel's modules are installed, as they are not in a container.
+        knows_modules: /lib/modules has the running kernel's modules; False in a container.
         may_lower_oom: Root has CAP_SYS_RESOURCE, without which runc cannot lower oom_score_adj.
         now: Seconds since the epoch.
-        synchronised: None if the machine does not say.
-        space: Free and total bytes where the data directory and the copy will be.
-        addresses, routes: By the name of their device.
+        synchronised: Whether NTP has synchronised the clock; None if timedatectl does not say.
+        space: (free, total) bytes at the data directory and at `paths.LIB`.
+        addresses, routes: Pairs of a network device's name and an IPv4 address or route.
         taken: Why a port of `Wanted.listeners` cannot be used.
         holder: Who has locked the data directory.
         no_runtime: Why a container runtime that is not Wherry's does not answer.
-        nftables: Its tables and chains.
+        nftables: The names of the existing nftables tables and chains.
         drop_ins: The files of `paths.DROP_INS`.
         runtime_config: The text of `containerd.toml`; "" if there is none.
     """

@@ -13,7 +13,7 @@ from wherry.machine.ports import TUNNELS
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A rule; `kind` is `rich-rule` or `source`, and like `zone` only firewalld has it."""
+    """A ufw or firewalld rule; only firewalld has `zone` and `kind` (`rich-rule` or `source`)."""
 
     tool: Literal["ufw", "firewalld"]
     text: str
@@ -21,7 +21,7 @@ class Rule:
     kind: str = ""
 
     def __str__(self) -> str:
-        """Name the rule for the user."""
+        """Format the rule with its tool and zone, for the installer's output."""
         where = f" zone {self.zone}, {self.kind}" if self.zone else ""
         return f"{self.tool}{where}: {self.text}"
 
@@ -38,7 +38,7 @@ class Firewall:
 def needed(
     firewall: Firewall, subnet: str, ports: Sequence[int], pods: Sequence[str]
 ) -> Iterator[Rule]:
-    """Return the rules for these TCP ports and pod ranges."""
+    """Yield the firewall rules that open the TCP `ports` to `subnet` and trust the CIDRs `pods`."""
     if firewall.tool == "ufw":
         # The overlay admits its tunnel by itself, and from the other nodes only.
         listed = ",".join(map(str, sorted(ports)))

@@ -23,7 +23,11 @@ _MAIN_TABLE: Final = 254
 
 
 def remove_network(record: Record, node: Node) -> None:
-    """Remove rules, then devices, routes and addresses, and turn forwarding off if it was."""
+    """Remove the pod network's packet filter rules, devices, routes and addresses.
+
+    IP forwarding is turned off if it was off before the installation and no remaining bridge, tun
+    or WireGuard device may need it.
+    """
     if find("iptables"):
         run(sys.executable, "-m", "wherry.cli", "proxy", "--cleanup")
     for program in _iptables_in_use():
@@ -41,7 +45,10 @@ def remove_network(record: Record, node: Node) -> None:
 
 
 def _iptables_in_use() -> list[str]:
-    """Return the programs with rules; asking iptables-legacy would load its modules."""
+    """Return the iptables and ip6tables variants that may hold rules on this machine.
+
+    A legacy variant is included only if it has tables, because running it loads kernel modules.
+    """
     found = []
     for family in ("ip", "ip6"):
         found.append(f"{family}tables-nft" if find(f"{family}tables-nft") else f"{family}tables")

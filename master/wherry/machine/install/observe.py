@@ -1,4 +1,4 @@
-"""Reads the facts of this machine; it changes nothing."""
+"""Inspects this machine for `wherry install` and `uninstall`, without changing anything."""
 
 import errno
 import os
@@ -31,7 +31,7 @@ _AUTHORITIES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs
 
 
 def read(path: str | Path) -> str:
-    """Return a file of the system, "" if it cannot be read."""
+    """Return the text of the file `path`; "" if it cannot be read."""
     try:
         return Path(path).read_text(errors="replace")
     except OSError:
@@ -39,19 +39,22 @@ def read(path: str | Path) -> str:
 
 
 def read_record() -> Record | None:
-    """Return the record, None before the first installation."""
+    """Read the installation's record, `installed.json`; return None if there is none."""
     return parse_record(paths.RECORD.read_bytes()) if paths.RECORD.exists() else None
 
 
 def digest_of(path: Path) -> str | None:
-    """Return the digest of a file, None if it is missing. Wherry writes no links."""
+    """Return the SHA-256 of the file `path`; None if it is missing.
+
+    A symbolic link or a directory, which Wherry never writes, gives "no regular file".
+    """
     if path.is_symlink() or path.is_dir():
         return "no regular file"
     return digest(path.read_bytes()) if path.exists() else None
 
 
 def observe_installed(data_dir: Path) -> Installed:
-    """Look at the places of an installation."""
+    """Inspect the files, virtual environments and service of an existing Wherry installation."""
     record = read_record()
     files = (*paths.FILES, *map(Path, record.files if record else ()))
     drop_ins = sorted(Path(f"{paths.UNIT}.d").glob("*.conf"))
@@ -76,7 +79,7 @@ def observe_installed(data_dir: Path) -> Installed:
 
 
 def observe(wanted: Wanted, now: float) -> Facts:
-    """Look at all that the checks and the plan need."""
+    """Gather the facts about this machine that the preflight checks and the install plan need."""
     system, manager = packages.distribution(read("/etc/os-release"))
     software = find_software()
     modules = Path("/lib/modules", os.uname().release)
@@ -189,7 +192,10 @@ def _firewall(device: str) -> Firewall | None:
 
 
 def _kubelets() -> Iterator[str]:
-    """Yield the kubelets of this network namespace; one of kind or k3d has another."""
+    """Yield the names of kubelet and k3s processes in this process's network namespace.
+
+    Kubelets of kind or k3d run in another namespace, and do not conflict.
+    """
     for process in Path("/proc").glob("[0-9]*"):
         name = read(process / "comm").strip()
         with suppress(OSError):

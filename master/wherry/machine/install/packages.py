@@ -1,4 +1,4 @@
-"""Which packages bring the programs that a machine lacks. Pure.
+"""Maps the programs that a machine lacks to the apt or dnf packages that provide them. Pure.
 
 A program counts wherever it comes from. Docker's package `containerd.io`, for example, has
 containerd and runc, and conflicts with the distribution's packages of these names.
@@ -62,7 +62,7 @@ def lacking(
     pip: bool,
     addons: Collection[str] = (),
 ) -> list[str]:
-    """Return what this machine needs and does not have."""
+    """Return the programs that a machine with these roles and add-ons needs and `have` lacks."""
     runtime = () if own_runtime else ("containerd", "runc")
     wanted = [name for name in _NODE if node and name not in runtime]
     wanted += [VENV] * pip + ["kubectl"] * master
@@ -71,25 +71,25 @@ def lacking(
 
 
 def essential(programs: Collection[str]) -> list[str]:
-    """Return those without which no pod runs."""
+    """Return the members of `programs` without which no pod can run, such as containerd."""
     return [name for name in programs if name not in _OPTIONAL]
 
 
 def packages_of(programs: Collection[str], system: str, manager: Manager) -> tuple[str, ...]:
-    """Return the packages that have these programs."""
+    """Return the apt or dnf packages that provide `programs` on the distribution `system`."""
     known = [name for name in programs if name != "kubectl" or system in _HAS_KUBECTL]
     return tuple(_PACKAGES[name][manager == "dnf"] for name in known)
 
 
 def download_commands(manager: Manager, names: Collection[str]) -> list[list[str]]:
-    """Return the commands before `install_command`, which may be interrupted without harm."""
+    """Return the commands that download the packages `names`; interrupting them is harmless."""
     if manager == "dnf":
         return [[*install_command(manager, names), "--downloadonly"]]
     return [[*_APT, "update"], [*install_command(manager, names), "--download-only"]]
 
 
 def install_command(manager: Manager, names: Collection[str]) -> list[str]:
-    """Return a command that fails where it would have to remove a package."""
+    """Return the apt-get or dnf command that installs `names`; it fails rather than remove any."""
     if manager == "dnf":  # it removes only with --allowerasing
         return ["dnf", "install", "--assumeyes", "--setopt=install_weak_deps=False", *names]
     return [*_APT, "install", "--yes", "--no-remove", "--no-install-recommends", *names]

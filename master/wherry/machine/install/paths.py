@@ -9,14 +9,17 @@ SETTINGS: Final = ETC / "config.yaml"
 RECORD: Final = ETC / "installed.json"
 CONTAINERD_CONFIG: Final = ETC / "containerd.toml"
 DROP_INS: Final = ETC / "containerd.toml.d"
-"""The owner's additions to `CONTAINERD_CONFIG`."""
+"""The directory of the administrator's additions to `CONTAINERD_CONFIG`."""
 CERTS: Final = ETC / "certs.d"
 MIRROR: Final = CERTS / "_default" / "hosts.toml"
 
 LIB: Final = Path("/usr/local/lib/wherry")
 """Holds a virtual environment for each version, until the next version runs."""
 LAUNCHER: Final = LIB / "bin" / "wherry"
-"""What the unit starts. `COMMAND` may be another installer's link to a user's files."""
+"""The script that the systemd unit starts.
+
+The unit avoids `COMMAND`, which may be another installer's link to a user's files.
+"""
 COMMAND: Final = Path("/usr/local/bin/wherry")
 
 SERVICE: Final = "wherry"
@@ -26,7 +29,7 @@ RUNTIME_UNIT: Final = UNIT.with_stem(RUNTIME_SERVICE)
 BACKUP_UNIT: Final = UNIT.with_stem("wherry-backup")
 BACKUP_TIMER: Final = BACKUP_UNIT.with_suffix(".timer")
 QUIET_MOUNTS: Final = UNIT.with_name(r"run-wherry\x2dcontainerd-.mount.d") / "quiet.conf"
-"""A drop-in for all mounts below `RUN`."""
+"""A systemd drop-in that lowers the log level of all mount units below `RUN`."""
 MODULES: Final = Path("/etc/modules-load.d/wherry.conf")
 OLD_SYSCTL: Final = Path("/etc/sysctl.d/90-wherry.conf")
 """The sysctl file that the provisioning scripts of earlier releases wrote."""
@@ -47,7 +50,7 @@ PACKAGED_CNI: Final = (Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
 
 KUBELET: Final = Path("/var/lib/kubelet")
 POD_TREES: Final = (KUBELET, Path("/var/log/pods"), Path("/var/log/containers"))
-"""The agent fills these as a kubelet does."""
+"""The directories of pod state and logs, which the agent fills as a kubelet does."""
 DIRECTORIES: Final = (
     *POD_TREES,
     *(ETC, COMMAND.parent, MODULES.parent, QUIET_MOUNTS.parent),
@@ -55,11 +58,11 @@ DIRECTORIES: Final = (
     *map(Path, ("/var/lib/cni/networks", "/var/lib/cni/results", "/var/lib/cni")),
     *map(Path, ("/run/containerd/s", "/run/containerd", "/run/cni")),
 )
-"""Directories that other programs may have too, inner ones first."""
+"""The directories that Wherry may share with other programs, children before their parents."""
 FILES: Final = (
     *(SETTINGS, CONTAINERD_CONFIG, MIRROR, LAUNCHER, COMMAND, QUIET_MOUNTS),
     *(UNIT, RUNTIME_UNIT, BACKUP_UNIT, BACKUP_TIMER, MODULES, OLD_SYSCTL, LOGIND_DROP_IN),
 )
 
 SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""Where a unit finds programs."""
+"""The PATH of systemd units."""

@@ -1,4 +1,4 @@
-"""Performs the steps of a plan on this machine."""
+"""Performs the steps of an install or uninstall plan on this machine."""
 
 import asyncio
 import time
@@ -34,10 +34,10 @@ _RUNTIME_LOOKS: Final = 120
 
 
 class Performer:
-    """Performs steps, and adds each change to the record before it makes it.
+    """Performs install and uninstall steps, noting each change in `installed.json` beforehand.
 
     Args:
-        record: As it is before the first step.
+        record: The content of `installed.json` before the first step.
         say: Shows a line to the user.
         clock: For the timeout.
         timeout_s: How long the processes may take to become ready.
@@ -56,12 +56,12 @@ class Performer:
         self._standby = ExitStack()
 
     def perform(self, plan: Iterable[steps.Step]) -> None:
-        """Show and perform each step.
+        """Print and perform each step of `plan`.
 
-        If a service does not start, the next `WaitReady` of the plan has the way back.
+        If a service does not start, the rollback steps of the plan's next `WaitReady` are run.
 
         Raises:
-            ConfigError: a step failed; another run goes on from there.
+            ConfigError: a step failed; another run continues from there.
         """
         remaining = iter(plan)
         with self._standby:
@@ -150,7 +150,11 @@ class Performer:
             self._say(f"warning: a file system of yours is mounted in {path}, and stays ({error})")
 
     def _install(self, manager: packages.Manager, names: tuple[str, ...]) -> None:
-        """Install packages; Debian's containerd would also start a second instance at each boot."""
+        """Install the distribution's packages `names`.
+
+        containerd's own systemd service is masked meanwhile and then disabled, because Debian's
+        package would start a second instance at each boot.
+        """
         interrupted = bool(self._record.unfinished)
         self._remember(replace(self._record, unfinished=names))
         unwanted = "containerd" in names and has_systemd()
@@ -173,7 +177,10 @@ class Performer:
         self._remember(replace(self._record, packages=known, unfinished=()))
 
     def _copy_plugins(self) -> None:
-        """Copy, and do not link: an add-on's installer would write through a link."""
+        """Copy the distribution's CNI plug-ins to /opt/cni/bin, keeping files that others wrote.
+
+        They are not linked, because an add-on's installer would write through a link.
+        """
         packaged = packaged_plugins()
         for source in sorted(packaged.iterdir()) if packaged else ():
             target = paths.CNI_BIN / source.name
@@ -227,7 +234,7 @@ class Performer:
             raise ConfigError(f"{error}\n{step.advice}".strip()) from error
 
     def _wait(self, step: steps.WaitReady) -> None:
-        """Wait until the processes are ready.
+        """Wait until the processes of `wherry up` are ready, then run the step's smoke test.
 
         Raises:
             StartFailedError: a service has ended, a process keeps failing, or the trial fails.
@@ -279,7 +286,7 @@ class Performer:
             pods.kill_shims()
 
     def _start_runtime(self) -> None:
-        """Start containerd again: pods outlive it, and only it can end them in order."""
+        """Start Wherry's containerd again: pods outlive it, and only it can stop them cleanly."""
         if (containerd := find("containerd")) and paths.CONTAINERD_CONFIG.exists():
             self._services.restart(paths.RUNTIME_SERVICE, texts.runtime_command(containerd))
             for _ in range(_RUNTIME_LOOKS):

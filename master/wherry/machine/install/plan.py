@@ -50,7 +50,10 @@ _START: Final = Restart(paths.SERVICE, texts.UP)
 
 
 def first_record(installed: Installed, data_dir: Path, node: Node | None) -> Record:
-    """Return the record of a machine that has none, with what provisioning scripts have made."""
+    """Return the initial `installed.json` record for a machine that has none.
+
+    Files that the provisioning scripts of earlier releases wrote are recorded as Wherry's.
+    """
     missing = [path for path in (*paths.DIRECTORIES, data_dir) if path not in installed.present]
     inherited = paths.POD_TREES if installed.ran_pods else ()
     record = Record(
@@ -65,7 +68,7 @@ def first_record(installed: Installed, data_dir: Path, node: Node | None) -> Rec
 
 
 def plan(wanted: Wanted, facts: Facts) -> list[Step]:
-    """Return the steps, in order."""
+    """Return the ordered steps that install or upgrade Wherry as `wanted` on this machine."""
     software, installed = facts.software, facts.installed
     record = _record(wanted, facts)
     steps: list[Step] = [Remember(record), *_software(wanted, facts, record)]
@@ -100,7 +103,10 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
 
 
 def _settings(wanted: Wanted) -> Iterator[Step]:
-    """`config.yaml` comes first: a setting that moves is always in one of the two files."""
+    """Yield the steps that write `config.yaml` and then update or remove `machine.yaml`.
+
+    In this order, a setting that moves is in one of the two files even after a crash.
+    """
     yield from map(Note, wanted.notes)
     if wanted.settings is not None:
         yield Write(paths.SETTINGS, wanted.settings, 0o600)
@@ -113,7 +119,7 @@ def _settings(wanted: Wanted) -> Iterator[Step]:
 def _wait(
     wanted: Wanted, facts: Facts, record: Record, replaced: Path | None, before: Sequence[Step]
 ) -> WaitReady:
-    """Return the step that waits, with the way back from the steps `before` it."""
+    """Return the `WaitReady` step, including the steps that undo `before` if the start fails."""
     installed, new = facts.installed, facts.software
     back: list[Step] = []
     undone: list[str] = []
@@ -147,7 +153,10 @@ def _wait(
 
 
 def _earlier_program(installed: Installed, earlier: Path, before: Sequence[Step]) -> Iterator[Step]:
-    """Put back the launchers and the unit, whose commands the earlier copy may not know."""
+    """Yield the steps that point the launchers at the copy `earlier` and restore the old unit.
+
+    The earlier version may not understand the commands of the new systemd unit.
+    """
     written = {step.path for step in before if isinstance(step, Write)}
     for path in (paths.LAUNCHER, paths.COMMAND):
         if path in written:

@@ -27,7 +27,10 @@ _LOOK_S: Final = 0.1
 
 
 async def end_pods(endpoint: str) -> list[str]:
-    """Stop and remove all pods by the runtime, which also calls CNI; return what failed."""
+    """Stop and remove all pods through the CRI `endpoint`; return a message for each failure.
+
+    The runtime also calls CNI to take down each pod's network.
+    """
     failures: list[str] = []
 
     async def end(runtime: CriRuntime, pod: RuntimePod) -> None:
@@ -51,7 +54,7 @@ async def end_pods(endpoint: str) -> list[str]:
 
 
 def kill_shims() -> None:
-    """Kill the shims that Wherry's containerd has left; Docker's name another address."""
+    """Kill leftover shims of Wherry's containerd; Docker's have another `-address`, and stay."""
     for process in Path("/proc").glob("[0-9]*"):
         line = read(process / "cmdline")
         if "containerd-shim" in line.partition("\0")[0] and f"\0-address\0{paths.SOCKET}\0" in line:
@@ -60,7 +63,9 @@ def kill_shims() -> None:
 
 
 def remove_cgroups(root: str) -> None:
-    """Kill what is left in `ROOT/kubepods` and remove it, with either cgroup driver.
+    """Kill all processes in the cgroup `kubepods` below `root`, and remove it.
+
+    This works with the cgroupfs and the systemd cgroup driver.
 
     Raises:
         ConfigError: a process does not end.
@@ -88,7 +93,7 @@ def remove_cgroups(root: str) -> None:
 
 
 def unmount_below(directories: Iterable[Path]) -> None:
-    """Detach the mounts of pods. A disk that the owner has put there is in /etc/fstab, and stays."""
+    """Unmount the pods' mounts below `directories`; disks listed in /etc/fstab stay mounted."""
     mounter = LinuxMounter()
     rows = (line.split() for line in read("/etc/fstab").splitlines() if not line.startswith("#"))
     owners = {Path(row[1].replace("\\040", " ")) for row in rows if len(row) > 1}
@@ -105,7 +110,7 @@ def has_mounts(directory: Path) -> bool:
 
 
 async def answers() -> bool:
-    """Tell whether Wherry's containerd has recovered its pods."""
+    """Tell whether Wherry's containerd can list its pods, as it can once it has recovered them."""
     with suppress(WherryError):
         async with CriRuntime(paths.OWN_ENDPOINT) as runtime:
             await runtime.list_pods()

@@ -29,10 +29,10 @@ WantedBy=multi-user.target
 
 
 def unit_flags(unit: str) -> list[str] | None:
-    """Return the flags of `wherry up` in a unit of those scripts.
+    """Return the `wherry up` flags in a systemd unit written by the old provisioning scripts.
 
-    The owner may have added flags. None: it is another unit, or has other changes, or flags that
-    only systemd can expand.
+    The administrator may have added flags. Return None if the text `unit` differs in any other way,
+    or if a flag has a `$` or `%` that only systemd can expand.
     """
     found = _UNIT.fullmatch(unit)
     if found is None or re.search(r"[$%]", found["flags"]):

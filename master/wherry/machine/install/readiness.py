@@ -21,15 +21,15 @@ _OF_PODS: Final = ("overlay", "dns")
 
 
 class StartFailedError(ConfigError):
-    """What was started does not work, and waiting longer would not help."""
+    """A service or process started by the installer has failed; waiting longer would not help."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of one look; the start has succeeded if both fields are empty.
+    """The result of one readiness poll; the start has succeeded if both fields are empty.
 
     Attributes:
-        waiting: What is not ready.
+        waiting: The first process that is not ready, with the reason.
         failed: The process that keeps failing.
     """
 
@@ -38,7 +38,7 @@ class Verdict:
 
 
 class Readiness:
-    """Judges one start.
+    """Decides from repeated readiness polls whether a start of `wherry up` succeeds or fails.
 
     Args:
         failed_before: The processes that kept failing before the restart.
@@ -55,7 +55,11 @@ class Readiness:
     def judge(
         self, answers: Mapping[str, str | None], problems: Collection[str], now_s: float
     ) -> Verdict:
-        """Take why each process is not ready (None: it is), and the names of the problems."""
+        """Return whether the start has succeeded, has failed or is pending, after one poll.
+
+        `answers` maps each process to why it is not ready, or to None if it is ready. `problems`
+        names the processes that the supervisor reports as failing.
+        """
         if not answers:
             return Verdict("'wherry up' is starting")
         waiting = {

@@ -15,7 +15,10 @@ from wherry.machine.install.firewall import Rule
 
 
 class Node(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """Where the pods of this machine are; a removal then needs no readable settings."""
+    """The CRI endpoint, pod CIDRs, DNS addresses and cgroup root of an installed node.
+
+    They are recorded so that `wherry uninstall` needs no readable `config.yaml`.
+    """
 
     endpoint: str
     pod_ranges: tuple[str, ...] = ()
@@ -24,16 +27,17 @@ class Node(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """The content of the file.
+    """The content of `installed.json`: the changes that `wherry install` made to this machine.
 
     Attributes:
-        data_dir: That of `wherry up`.
+        data_dir: The `--data-dir` of `wherry up`.
         node: None on a machine that runs no pods, and after `wherry uninstall`.
         previous: The copy of Wherry that ran before the last upgrade; "" if there is none.
-        files: The digests of what Wherry has written, by path. Other content is the owner's.
-        directories: Those that did not exist before.
-        packages: Those that Wherry has installed; it never removes one.
-        unfinished: Those whose installation was begun and may have left a service enabled.
+        files: The digests of the contents that Wherry wrote, by path. Any other content is the
+            administrator's.
+        directories: The directories that did not exist before the installation.
+        packages: The system packages that Wherry has installed; it never removes one.
+        unfinished: Packages whose installation was begun and may have left a service enabled.
         firewall: The rules that Wherry has added.
         manages_firewall: False after `--no-firewall`.
         daily_backup: The directory of `--daily-backup`; "" if there is none.
@@ -55,27 +59,30 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     forwarded: bool = True
 
     def wrote(self, path: Path, content: str) -> bool:
-        """Tell whether Wherry has written the content with this digest to `path`."""
+        """Tell whether Wherry has written a file with the digest `content` to `path`."""
         return content in self.files.get(str(path), ())
 
     def with_file(self, path: Path, content: str) -> "Record":
-        """Add a digest; the earlier ones stay, because the write may never happen."""
+        """Return a copy of the record with the digest `content` added for `path`.
+
+        The earlier digests stay, because the write may never happen.
+        """
         known = dict.fromkeys((*self.files.get(str(path), ()), content))
         return msgspec.structs.replace(self, files={**self.files, str(path): tuple(known)})
 
 
 def digest(data: bytes) -> str:
-    """Return the digest by which the record knows a file's content."""
+    """Return the SHA-256 of `data` in hexadecimal, as `installed.json` stores it."""
     return hashlib.sha256(data).hexdigest()
 
 
 def format_record(record: Record) -> bytes:
-    """Return the content of the file."""
+    """Serialise `record` as the content of `installed.json`."""
     return msgspec.json.format(msgspec.json.encode(record)) + b"\n"
 
 
 def parse_record(data: bytes) -> Record:
-    """Read the file.
+    """Parse the content of `installed.json`.
 
     Raises:
         ConfigError: it is damaged.

@@ -35,7 +35,10 @@ _SETTINGS: Final = (paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.MIRROR)
 
 
 def plan_removal(record: Record, installed: Installed, *, purge: bool) -> list[Step]:
-    """Return the steps, in order; the program itself goes last, so that it can be run again."""
+    """Return the ordered steps of `wherry uninstall`.
+
+    The `wherry` program is removed last, so that an interrupted uninstall can be run again.
+    """
     steps: list[Step] = [Stop(paths.SERVICE), *_node(record, installed)]
     steps += daily_backup.stop(record, installed)
     steps += [ChangeFirewall(rule, add=False) for rule in record.firewall]

@@ -1,4 +1,4 @@
-"""Which packet filter rules a removal takes away, beside those of `wherry proxy --cleanup`. Pure."""
+"""Selects the packet filter rules that uninstall removes after `wherry proxy --cleanup`. Pure."""
 
 import re
 from collections.abc import Collection
@@ -28,7 +28,11 @@ def removal(saved: Saved) -> list[str]:
 
 
 def nft_objects(ruleset: str) -> dict[str, bool]:
-    """Read `nft list ruleset`: tables and chains, as `nft delete` names them, and if they act."""
+    """Parse the output of `nft list ruleset` into a map of its tables, chains and sets.
+
+    Each key is the name as `nft delete` takes it. The value is True if the object has content, such
+    as a rule or a policy other than accept; it is always False for a table.
+    """
     found: dict[str, bool] = {}
     table = inner = ""
     for line in ruleset.splitlines():
@@ -45,7 +49,11 @@ def nft_objects(ruleset: str) -> dict[str, bool]:
 
 
 def leftovers(ruleset: str, before: Collection[str]) -> list[str]:
-    """Return our tables, and what iptables-nft has made for rules that are gone."""
+    """Return the nftables objects to delete: Wherry's tables, and empty ones of iptables-nft.
+
+    `ruleset` is the output of `nft list ruleset`. The tables and chains of iptables-nft that are in
+    `before` existed before the installation, and stay.
+    """
     found = nft_objects(ruleset)
     idle = [n for n in found if not found[n] and n not in before and _OF_IPTABLES.fullmatch(n)]
     chains = [name for name in idle if name.startswith("chain ")]

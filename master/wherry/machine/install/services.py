@@ -18,26 +18,26 @@ _LOOK_S: Final = 0.1
 
 
 class Services(Protocol):
-    """The services of a machine; a method raises `ConfigError` if it fails."""
+    """Starts, stops and inspects system services; each method raises `ConfigError` on failure."""
 
     def runs(self, name: str) -> bool:
-        """Tell whether it runs, or is being started again."""
+        """Tell whether the service `name` is running or being restarted."""
         ...
 
     def restart(self, name: str, command: Sequence[str]) -> None:
-        """Start it anew, now and at every boot."""
+        """Start or restart the service `name`; with systemd, also enable it for every boot."""
         ...
 
     def stop(self, name: str) -> None:
-        """Stop it for good, if it exists."""
+        """Stop and disable the service `name`, if it exists."""
         ...
 
     def has_failed(self, name: str) -> bool:
-        """Tell whether it has ended since `restart`."""
+        """Tell whether the service `name` has failed since the last call of `restart`."""
         ...
 
     def last_lines(self, name: str) -> str:
-        """Return the end of its log."""
+        """Return the last lines of the log of the service `name`."""
         ...
 
 
@@ -47,7 +47,7 @@ def has_systemd() -> bool:
 
 
 def services_of(data_dir: Path) -> Services:
-    """Return the services of this machine."""
+    """Return this machine's service manager: systemd, or else detached processes in `data_dir`."""
     return Systemd() if has_systemd() else Detached(data_dir)
 
 
@@ -55,11 +55,11 @@ class Systemd:
     """Implements `Services` by systemctl."""
 
     def runs(self, name: str) -> bool:
-        """Read the unit's state."""
+        """Tell whether the unit's `ActiveState` is active or activating."""
         return self._show(name, "ActiveState") in ("active", "activating")
 
     def restart(self, name: str, command: Sequence[str]) -> None:
-        """Restart the unit, which has the command."""
+        """Enable and restart the unit `name`; `command` is ignored, as the unit file has it."""
         del command
         run("systemctl", "enable", "--quiet", name)
         ask("systemctl", "reset-failed", name)
@@ -77,11 +77,14 @@ class Systemd:
         ask("systemctl", "reset-failed", name)
 
     def has_failed(self, name: str) -> bool:
-        """Count the restarts by systemd; the second start may succeed where the first did not."""
+        """Tell whether the unit has stopped, or systemd has restarted it more than once.
+
+        One restart is tolerated, because the second start may succeed where the first did not.
+        """
         return int(self._show(name, "NRestarts") or 0) > 1 or not self.runs(name)
 
     def last_lines(self, name: str) -> str:
-        """Read the journal."""
+        """Return the unit's last 15 lines in the journal."""
         return tail(ask("journalctl", "--unit", name, "--lines=15", "--output=cat") or "")
 
     def _show(self, name: str, key: str) -> str:
@@ -89,17 +92,17 @@ class Systemd:
 
 
 class Detached:
-    """Implements `Services` by DATA-DIR/run/NAME.pid and DATA-DIR/logs/NAME.log."""
+    """Implements `Services` without systemd, with DATA-DIR/run/NAME.pid and logs/NAME.log."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data = data_dir
 
     def runs(self, name: str) -> bool:
-        """Look for the process."""
+        """Tell whether the process in the pid file of the service `name` is alive."""
         return self._pid(name) is not None
 
     def restart(self, name: str, command: Sequence[str]) -> None:
-        """Start a process in a session of its own."""
+        """Stop the service `name`, and start `command` as a detached process in a new session."""
         self.stop(name)
         pid_file, log = self._pid_file(name), self._log(name)
         for path in (pid_file, log):
@@ -121,7 +124,7 @@ class Detached:
             time.sleep(_LOOK_S)
 
     def stop(self, name: str) -> None:
-        """Ask the process to stop, and kill it if it does not."""
+        """Send SIGTERM to the process of the service `name`, and SIGKILL if it does not exit."""
         looks = round((STOP_ALL_S + 15) / _LOOK_S)
         for look in range(2 * looks):
             if (pid := self._pid(name)) is None:
@@ -134,15 +137,18 @@ class Detached:
         raise ConfigError(f"{name} does not end: see {self._log(name)}")
 
     def has_failed(self, name: str) -> bool:
-        """Look for the process, which nothing starts again."""
+        """Tell whether the service's process has exited; without systemd nothing restarts it."""
         return not self.runs(name)
 
     def last_lines(self, name: str) -> str:
-        """Read the file."""
+        """Return the last lines of the log file of the service `name`."""
         return tail(self._log(name).read_text(errors="replace"))
 
     def _pid(self, name: str) -> int | None:
-        """Return the pid, unless it is now that of a process which writes another log."""
+        """Return the pid in the service's pid file; None if that process is gone.
+
+        A reused pid is recognised because its standard error is not the service's log.
+        """
         with suppress(OSError, ValueError):
             pid = int(self._pid_file(name).read_text())
             if Path(f"/proc/{pid}/fd/2").samefile(self._log(name)):

@@ -28,7 +28,11 @@ _HEAD: Final = "# Flags of 'wherry up'. After a change: sudo wherry install"
 
 
 def merge(kept: Flags, given: Flags) -> Flags:
-    """Return the settings after a run with these flags."""
+    """Return the saved flags `kept`, updated with the flags `given` to `wherry install`.
+
+    Most list flags are extended, a FLAG=VALUE item replaces that of the same FLAG, and an empty
+    value removes the setting.
+    """
     merged = dict(kept)
     for flag, value in given.items():
         old = kept.get(flag, [])
@@ -43,7 +47,10 @@ def merge(kept: Flags, given: Flags) -> Flags:
 
 
 def combine(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the flags of two files: `above` wins, in a list of FLAG=VALUE for each FLAG alone."""
+    """Merge the flags of two files; `above` wins over `below`.
+
+    The lists of `*-arg` flags are merged item by item: a FLAG=VALUE replaces only the same FLAG.
+    """
     found = {**below, **above}
     for flag in filter(_holds_arguments, below.keys() & above.keys()):
         named = set(map(_name, above[flag]))
@@ -52,7 +59,7 @@ def combine(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any
 
 
 def overridden(below: Mapping[str, Any], above: Mapping[str, Any]) -> Iterator[str]:
-    """Name the settings of `below` that `combine` drops."""
+    """Yield "FLAG VALUE" for each setting of `below` that is lost because `above` sets it too."""
     found = combine(below, above)
     for flag, value in below.items():
         kept, spelled = found[flag], flag.replace("_", "-")
@@ -71,7 +78,10 @@ def _name(item: str) -> str:
 
 
 def adopted(flags: Flags) -> Flags:
-    """Return the settings for a `wherry up` that something else has started so far."""
+    """Convert the flags of a `wherry up` that was started without the installer into settings.
+
+    Flags in `NOT_KEPT` are dropped, and so is a `--master` that only names this machine.
+    """
     found = {flag: value for flag, value in flags.items() if flag not in NOT_KEPT}
     if found.get("master") == [f"{found.get('name')}={found.get('address')}"]:
         del found["master"]  # the default, which then follows a new --address
@@ -79,7 +89,10 @@ def adopted(flags: Flags) -> Flags:
 
 
 def of_last_start(flags: Flags, *, ran_pods: bool) -> Flags:
-    """Return the settings for a data directory that `wherry up` or `wherry restore` has filled."""
+    """Convert the flags saved by `wherry up` or `wherry restore` into an installation's settings.
+
+    Unless real pods ran here (`ran_pods`), the runtime endpoint and a loopback address are dropped.
+    """
     dropped = ["data-dir"]
     if not ran_pods:  # the runtime was another machine's, and loopback was enough for hollow nodes
         dropped += ["runtime-endpoint", *["address"] * (flags.get("address") == "127.0.0.1")]
@@ -87,7 +100,7 @@ def of_last_start(flags: Flags, *, ran_pods: bool) -> Flags:
 
 
 def complete(flags: Flags, *, address: str, joined: Mapping[str, object] | None) -> Flags:
-    """Add what an installation decides differently from a plain `wherry up`.
+    """Return `flags` plus an installation's defaults: CRI, its own containerd, /var/lib/wherry.
 
     Args:
         flags: The merged settings.
@@ -109,16 +122,16 @@ def complete(flags: Flags, *, address: str, joined: Mapping[str, object] | None)
 
 
 def as_list(value: str | bool | list[str] | None) -> list[str]:  # noqa: FBT001  # a flag's value
-    """Return the values of a flag that may be repeated."""
+    """Return the values of a repeatable flag; [] if `value` is not a list."""
     return value if isinstance(value, list) else []
 
 
 def argument(values: Sequence[str], flag: str) -> str:
-    """Return the last value of FLAG in a list of FLAG=VALUE, "" if there is none."""
+    """Return the last value of `flag` in `values`, a list of FLAG=VALUE; "" if there is none."""
     return next((each.partition("=")[2] for each in values[::-1] if _name(each) == flag), "")
 
 
 def format_settings(flags: Flags, before: str = "") -> str:
-    """Return the content of `config.yaml`; the comments that it had come first."""
+    """Format `flags` as `config.yaml`, with the comments of the old text `before` at the top."""
     comments = re.findall(r"(?m)(?:^|[ \t])(#.*)$", before) or [_HEAD]
     return "\n".join([*comments, yaml.safe_dump(flags, allow_unicode=True)])

@@ -44,7 +44,7 @@ _ABI: Final = (
 
 
 def find_software() -> Software:
-    """Say what would be copied, and where to."""
+    """Plan the root-owned copy of the running Wherry: its directory, Python and packages."""
     python, abi = _interpreter()
     own = metadata.requires("wherry") or []
     required, extras = _for_extras(own, [""]), _for_extras(own, EXTRAS)
@@ -74,7 +74,10 @@ def find_software() -> Software:
 
 
 def release_of(directory: Path) -> Release:
-    """Read which Wherry a copy is; 0.1.0 has no `release.json`."""
+    """Return the Wherry release in the virtual environment `directory`.
+
+    Without `release.json`, which 0.1.0 lacks, or for an unfinished copy, assume 0.1.0.
+    """
     for file in directory.glob(f"lib/python*/site-packages/{_RELEASE}"):
         if (directory / _COMPLETE).exists():
             found = json.loads(file.read_bytes())
@@ -83,7 +86,7 @@ def release_of(directory: Path) -> Release:
 
 
 def copy(software: Software, warn: Callable[[str], None]) -> None:
-    """Make the virtual environment; the remains of an interrupted copy are replaced.
+    """Create the virtual environment that `software` describes, replacing an interrupted copy.
 
     Raises:
         ConfigError: a dependency cannot be fetched, or a process cannot be imported from the copy.
@@ -122,7 +125,11 @@ def _try_imports(software: Software) -> None:
 
 
 def fetch(directory: Path, requirements: Sequence[str], warn: Callable[[str], None]) -> None:
-    """Install the tested versions with pip, or else any; pip reads the machine's settings."""
+    """Install `requirements` with pip into the virtual environment `directory`.
+
+    The versions of the lock files are tried first, and then any, with a warning. pip uses the
+    machine's own configuration.
+    """
     python = (f"{directory}/bin/python", "-I", "-m")
     there = _versions(directory)
     if "pip" not in there:
@@ -155,7 +162,7 @@ def _is_unread(file: PurePath) -> bool:
 
 
 def _untested(versions: dict[str, str]) -> list[str]:
-    """Return the names of those distributions for which the lock files have another version."""
+    """Return the Python packages in `versions` for which the lock files pin another version."""
     tested = release.tested_versions()
     return sorted(
         name for name, version in versions.items() if tested.get(name, version) != version
@@ -163,7 +170,10 @@ def _untested(versions: dict[str, str]) -> list[str]:
 
 
 def _interpreter() -> tuple[str, str]:
-    """Return a Python that only root can change, and its ABI; ours is preferred."""
+    """Return the path and SOABI of a Python 3.11+ that only root can modify; ("", "") if none.
+
+    The minor version of the running interpreter is preferred.
+    """
     name = f"python3.{sys.version_info.minor}"
     for path in (
         Path("/usr/bin", name),
@@ -196,7 +206,10 @@ def _name(requirement: str) -> str:
 
 
 def _for_extras(requirements: Iterable[str], extras: Sequence[str]) -> list[str]:
-    """Return the requirements of these extras without their markers; "" is the package itself."""
+    """Return the `requirements` that belong to `extras`, without their environment markers.
+
+    The extra "" selects the package's base requirements.
+    """
     found = []
     for requirement in requirements:
         extra = re.search(r"""extra\s*==\s*["']([^"']+)""", requirement)
@@ -206,7 +219,10 @@ def _for_extras(requirements: Iterable[str], extras: Sequence[str]) -> list[str]
 
 
 def _closure(requirements: Sequence[str]) -> list[str]:
-    """Return the installed distributions that these need; one for another system is not there."""
+    """Return the names of the installed Python packages that `requirements` need, transitively.
+
+    Packages that are not installed, such as those for another platform, are skipped.
+    """
     seen: set[str] = set()
     todo = list(requirements)
     while todo:
@@ -224,7 +240,10 @@ def _closure(requirements: Sequence[str]) -> list[str]:
 
 
 def _own_files() -> Iterator[tuple[Path, Path]]:
-    """Yield Wherry's files and their names in site-packages; a checkout has several roots."""
+    """Yield (source path, path in site-packages) for each file of Wherry and its manual.
+
+    In a checkout, the `wherry` package has several source roots.
+    """
     roots = map(Path, dict.fromkeys(wherry.__path__))
     found = {Path("wherry", p.relative_to(root)): p for root in roots for p in root.rglob("*")}
     manual = _RELEASE.with_name(release.MANUAL.name)
@@ -244,7 +263,7 @@ def _files(distribution: str) -> Iterator[tuple[Path, Path]]:
 
 
 def _copy(source: Path, target: Path) -> None:
-    """Copy with the time, on which a .pyc file depends, and with root's permissions."""
+    """Copy a file with mode 0644 or 0755, keeping the mtime, on which .pyc files depend."""
     status = source.stat()
     target.parent.mkdir(parents=True, exist_ok=True)
     shutil.copyfile(source, target)

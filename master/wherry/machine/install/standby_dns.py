@@ -32,7 +32,9 @@ _LOOKS: Final = 240
 
 @contextmanager
 def standby_dns(arguments: Sequence[str], state_dir: Path) -> Iterator[None]:
-    """Run `wherry ARGUMENTS`, the node's DNS, on a copy of its last known state.
+    """Run a second cluster DNS server during the `with` block, on a copy of `state_dir`.
+
+    `arguments` are those of the node's own DNS server, and follow `wherry` on the command line.
 
     Raises:
         ConfigError: it does not become ready.

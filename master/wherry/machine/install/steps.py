@@ -1,4 +1,4 @@
-"""The changes that a plan consists of; each can be repeated, and says what it does. Pure."""
+"""The steps of install and uninstall plans; each is idempotent and has a description. Pure."""
 
 import shlex
 from dataclasses import dataclass, field
@@ -13,21 +13,21 @@ from wherry.machine.install.record import Node, Record
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """Changes nothing."""
+    """Print `text` to the user, and change nothing."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class Remember:
-    """Save the record."""
+    """Write `record` to `installed.json`."""
 
     record: Record
 
 
 @dataclass(frozen=True, slots=True)
 class RememberPrevious:
-    """Record the copy that `wherry install --rollback` goes back to; "" for none."""
+    """Record the virtual environment that `wherry install --rollback` returns to; "" for none."""
 
     directory: str
 
@@ -41,7 +41,7 @@ class SaveSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class StandbyDns:
-    """Run a second DNS server with these arguments, until the processes are ready."""
+    """Run a second cluster DNS server with `arguments` until the restarted processes are ready."""
 
     arguments: tuple[str, ...] = field(repr=False)
 
@@ -73,14 +73,14 @@ class InstallPackages:
 
 @dataclass(frozen=True, slots=True)
 class CopySoftware:
-    """Make root's virtual environment."""
+    """Copy the running Wherry into a virtual environment that root owns."""
 
     software: Software
 
 
 @dataclass(frozen=True, slots=True)
 class FetchExtras:
-    """Add requirements to it."""
+    """Install the optional `requirements` with pip into the virtual environment `directory`."""
 
     directory: Path
     requirements: tuple[str, ...]
@@ -88,12 +88,15 @@ class FetchExtras:
 
 @dataclass(frozen=True, slots=True)
 class CopyPlugins:
-    """Fill /opt/cni/bin: containerd 1 looks in one directory, and add-ons install into that one."""
+    """Copy the distribution's CNI plug-ins to /opt/cni/bin.
+
+    containerd 1 searches only one directory, and add-ons install their plug-ins there.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class ChangeFirewall:
-    """Add or remove a rule."""
+    """Add or remove a ufw or firewalld rule."""
 
     rule: Rule
     add: bool
@@ -116,13 +119,14 @@ class Stop:
 
 @dataclass(frozen=True, slots=True)
 class WaitReady:
-    """Wait for the processes of `wherry up`.
+    """Wait until the processes of `wherry up` are ready.
 
     Attributes:
-        otherwise: The way back, if it ends or one of them keeps failing; not after a time-out.
-        undone: Says in the error message what the way back has done.
-        advice: Says how to go back by hand, while the new version is the installed one.
-        trial: Is run when they are ready; its failure counts like theirs.
+        otherwise: The rollback steps, run if the service exits or a process keeps failing, but not
+            after a timeout.
+        undone: The part of the error message that says what the rollback has done.
+        advice: How to roll back by hand, shown if the new version stays installed.
+        trial: The smoke test to run once they are ready; its failure is a failed start.
     """
 
     otherwise: "tuple[Step, ...]" = ()
@@ -133,7 +137,7 @@ class WaitReady:
 
 @dataclass(frozen=True, slots=True)
 class EndPods:
-    """Stop and remove the pods, and then whatever is left in their cgroups."""
+    """Stop and remove the node's pods; with `cgroups`, also kill and remove the pods' cgroups."""
 
     node: Node
     cgroups: bool = True
@@ -141,14 +145,14 @@ class EndPods:
 
 @dataclass(frozen=True, slots=True)
 class Unmount:
-    """Detach the mounts in these directories."""
+    """Unmount the pods' mounts below `directories`."""
 
     directories: tuple[Path, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveNetwork:
-    """Remove rules, devices, routes and addresses."""
+    """Remove the pod network's packet filter rules, devices, routes and addresses."""
 
     record: Record
     node: Node
@@ -163,7 +167,7 @@ class Remove:
 
 @dataclass(frozen=True, slots=True)
 class RemoveEmpty:
-    """Remove these directories where they are empty."""
+    """Remove each of `directories` that is empty."""
 
     directories: tuple[Path, ...]
 
@@ -193,7 +197,7 @@ Step = (
 
 
 def describe(step: Step) -> str:
-    """Return the line that the user sees."""
+    """Return the line that describes `step` in the installer's output and in `--dry-run`."""
     match step:
         case Note(text):
             return text

@@ -1,4 +1,4 @@
-"""The files that an installation writes. Pure."""
+"""Renders the files that `wherry install` writes, such as units and `containerd.toml`. Pure."""
 
 import json
 import re
@@ -17,17 +17,20 @@ UP: Final = (str(paths.LAUNCHER), "up", "--config", str(paths.SETTINGS))
 
 
 def launcher(environment: Path) -> str:
-    """Return the command `wherry` of a virtual environment; -I keeps a user's modules out."""
+    """Return the script that runs `wherry` from the virtual environment `environment`.
+
+    Python's `-I` keeps a user's modules out.
+    """
     return f"#!{environment}/bin/python -I\nfrom wherry.cli.main import main\n\nmain()\n"
 
 
 def modules() -> str:
-    """Return the file for modules-load.d."""
+    """Return the /etc/modules-load.d file that loads a node's kernel modules at boot."""
     return "".join(f"{name}\n" for name in MODULES)
 
 
 def unit(endpoint: str | None, data_dir: Path) -> str:
-    """Return the unit of `wherry up`; `endpoint` is None on a machine that runs no pods."""
+    """Return the systemd unit of `wherry up`; the CRI `endpoint` is None if no pods run here."""
     services = {paths.OWN_ENDPOINT: paths.RUNTIME_SERVICE, paths.MACHINE_ENDPOINT: "containerd"}
     runtime = f" {services[endpoint]}.service" if endpoint in services else ""
     return f"""\
@@ -61,7 +64,7 @@ def runtime_command(containerd: str) -> tuple[str, ...]:
 
 
 def runtime_unit(containerd: str, data_dir: Path) -> str:
-    """Return the unit of Wherry's containerd."""
+    """Return the systemd unit of Wherry's own containerd."""
     return f"""\
 {HEAD}[Unit]
 Description=Wherry's containerd
@@ -90,12 +93,15 @@ WantedBy=multi-user.target
 
 
 def quiet_mounts() -> str:
-    """Return the drop-in that spares the journal a line for each exec probe: runc 1.1 mounts itself."""
+    """Return the systemd drop-in that keeps mount messages out of the journal.
+
+    runc 1.1 mounts its own binary for each exec probe, which would log a line every time.
+    """
     return f"{HEAD}[Mount]\nLogLevelMax=notice\n"
 
 
 def containerd_config(data_dir: Path, *, systemd_cgroup: bool, restrict_oom: bool) -> str:
-    """Return a configuration that shares no state with another containerd; 1.6 to 2 read it."""
+    """Return a `containerd.toml` for containerd 1.6 to 2 that shares no state with another one."""
     root, cri = data_dir / "containerd", 'plugins."io.containerd.grpc.v1.cri"'
     return f"""\
 {CONTAINERD_HEAD}version = 2

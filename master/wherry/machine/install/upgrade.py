@@ -1,4 +1,4 @@
-"""Which copy of Wherry an upgrade replaces, and whether it can go back to that one. Pure.
+"""Finds the installed Wherry that an upgrade replaces, and whether a rollback can work. Pure.
 
 Going back changes only the program. The store stays as it is, so no acknowledged write is lost.
 That works unless the newer release has a higher `DATA_FORMAT`; then only the owner can decide to
@@ -25,17 +25,21 @@ def current_copy(installed: Installed) -> Path | None:
 
 
 def snapshot_file(data_dir: Path) -> Path:
-    """Return the archive that an upgrade saves; the next upgrade replaces it."""
+    """Return the path of the backup taken before an upgrade; the next upgrade replaces the file."""
     return data_dir / BEFORE_UPGRADE
 
 
 def command_of(directory: Path) -> tuple[str, ...]:
-    """Return the command `wherry` of a copy."""
+    """Return the command line that runs `wherry` from the virtual environment `directory`."""
     return (f"{directory}/bin/python", "-I", "-m", "wherry.cli")
 
 
 def why_no_way_back(installed: Installed, earlier: Path, newer: Release, data_dir: Path) -> str:
-    """Return why the copy `earlier` cannot take over from `newer`, and the remedy; "" if it can."""
+    """Return why a rollback from `newer` to the virtual environment `earlier` is impossible.
+
+    The message includes the commands that restore the backup instead. Return "" if the earlier
+    release can read the store, or the machine has no store.
+    """
     older = installed.release_of(earlier)
     if "store" not in installed.data or older.data_format >= newer.data_format:
         return ""
@@ -49,7 +53,7 @@ def why_no_way_back(installed: Installed, earlier: Path, newer: Release, data_di
 
 
 def rollback_target(installed: Installed) -> Path:
-    """Return the copy that `wherry install --rollback` goes back to.
+    """Return the virtual environment that `wherry install --rollback` goes back to.
 
     Raises:
         ConfigError: there is none, or it cannot read the store.
@@ -69,10 +73,10 @@ def rollback_target(installed: Installed) -> Path:
 
 
 def rollback_command(installed: Installed, earlier: Path, arguments: Sequence[str]) -> list[str]:
-    """Return the earlier copy's `wherry install`, for our arguments.
+    """Return the command that runs the installer in `earlier` with `arguments`, less `--rollback`.
 
-    It must not replace the snapshot from before the upgrade: the newer version may have damaged
-    objects since. The installer of 0.1.0 saves none, and lacks the flag.
+    `--no-snapshot` is added to keep the backup from before the upgrade, because the newer version
+    may have damaged objects since. The installer of 0.1.0 saves none, and lacks that flag.
     """
     command = [*command_of(earlier), *(word for word in arguments if word != "--rollback")]
     return command if installed.release_of(earlier) == Release() else [*command, "--no-snapshot"]

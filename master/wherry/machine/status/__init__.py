@@ -1,1 +1,1 @@
-"""`wherry status`: the facts about a machine, and the report on them."""
+"""`wherry status`: gathers facts about a machine and its cluster, and reports their health."""

@@ -1,4 +1,4 @@
-"""Asks the masters' stores and API servers, by the ports and with the checks of their clients."""
+"""Probes the masters' stores and API servers, using the ports and TLS checks of real clients."""
 
 import asyncio
 from collections.abc import Sequence
@@ -29,23 +29,23 @@ from wherry.store.rpc.pin import pin_file, read_pin
 from wherry.store.rpc.probe import Found, NotFound, probe
 
 ANSWER_S: Final = 5.0
-"""An API server answers within this time, also without a majority."""
+"""The timeout for an API server, which answers in time even if the store has no quorum."""
 CATCH_UP_S: Final = 5.0
-"""An election, and the replication of what was committed before it, take less."""
+"""How long a store member gets to catch up; an election and replication take less."""
 _AGAIN_S: Final = 0.25
 
 
 def tls_of(directory: Path, identity: str) -> TlsFiles:
-    """Return one of a machine's certificates."""
+    """Return the paths of the certificate and key of `identity`, and of the CA, in `pki/`."""
     pki = directory / "pki"
     return TlsFiles(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
 
 
 async def ask_masters(directory: Path, name: str, cluster: ClusterFile) -> tuple[list[Master], str]:
-    """Return the members of the store, and the id of this master's cluster.
+    """Probe all masters; return their states, and the cluster id of the master `name`.
 
-    The store that has applied most knows best who the members are; `cluster.yaml` says whom to ask
-    first, and stands in if nobody answers.
+    The masters in `cluster.yaml` are asked first. The member list comes from the store with the
+    highest applied index, or from `cluster.yaml` if no store answers.
     """
     asking = _Asking(directory, name, cluster)
     await asking.ask(cluster.masters)
@@ -97,7 +97,7 @@ class _Asking:
         await asyncio.gather(*map(self._ask_store, hosts), *map(self._ask_api_server, hosts))
 
     async def lag(self, host: Host | None, cluster_id: str, committed: int) -> int:
-        """Return how many of the entries up to `committed` a store does not apply in time.
+        """Return how many Raft entries up to `committed` are unapplied on `host` after a wait.
 
         Under load every follower is some entries behind at any moment, so no number of entries
         tells a sound one from one that has stopped. Time does.
@@ -136,7 +136,10 @@ class _Asking:
 async def ask_settings(
     directory: Path, masters: Sequence[Master], cluster_id: str, port: int
 ) -> Comparison | None:
-    """Compare the masters' records; None for a lone master, or if no API server is ready."""
+    """Compare the settings and versions that the masters have recorded in the cluster.
+
+    Return None for a single master, or if no API server is ready.
+    """
     ready = [one for one in masters if one.api_server == "" and one.cluster_id == cluster_id]
     if len(masters) < 2 or not ready:
         return None
@@ -176,7 +179,7 @@ async def ask_readiness(directory: Path, address: str) -> Endpoint:
 
 
 async def ask_as_node(tls: TlsFiles, name: str, address: str) -> Endpoint:
-    """Read the machine's Node from one API server, as its agent does."""
+    """Probe the API server at `address` by getting the Node `name` over gRPC, as the agent does."""
     api = GrpcApi(
         [address], ca=tls.ca, cert=tls.cert, key=tls.key, rng=SystemRandom(), timeout_s=ANSWER_S
     )

@@ -1,4 +1,4 @@
-"""Asks systemd how the timer of `wherry install --daily-backup` has fared."""
+"""Asks systemd for the state of the timer of `wherry install --daily-backup`."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from wherry.machine.status.report import DailyBackup
 
 
 def daily_backup(directory: Path) -> DailyBackup | None:
-    """Return its state; None unless the installation of this data directory has one."""
+    """Return the state of the daily backup timer; None if none is installed for `directory`."""
     try:
         record = parse_record(paths.RECORD.read_bytes())
         if not record.daily_backup or not directory.samefile(record.data_dir):
@@ -26,7 +26,10 @@ def daily_backup(directory: Path) -> DailyBackup | None:
 
 
 def _failure() -> str:
-    """Return the last line of a run that has failed, or else systemd's word for how it ended."""
+    """Return the last log line of the failed daily backup, or else systemd's `Result` for it.
+
+    Return "" if the last run did not fail.
+    """
     if (result := _show(paths.BACKUP_UNIT, "Result")) in ("", "success"):
         return ""
     run = f"_SYSTEMD_INVOCATION_ID={_show(paths.BACKUP_UNIT, 'InvocationID')}"

@@ -30,14 +30,14 @@ from wherry.store.backup.schedule import Schedule, format_name, parse_name
 
 _NEEDED: Final = ("ca.crt", "sa.key")
 _ASKS: Final = 3
-"""How often a silent process is asked: a busy one may need more than one probe's time."""
+"""How many times a process is probed before it counts as silent; a busy one may miss a probe."""
 
 
 async def gather(directory: Path, now_s: float) -> Facts:
     """Read the data directory, and ask the processes that run on it and the other masters.
 
     Raises:
-        OSError: it is no data directory, or another user's.
+        OSError: `directory` is not a data directory, or belongs to another user.
     """
     holder, start = lock.holder(directory), known_start(directory)
     markers = {UNFINISHED: "wherry restore", lists.UNFINISHED: "wherry join"}
@@ -109,7 +109,7 @@ async def _process(name: str, port: int) -> Process:
 
 
 async def _metrics(port: int) -> Mapping[str, float]:
-    """Return the samples without labels."""
+    """Fetch /metrics from the local `port`, and return the values of the samples by name."""
     _, body = await _ask(port, "/metrics") or (False, "")
     found = {}
     for line in body.splitlines():
@@ -151,7 +151,7 @@ async def _api_address(directory: Path, cluster: ClusterFile) -> Endpoint | None
 
 
 async def _api_servers(directory: Path, holder: lock.Holder | None) -> list[Endpoint]:
-    """Ask the API servers of a running machine that is no master."""
+    """Probe each API server that this node knows; return [] on a master or a stopped machine."""
     if holder is None or tuple(holder.roles) != ("node",):
         return []
     tls = tls_of(directory, f"agent-{holder.name}")
@@ -169,7 +169,11 @@ def _last_exit(directory: Path) -> Exit | None:
 
 
 def _start_command(directory: Path) -> str:
-    """Return the command of the last start that became ready, or else of the first."""
+    """Return the shell command that starts this machine again; "" if it is not known.
+
+    Without an installed service, this is `wherry up` with the flags of the last start that became
+    ready, or else of the first start.
+    """
     if is_installed(directory):
         restored = lock.last_holder(directory).command == "wherry restore"
         return "sudo wherry install" if restored else service_command("start")

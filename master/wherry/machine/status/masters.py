@@ -14,17 +14,17 @@ from wherry.machine.status.rows import Level, Row
 
 @dataclass(frozen=True, slots=True)
 class Master:
-    """A member of the store.
+    """The observed state of one master: its store member and its API server.
 
     Attributes:
         answers: Whether its store answers; None if it was not asked.
         member_id: In hexadecimal; "" if no store has listed it.
-        cluster_id: As its store says.
+        cluster_id: The cluster id that its store reports.
         other_authority: Its store shows a certificate that this cluster has not signed.
-        leader: Whom its store follows, "" for nobody; None if it did not say.
-        lag: Entries that it has still not applied some seconds after they were committed.
+        leader: The Raft leader that its store follows; "" for none, None if it did not answer.
+        lag: The number of Raft entries still unapplied some seconds after they were committed.
         api_server: Why its API server is not ready, "" if it is; None if it was not asked.
-        version: Of Wherry, as its API server says; an earlier release says none.
+        version: The Wherry version that its API server reports; "" for an older release.
     """
 
     name: str
@@ -40,13 +40,13 @@ class Master:
     version: str = ""
 
     def is_foreign(self, cluster_id: str) -> bool:
-        """Tell whether its store belongs to another cluster."""
+        """Tell whether this master's store has another CA, or an id other than `cluster_id`."""
         return self.other_authority or self.cluster_id not in ("", cluster_id)
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """An address of API servers; `failure` is "" if a request to it has succeeded."""
+    """The result of probing an API server's address; `failure` is "" if the request succeeded."""
 
     address: str
     failure: str = ""
@@ -64,7 +64,7 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Viewpoint:
-    """The master from which the others were asked."""
+    """The master on which `wherry status` runs, and from which the other masters were probed."""
 
     directory: str
     name: str = ""
@@ -159,7 +159,7 @@ def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
 
 
 def _replication(voting: Sequence[Master], voters: int, here: Viewpoint) -> Iterator[Row]:
-    """Yield the voters that answer, and yet do not take part."""
+    """Yield status rows about voting store members that answer, but lag or have no leader."""
     port = f"open TCP port {here.peer_port} between the masters"
     # A follower keeps the name of a leader that it has lost, so only the leader's own word counts.
     leads = any(one.leader in (one.name, None) for one in voting)
@@ -223,7 +223,7 @@ def judge_api_address(endpoint: Endpoint | None) -> Iterator[Row]:
 
 
 def judge_node(endpoints: Sequence[Endpoint]) -> Iterator[Row]:
-    """Yield the row of a node about the API servers that it knows; it needs one of them."""
+    """Yield the status row on how many API servers a node reaches; it is critical if none."""
     failed = [one for one in endpoints if one.failure]
     count = f"{len(endpoints) - len(failed)} of {len(endpoints)} answer this node"
     if endpoints and len(failed) == len(endpoints):

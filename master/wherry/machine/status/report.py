@@ -33,7 +33,10 @@ _CERTIFICATE_WARNING_S: Final = 21 * _DAY_S  # a master renews 30 days before th
 _CERTIFICATE_WARNING: Final = 0.08  # of its life; a node renews while more than a tenth is left
 _CA_WARNING_S: Final = 90 * _DAY_S
 _DAILY_LATE_S: Final = 26 * 3600
-"""A day, the hour that the end of summer time adds to it, and one for the backup itself."""
+"""The age at which a daily backup is late.
+
+It is a day, plus an hour for the end of daylight saving time, plus an hour for the backup.
+"""
 _UNSAVED_S: Final = 7 * _DAY_S
 _OWN_TOPICS: Final = ("disk", "quota", "clock")
 
@@ -49,7 +52,7 @@ class Process:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A file of pki/; `valid` is from when until when, None if it cannot be read."""
+    """A certificate in pki/; `valid` is (notBefore, notAfter) in Unix time, None if unreadable."""
 
     name: str
     valid: tuple[float, float] | None
@@ -57,7 +60,7 @@ class Certificate:
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """A backup or a scheduled snapshot."""
+    """The file of a backup or a scheduled snapshot, and the Unix time at which it was saved."""
 
     file: str
     at_s: float
@@ -80,7 +83,10 @@ class DailyBackup:
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """How `wherry up` has ended: `stopped`, `refused`, `crashed`, or `killed`, which has no time."""
+    """How `wherry up` last ended: `reason` is stopped, refused, crashed or killed.
+
+    `at_s` is the Unix time of the exit, and None if the process was killed.
+    """
 
     reason: str
     at_s: float | None = None
@@ -92,18 +98,19 @@ class Facts:
     """The facts that `wherry status` has gathered about a machine.
 
     Attributes:
-        holder: Who has the directory, as `'wherry up' (pid 7)`; empty if nobody.
-        problems: Those that `wherry up` found itself.
-        unfinished: The command that did not come to its end here.
+        holder: The holder of the data directory's lock, such as `'wherry up' (pid 7)`; "" if none.
+        problems: The problems that the supervisor, `wherry up`, reports itself.
+        unfinished: "wherry restore" or "wherry join" if that command was interrupted here.
         started_at_s: When `wherry up` last started, if that is known.
-        stored_bytes, quota_bytes: Of a store that answers; a quota of 0 or less is none.
-        last_exit: Of `wherry up`, while it does not run; None if it is not known.
-        start_command: Starts it as it last ran; "" if that is not known.
+        stored_bytes, quota_bytes: The store's size and quota, if it answers; a quota of 0 or less
+            means no limit.
+        last_exit: How `wherry up` ended; None if it is running or that is not known.
+        start_command: The command that starts `wherry up` as it last ran; "" if not known.
         missing: Files of pki/ without which a master does not start.
         masters: Empty on a node.
         settings: None if there is nothing to compare, or no API server is ready.
-        api_address: That of `--api-address`.
-        api_servers: Those that a running node knows.
+        api_address: The result of probing `--api-address`, if that is set.
+        api_servers: The results of probing the API servers that a running node knows.
         snapshot_interval_s: 0 if none are scheduled.
     """
 
@@ -136,14 +143,14 @@ class Facts:
 
 
 def judge(facts: Facts) -> list[Row]:
-    """Return the rows of the report."""
+    """Return the rows of the `wherry status` report, each with a topic, a level and a message."""
     topics = (_processes, _disk, _quota, _clock, _certificates, _masters, _backups, _daily)
     rows = [row for topic in topics for row in topic(facts)]
     return [*rows, *_problems(facts, {row.topic for row in rows if row.level})]
 
 
 def worst(rows: Sequence[Row]) -> Level:
-    """Return the exit code."""
+    """Return the most severe level among `rows`, which is the exit code of `wherry status`."""
     return max(row.level for row in rows)
 
 
@@ -160,12 +167,12 @@ def format_report(directory: str, rows: Sequence[Row]) -> str:
 
 
 def _one_line(text: str) -> str:
-    """Keep the line breaks and control characters of a quoted message from the terminal."""
+    """Replace line breaks and other control characters in `text` with spaces, for the terminal."""
     return "".join(each if each.isprintable() else " " for each in text)
 
 
 def as_json(directory: str, rows: Sequence[Row], facts: Facts | None = None) -> dict[str, Any]:
-    """Return the report for programs; without `facts`, the directory could not be examined."""
+    """Return the status report as JSON data; `facts` is None if the directory was unreadable."""
     versions = facts.settings.versions if facts and facts.settings else {}
     ended = facts.last_exit if facts else None
     return {
@@ -254,7 +261,11 @@ def _why_stopped(facts: Facts) -> str:
 
 
 def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
-    """Yield the processes' problems, each once, except those whose topic is in `told`."""
+    """Yield a warning row for each distinct problem that the processes report.
+
+    `told` has the topics that already have a warning or worse; a disk, quota or clock problem among
+    them is skipped.
+    """
     said: set[str] = set()
     for process in (Process("wherry up", problems=facts.problems), *facts.processes):
         for name, text in process.problems.items():
@@ -266,7 +277,7 @@ def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
 
 
 def _is_found_anew(problem: str, facts: Facts) -> bool:
-    """Tell whether a problem of `wherry up` is one that the comparison of the masters covers."""
+    """Tell whether the comparison of the masters already reports the `wherry up` `problem`."""
     if problem.startswith("settings/"):
         return facts.settings is not None and not facts.settings.failure
     return any(
@@ -381,7 +392,11 @@ def _masters(facts: Facts) -> Iterator[Row]:
 
 
 def _backups(facts: Facts) -> Iterator[Row]:
-    """Warn when nothing was saved for two intervals; a master that just started gets that time."""
+    """Yield the status rows on a master's last backup and last scheduled snapshot.
+
+    Warn if nothing was saved for two snapshot intervals, or for a week if none are scheduled. That
+    time counts from the start of `wherry up` at the earliest.
+    """
     if not facts.masters:
         return
 

@@ -5,7 +5,7 @@ from enum import IntEnum
 
 
 class Level(IntEnum):
-    """The exit codes."""
+    """The severity of a row of `wherry status`; the values are the command's exit codes."""
 
     OK = 0
     WARNING = 1
@@ -15,7 +15,10 @@ class Level(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A line of the report; `problem` is its name at a process's `/problems`, if it is from there."""
+    """A line of the `wherry status` report.
+
+    If it comes from a process's `/problems` endpoint, `problem` is its name there.
+    """
 
     topic: str
     level: Level
