@@ -41,7 +41,7 @@ def command() -> None:
     "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
 )
 def test(timeout: float, kubeconfig: Path | None, context: str) -> None:
-    """Have the leading master send a test message to each destination, and call the heartbeat.
+    """Have the leading master send a test alert to each destination, and call the heartbeat URL.
 
     The exit code is 1 if one of them fails, or if the Secret has a mistake.
     """

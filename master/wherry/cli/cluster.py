@@ -111,10 +111,10 @@ def link(
     kubeconfig: Path | None,
     context: str,
 ) -> None:
-    """Link this cluster to another, which is called NAME here.
+    """Link this cluster to another cluster, which gets the local name NAME.
 
-    Run it without --token in the cluster that can be reached: it prints a token. Then run it with
-    that token in the cluster that dials.
+    First run it without --token in the cluster that accepts the connection: it prints a token. Then
+    run it with that token in the cluster that connects.
     """
     if token is None:
         ttl_s = _ttl_s(ttl or "24h")
@@ -134,7 +134,7 @@ def link(
 @_kubeconfig
 @_context
 def unlink(name: str, kubeconfig: Path | None, context: str) -> None:
-    """Remove the link to the cluster NAME, with its tunnel and its imports."""
+    """Remove the link to the cluster NAME, with its tunnel and its imported Services."""
 
     async def remove(api: Api) -> None:
         names = [each.metadata.name for each in await _links(api)]

@@ -15,7 +15,7 @@ _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 @click.group("image")
 def command() -> None:
-    """Give images to nodes without a registry."""
+    """Load container images onto nodes without a registry."""
 
 
 @command.command()

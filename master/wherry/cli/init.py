@@ -41,7 +41,7 @@ def command(
     hollow: bool,
     renew: bool,
 ) -> None:
-    """Make the authority, certificates, tokens and kubeconfig of a cluster."""
+    """Create the certificate authority, certificates, tokens and kubeconfig of a cluster."""
     running = lock.holder(directory)
     if running is not None and running.pid and not running.name:
         raise ConfigError(lock.in_use(directory, running))

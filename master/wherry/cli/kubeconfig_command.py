@@ -24,7 +24,7 @@ def command() -> None:
     help="The cluster's, on a master.  [default: ~/.wherry, /var/lib/wherry for root]",
 )
 def merge_command(name: str, data_dir: Path | None) -> None:
-    """Add the cluster as context NAME and make it the current one."""
+    """Add the cluster to kubectl's kubeconfig as context NAME, and make it the current context."""
     path = file_to_change(user_files(os.environ, Path.home()), name)
     add_context(path, name, (data_dir or default_directory()).absolute())
     click.echo(f"kubectl uses context {name!r} now ({path})")
@@ -33,7 +33,7 @@ def merge_command(name: str, data_dir: Path | None) -> None:
 @command.command("remove")
 @click.argument("name", default="wherry")
 def remove_command(name: str) -> None:
-    """Remove the context NAME again, with its cluster and user."""
+    """Remove the context NAME from kubectl's kubeconfig, with its cluster and user entries."""
     path = file_to_change(user_files(os.environ, Path.home()), name)
     remove_context(path, name)
     click.echo(f"removed context {name!r} from {path}")

@@ -27,7 +27,7 @@ _COUNT: Final = click.IntRange(min=0)
 
 @click.group("recovery")
 def command() -> None:
-    """Name the location of all backups, and try the file that opens them."""
+    """Set the location of the cluster's backups, and check the recovery file that opens them."""
 
 
 @command.command()
@@ -97,7 +97,10 @@ def setup(
 @command.command()
 @click.argument("file", type=FILE)
 def check(file: Path) -> None:
-    """Open both repositories with FILE alone, and show their newest backups; it needs no cluster."""
+    """Check that the recovery FILE opens the backups of masters and volumes, and list the newest.
+
+    This needs no running cluster.
+    """
     recovery = read_config(file, Recovery)
     archive = asyncio.run(newest_archive(recovery))
     click.echo(f"{format_time(archive.at)}   the masters' archive")

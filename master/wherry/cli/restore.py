@@ -33,10 +33,10 @@ class Flags:
 @click.argument("file", type=FILE)
 @with_flags(Flags)
 def command(flags: Flags) -> None:
-    """Make this machine a lone master, from a FILE that 'wherry backup' wrote.
+    """Restore a FILE of 'wherry backup', making this machine the cluster's only master.
 
-    Stop all masters of the cluster first: it refuses while a majority of them answers. What FILE
-    replaces is kept in the data directory, and volumes are not touched.
+    Stop all masters of the cluster first: the command refuses while a majority of them answers. The
+    replaced files are kept in the data directory, and volumes are not touched.
     """
     file = Path(click.get_current_context().params["file"])
     directory = (flags.data_dir or default_directory()).absolute()

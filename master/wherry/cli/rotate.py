@@ -86,7 +86,7 @@ def command() -> None:
 @command.command("token")
 @with_flags(TokenFlags)
 def token(flags: TokenFlags) -> None:
-    """Replace the join token, and end those of 'wherry token create'."""
+    """Replace the join token, and revoke the tokens made by 'wherry token create'."""
     options = Options(timeout_s=_seconds("--timeout", flags.timeout))
     _run(flags, lambda rotation: rotation.run(Credential.TOKEN, options))
 
@@ -110,7 +110,7 @@ def ca(flags: KeyFlags) -> None:
 @command.command("abort")
 @with_flags(AbortFlags)
 def abort(flags: AbortFlags) -> None:
-    """End a rotation that still waits in its first step."""
+    """Abort a rotation that is still in its first step; a later step needs --force."""
     _run(flags, lambda rotation: rotation.abort(force=flags.force))
 
 

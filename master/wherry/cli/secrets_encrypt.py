@@ -50,20 +50,20 @@ class ReencryptFlags(Flags):
 
 @click.group("secrets-encrypt")
 def command() -> None:
-    """Encrypt stored Secrets, and check that none is in clear on disk. Run it on each master."""
+    """Encrypt stored Secrets, and check that none is on disk unencrypted. Run it on each master."""
 
 
 @command.command()
 @with_flags(Flags)
 def status(flags: Flags) -> None:
-    """List what is stored in clear or with an old key; exit with 1 if anything is."""
+    """List data that is stored unencrypted or with an old key; exit with 1 if there is any."""
     raise SystemExit(_run(flags))
 
 
 @command.command()
 @with_flags(ReencryptFlags)
 def reencrypt(flags: ReencryptFlags) -> None:
-    """Rewrite objects, compact history, replace the store's files, and then do as 'status'."""
+    """Re-encrypt objects, compact history and rewrite the store's files; then check as 'status'."""
     raise SystemExit(_run(flags, rewrite=True, delete=flags.delete_snapshots))
 
 

@@ -99,7 +99,7 @@ _project: Final = _all(
 
 @click.group("stack", context_settings={"show_default": True})
 def command() -> None:
-    """Run Compose files. A stack lives in the namespace of its name."""
+    """Deploy Compose files. Each stack runs in a namespace that has the stack's name."""
 
 
 @command.command()
@@ -125,7 +125,7 @@ def deploy(
     context: str,
     **project: Any,
 ) -> None:
-    """Create or update a stack, and prune what its files no longer have."""
+    """Create or update a stack, and delete the objects that its Compose files no longer define."""
     parsed, first = _converted(parser.Request(**project), _say)
     if unknown := [name for name in change_storage if name not in parsed.model["services"]]:
         raise click.BadParameter(
@@ -154,7 +154,7 @@ def deploy(
 @command.command("convert")
 @_project
 def convert_(**project: Any) -> None:
-    """Print a stack's manifests; decisions go to standard error."""
+    """Print a stack's Kubernetes manifests; notes on the conversion go to standard error."""
     say = partial(_say, err=True)
     _, stack = _converted(parser.Request(**project), say)
     _refuse(stack.unfilled.values())
@@ -172,7 +172,7 @@ def convert_(**project: Any) -> None:
 @command.command()
 @_cluster
 def ls(kubeconfig: Path | None, context: str) -> None:
-    """List the stacks, also removed ones that have left claims."""
+    """List the stacks, including removed ones whose PersistentVolumeClaims still exist."""
     click.echo(stacks(_with_api(kubeconfig, context, lambda api: find(api, _LISTED))))
 
 
@@ -193,7 +193,7 @@ def ps(name: str, kubeconfig: Path | None, context: str) -> None:
 @_timeout
 @_cluster
 def rm(name: str, volumes: bool, timeout: float, kubeconfig: Path | None, context: str) -> None:
-    """Remove a stack. Its namespace stays, and without --volumes its claims."""
+    """Remove a stack. Its namespace is kept, and so are its claims unless --volumes is given."""
     _with_api(
         kubeconfig, context, lambda api: Deployer(api, name, _say, timeout).remove(volumes=volumes)
     )

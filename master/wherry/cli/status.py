@@ -41,7 +41,7 @@ class Flags:
 @click.command("status")
 @with_flags(Flags)
 def command(flags: Flags) -> None:
-    """Say what runs on this machine, how the masters compare, what is wrong, and what helps.
+    """Report the health of this machine and of the masters, with a remedy for each problem.
 
     Exit code 0: all is well; 1: something needs attention; 2: something fails, or nothing runs;
     3: the data directory cannot be examined.

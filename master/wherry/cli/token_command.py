@@ -35,7 +35,7 @@ def command() -> None:
 )
 @click.option("--print-join-command", is_flag=True, help="Print all that the machine has to run.")
 def create(role: str, ttl: str, data_dir: Path | None, *, print_join_command: bool) -> None:
-    """Print a new token; run it on a master, as whom 'wherry up' runs there."""
+    """Print a new token for 'wherry join'. Run it on a master, as the user who runs 'wherry up'."""
     try:
         ttl_s = parse_duration(ttl or TTL[role])
     except ValueError as error:

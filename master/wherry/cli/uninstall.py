@@ -27,9 +27,10 @@ from wherry.machine.masters.leave import leave, set_store_aside
 )
 @click.option("--dry-run", is_flag=True, help="List every change, and make none.")
 def command(purge: bool, keep_member: bool, dry_run: bool) -> None:
-    """End this machine's pods, and remove their mounts, network and cgroups, and Wherry's units.
+    """Stop this machine's pods, and remove their mounts, network and cgroups, and Wherry's units.
 
-    One of several masters first leaves the store; if it cannot, nothing is changed.
+    On one of several masters, the master first leaves the store's cluster; if it cannot, nothing is
+    changed.
     """
     with as_root("uninstall"):
         record, first = read_record(), list[steps.Step]()

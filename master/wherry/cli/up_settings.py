@@ -161,7 +161,7 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         joined = {"role": list(have.roles), "name": have.host.name, "address": have.host.address}
     elif joining:
         merged.setdefault("role", ["node"])
-    doors = have.apiservers if have else ()
+    apiservers = have.apiservers if have else ()
     known = merged.get("address") or kept.identity.get("address")
     from_others = have is not None or lock.last_holder(data_dir).command == "wherry restore"
     is_first = not paths.SETTINGS.exists() and _provisioned() is None
@@ -169,12 +169,14 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         from_others
         and is_first
         and "address" not in given
-        and known == detect_address(data_dir, doors)
+        and known == detect_address(data_dir, apiservers)
     ):
         merged["address"] = AUTO  # `wherry join` or a restore has detected it
     flags = settings.complete(merged, address="" if known else AUTO, joined=joined)
     values = _values({**kept.identity, **flags})
-    address = choose_address(data_dir, doors) if values["address"] == AUTO else values["address"]
+    address = (
+        choose_address(data_dir, apiservers) if values["address"] == AUTO else values["address"]
+    )
     roles, ranges = values["role"], Ranges.parse(values["cluster_cidr"], values["service_cidr"])
     if "master" not in roles and not (joining or (data_dir / "pki" / "ca.crt").exists()):
         raise ConfigError("a node needs a cluster: give --join ADDRESS and --token")

@@ -117,7 +117,7 @@ class _Flags:
     "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
 )
 def command(**given: Any) -> None:
-    """Say why an object is as it is, what would help, and who acts next.
+    """Explain the state of an object, what would help, and which component acts next.
 
     Such as `wherry why pod/web`, `deployment/web`, `service/web` or `job/backup`. Without an
     argument, list everything that is wrong. With `--from pod/A --to svc/B:80`, follow a connection.

@@ -89,7 +89,7 @@ class Flags:
 @process_command("store", health_port=2382, cls=StoreCommand)
 @with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
-    """Run a member of the replicated key-value store; or, with a subcommand, look after one."""
+    """Run a member of the replicated key-value store, or administer one with a subcommand."""
     if click.get_current_context().invoked_subcommand is not None:
         return
     name, snapshots = flags.name, flags.snapshots

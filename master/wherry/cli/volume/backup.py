@@ -102,7 +102,7 @@ def _choose(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
 @click.option("--all", "everything", is_flag=True, help="Every claim, and the masters' archive.")
 @with_cluster
 async def save(api: RestApi, namespace: str, claim: str, everything: bool) -> None:
-    """Back up CLAIM now."""
+    """Back up the PersistentVolumeClaim CLAIM now."""
     if bool(claim) == everything:
         raise click.UsageError("name a claim, or give --all")
     task = await run_task(api, backup.NAMESPACE if everything else namespace, "Backup", claim)
@@ -146,9 +146,9 @@ async def show(api: RestApi, namespace: str, claim: str) -> None:
 async def restore(
     api: RestApi, namespace: str, claim: str, at: str, snapshot: str, node: str
 ) -> None:
-    """Bring the files of CLAIM back, also if it was deleted or its node is gone.
+    """Restore the files of CLAIM from a backup, even if it was deleted or its node is gone.
 
-    Its pods are stopped and started again. What the claim holds now stays on its node.
+    Its pods are stopped and started again. The claim's present files are kept on its node.
     """
     if not claim:
         raise click.UsageError("name a claim")
@@ -166,7 +166,7 @@ async def restore(
 @_at
 @with_cluster
 async def fetch(api: RestApi, namespace: str, claim: str, folder: Path, at: str) -> None:
-    """Fetch the last dump of CLAIM's pod into FOLDER, which must be missing or empty."""
+    """Download the last dump saved for CLAIM's pod into FOLDER, which must be missing or empty."""
     check_empty(folder)
     listing = await run_task(api, namespace, "List", claim)
     dumps = _choose(listing, at, dump=True)

@@ -7,7 +7,7 @@ from wherry.cli.volume import backup, files
 
 @click.group("volume")
 def command() -> None:
-    """List claims, copy their files in and out, and move them between nodes."""
+    """List, copy, move, back up and restore the files of PersistentVolumeClaims."""
 
 
 for _each in (*files.COMMANDS, *backup.COMMANDS):

@@ -65,7 +65,10 @@ def lacking(
     """Return the programs that a machine with these roles and add-ons needs and `have` lacks."""
     runtime = () if own_runtime else ("containerd", "runc")
     wanted = [name for name in _NODE if node and name not in runtime]
-    wanted += [VENV] * pip + ["kubectl"] * master
+    if pip:
+        wanted.append(VENV)
+    if master:
+        wanted.append("kubectl")
     wanted += [_OF_ADDONS[name] for name in addons if name in _OF_ADDONS]
     return [name for name in wanted if name not in have]
 

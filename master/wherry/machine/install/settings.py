@@ -95,7 +95,9 @@ def of_last_start(flags: Flags, *, ran_pods: bool) -> Flags:
     """
     dropped = ["data-dir"]
     if not ran_pods:  # the runtime was another machine's, and loopback was enough for hollow nodes
-        dropped += ["runtime-endpoint", *["address"] * (flags.get("address") == "127.0.0.1")]
+        dropped.append("runtime-endpoint")
+        if flags.get("address") == "127.0.0.1":
+            dropped.append("address")
     return {flag: value for flag, value in adopted(flags).items() if flag not in dropped}
 
 

@@ -236,7 +236,8 @@ def describe(step: Step) -> str:
         case WaitReady():
             return "wait until the processes are ready"
         case EndPods(node, cgroups):
-            return f"end the pods in {node.endpoint}" + ", and remove their cgroups" * cgroups
+            and_cgroups = ", and remove their cgroups" if cgroups else ""
+            return f"end the pods in {node.endpoint}{and_cgroups}"
         case Unmount(directories):
             return f"unmount what is in {', '.join(map(str, directories))}"
         case RemoveNetwork():

@@ -63,7 +63,7 @@ def _parse_id(_context: click.Context, _parameter: click.Parameter, text: str) -
 
 @click.group()
 def member() -> None:
-    """List and change the members of the cluster."""
+    """List, add, promote, update and remove the members of the store's cluster."""
 
 
 @member.command("list")
@@ -75,7 +75,7 @@ def member() -> None:
 )
 @_on_a_store
 def list_members(socket: Path, write_out: str, consistency: str) -> None:
-    """Say who belongs to the cluster."""
+    """List the store's members with their ID, name, peer address and learner status."""
 
     async def ask(client: StoreClient) -> tuple[messages.Member, tuple[MemberInfo, ...]]:
         return await client.status(), await client.members(serializable=consistency == "s")
@@ -96,7 +96,7 @@ def list_members(socket: Path, write_out: str, consistency: str) -> None:
 @click.option("--learner", is_flag=True, help="It is given everything, and does not vote yet.")
 @_on_a_store
 def add(socket: Path, write_out: str, name: str, peer_addr: str, *, learner: bool) -> None:
-    """Make a place for a member; then start it with what is printed."""
+    """Add the member NAME to the store's cluster, and print the command that starts it."""
     host_port(peer_addr)
 
     async def ask(client: StoreClient) -> AddMember:
@@ -122,7 +122,7 @@ def add(socket: Path, write_out: str, name: str, peer_addr: str, *, learner: boo
 @click.argument("number", callback=_parse_id, metavar="ID")
 @_on_a_store
 def promote(socket: Path, write_out: str, number: int) -> None:
-    """Let a learner vote; it must have nearly all that the leader has."""
+    """Promote the learner ID to a voting member; it must have nearly caught up with the leader."""
     _say(socket, write_out, PromoteMember(number), "promoted in cluster")
 
 
@@ -130,7 +130,7 @@ def promote(socket: Path, write_out: str, number: int) -> None:
 @click.argument("number", callback=_parse_id, metavar="ID")
 @_on_a_store
 def remove(socket: Path, write_out: str, number: int) -> None:
-    """Remove a member for good; its data directory is of no use afterwards."""
+    """Remove the member ID permanently; its data directory cannot be used again."""
     _say(socket, write_out, RemoveMember(number), "removed from cluster")
 
 
@@ -139,7 +139,7 @@ def remove(socket: Path, write_out: str, number: int) -> None:
 @click.option("--peer-addr", required=True, metavar="HOST:PORT", help="Where it listens now.")
 @_on_a_store
 def update(socket: Path, write_out: str, number: int, peer_addr: str) -> None:
-    """Tell the others another address of a member."""
+    """Change the peer address at which the other members reach the member ID."""
     host_port(peer_addr)
     _say(socket, write_out, UpdateMember(number, peer_addr), "updated in cluster")
 

@@ -26,9 +26,9 @@ _file = click.Path(dir_okay=False, path_type=Path)
 @click.command()
 @click.argument("directory", type=_directory)
 def verify(directory: Path) -> None:
-    """Read the log and the snapshots in DIRECTORY, and say what is good and what is damaged.
+    """Check the log and the snapshots in the store's data DIRECTORY, and report any damage.
 
-    Nothing is changed. Exit code 0: a member can start from it; 1: there is damage.
+    Nothing is changed. Exit code 0: a member can start from DIRECTORY; 1: there is damage.
     """
     _say_if_in_use(directory)
     found = inspect(directory)
@@ -78,9 +78,9 @@ def _say_if_in_use(directory: Path) -> None:
     help="Form of the output.",
 )
 def dump(directory: Path, entries: str, output: str) -> None:
-    """Explain every record of the log and every snapshot in DIRECTORY, in words.
+    """Print every log record and every snapshot in the store's data DIRECTORY in readable form.
 
-    With -o json: one object a line.
+    With -o json, print one JSON object per line.
     """
     first, last = _span(entries)
     _say_if_in_use(directory)
@@ -132,7 +132,7 @@ def _span(text: str) -> tuple[int, int]:
 
 @click.group()
 def snapshot() -> None:
-    """Save a snapshot of a running member, look at one, make members out of one."""
+    """Save, inspect and restore snapshots of the store."""
 
 
 @snapshot.command()
@@ -144,7 +144,7 @@ def snapshot() -> None:
     help="Of a running member.",
 )
 def save(file: Path, socket: Path) -> None:
-    """Save what a running member holds to FILE, while it goes on working."""
+    """Save a snapshot of a running member to FILE; the member keeps serving requests."""
 
     async def main() -> None:
         endpoint, network = f"unix://{socket}", Sockets()
@@ -170,7 +170,7 @@ def save(file: Path, socket: Path) -> None:
     help="Form of the output.",
 )
 def status(file: Path, write_out: str) -> None:
-    """Say what is in a snapshot file, as `etcdctl snapshot status` does."""
+    """Print a summary of a snapshot file, as `etcdctl snapshot status` does."""
     found = archive.status(file)
     if write_out == "json":
         about = {

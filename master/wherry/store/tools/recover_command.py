@@ -68,10 +68,10 @@ def restore_command(
     bump_revision: int,
     force: bool = False,
 ) -> None:
-    """Make a member of a new cluster out of a snapshot file.
+    """Create the data directory of a member of a new cluster from the snapshot FILE.
 
-    Run it on every member of the new cluster, with the same file and flags but for --name and
-    --data-dir; then start them all with these flags. Stop the old cluster first.
+    Stop the old cluster first. Run this on every member of the new cluster, with the same file and
+    the same flags except --name and --data-dir; then start all members with these flags.
     """
     peers = parse_cluster(initial_cluster)
     require_empty(data_dir)
@@ -162,11 +162,12 @@ def recover_command(
     yes: bool,
     bump_revision: int,
 ) -> None:
-    """Make a cluster of one out of the best survivor, when a majority is lost for good.
+    """Turn the most up-to-date surviving member into a one-member cluster, after quorum is lost.
 
-    Stop the survivors first. Shows what each of them holds and what would be lost, asks, and
-    puts a new directory in the place of the best one's; the old one is kept beside it. Run it
-    again if it was killed. The others come back by `wherry store rejoin`.
+    Use it only if a majority of the members is lost permanently, and stop the survivors first. It
+    shows what each survivor holds and what would be lost, asks for confirmation, and replaces the
+    chosen member's data directory; the old one is kept beside it. Run it again if it was
+    interrupted. The other members come back with `wherry store rejoin`.
     """
     if not directories:
         raise click.UsageError("--data-dir is needed: the directory of a stopped member")
