@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import orjson
 import pytest
 
 from support.apiserver.registry_world import World, in_world
@@ -11,6 +12,8 @@ from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError, TooManyRequestsError
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.registry.config import RegistryConfig
+from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.verbs import User
 
 LIMITS = """apiVersion: eventratelimit.admission.k8s.io/v1alpha1
 kind: Configuration
@@ -167,3 +170,21 @@ def test_an_ingress_without_a_class_gets_the_newest_default() -> None:
         assert await class_of({"kubernetes.io/ingress.class": "c"}) is None
 
     in_world(story)
+
+
+def test_owners_are_changed_only_with_the_right_to_delete_and_deletions_are_not_checked() -> None:
+    async def run(w: World) -> None:
+        ann = LocalApi(w.registry, User("ann"))
+        owner = {"apiVersion": "v1", "kind": "Secret", "name": "s", "uid": "u"}
+        meta = {"ownerReferences": [owner | {"blockOwnerDeletion": True}]}
+        await w.create(kinds.CONFIG_MAP, "default", name="m", metadata=meta)
+        await ann.patch(kinds.CONFIG_MAP, "m", b'{"data": {"a": "b"}}', "default")
+        orphaned = b'{"metadata": {"ownerReferences": null}}'
+        with pytest.raises(ForbiddenError, match="ownerRef on a resource you can't delete"):
+            await ann.patch(kinds.CONFIG_MAP, "m", orphaned, "default")
+        body = orjson.dumps({"metadata": meta | {"name": "blocking"}})
+        with pytest.raises(ForbiddenError, match="cannot set blockOwnerDeletion"):
+            await ann.create(kinds.CONFIG_MAP, body, "default")
+        await ann.delete(kinds.CONFIG_MAP, "m", "default")
+
+    in_world(run, config=config("OwnerReferencesPermissionEnforcement"))

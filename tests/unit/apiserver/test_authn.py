@@ -27,6 +27,7 @@ from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import User
 from wherry.pki.certificates import create_ca, create_signing_key, issue
 from wherry.pki.subject import Subject
+from wherry.pki.trust import Authorities
 
 TOKENS = TokenConfig(signing_key=create_signing_key())
 CONFIG = RegistryConfig(tokens=TOKENS)
@@ -144,6 +145,7 @@ def test_token_files_as_spreadsheets_save_them(text: str) -> None:
         ("a,b,1\n\nsecret,jane\n", 3),
         ("a;b;1\nc,d,2\n", 2),
         (",jane,u1\n", 1),
+        ("secret,,u1\n", 1),
         ("a b 1\n", 1),
     ],
 )
@@ -304,3 +306,16 @@ def test_who_is_not_let_in_is_not_told_why_and_the_log_is(
             await access.review(token, ())
 
     in_world(run, config=CONFIG)
+
+
+def test_a_known_certificate_stops_counting_when_its_authority_is_replaced() -> None:
+    async def run(w: World) -> None:
+        old, new = (create_ca(name, now_s=w.clock.now()) for name in ("old", "new"))
+        jane = issue(old, Subject("jane"), now_s=w.clock.now()).certificate
+        who = Authenticator(w.registry, clock=w.clock, authorities=Authorities(old.certificate))
+        assert (await who.authenticate(jane, "")).name == "jane"
+        who.trust(Authorities(new.certificate))
+        with pytest.raises(UnauthorizedError):
+            await who.authenticate(jane, "")
+
+    in_world(run)

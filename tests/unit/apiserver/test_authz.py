@@ -78,6 +78,7 @@ ACCOUNT = User(
 def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> Attributes:
     resource, _, subresource = resource.partition("/")
     group = {
+        "csinodes": "storage.k8s.io",
         "leases": "coordination.k8s.io",
         "subnetleases": "wherry.io",
         "networkconfigs": "wherry.io",
@@ -114,6 +115,10 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (NODE, on("get", "secrets", "env", "kube-system"), False),
         (NODE, selected(on("watch", "pods"), "spec.nodeName=n1"), True),
         (NODE, selected(on("watch", "pods", "other"), "spec.nodeName=n1"), False),
+        (NODE, on("get", "csinodes", "n1", ""), True),
+        (NODE, on("get", "csinodes", "n2", ""), False),
+        (NODE, on("watch", "csinodes", "n1", ""), False),
+        (NODE, selected(on("watch", "secrets"), "metadata.name=env"), True),
         (NODE, on("watch", "secrets", "wherry-registries", "kube-system"), True),
         (NODE, on("update", "secrets", "wherry-registries", "kube-system"), False),
         (NODE, on("update", "secrets", "env"), False),
@@ -222,3 +227,11 @@ def test_rules_are_listed_in_the_form_of_rbac(policy: Authorizer) -> None:
     assert any("/healthz" in rule["nonResourceURLs"] for rule in others)
     everything, _ = policy.rules(ADMIN, "default")
     assert {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]} in everything
+
+
+@pytest.mark.parametrize(
+    ("verb", "name"), [("list", "web"), ("watch", "web"), ("create", ""), ("deletecollection", "")]
+)
+def test_a_selector_names_the_object_only_for_reads(verb: str, name: str) -> None:
+    """Otherwise a rule with `resourceNames` would allow the creation of any object."""
+    assert selected(on(verb, "secrets"), "metadata.name=web").name == name

@@ -276,3 +276,18 @@ def test_documents() -> None:
         assert name.encode() in openapi.v2_protobuf().body
 
     in_world(run)
+
+
+def test_an_invalid_status_is_refused_and_the_earlier_one_stays() -> None:
+    async def story(w: World) -> None:
+        v1 = version(subresources={"status": {}})
+        size = {"type": "object", "properties": {"size": {"type": "integer", "minimum": 0}}}
+        v1["schema"]["openAPIV3Schema"]["properties"]["status"] = size
+        await define(w, v1)
+        await make(w)
+        await patch(w, part="status", status={"size": 1})
+        with pytest.raises(InvalidError, match=r"status\.size"):
+            await patch(w, part="status", status={"size": -1})
+        assert (await w.get(V1, "a", "default"))["status"] == {"size": 1}
+
+    in_world(story)

@@ -26,6 +26,7 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.store.kv import Put, Range, Store
 from wherry.store.memory import MemoryStore
+from wherry.store.mvcc.entry import MAX_COMMAND_BYTES
 
 KEY = b"/registry/secrets/a/s"
 VALUE = b'{"metadata":{"name":"s"}}'
@@ -220,5 +221,35 @@ def test_a_config_map_of_one_mebibyte_fits_whatever_it_holds(text: str | None) -
             )
             assert orjson.loads(await api.get(CONFIG_MAP, "m", "a"))["data"] == data
             assert len(await stored(store, b"/registry/configmaps/a/m")) < 1300 << 10
+
+    run(story())
+
+
+@pytest.mark.parametrize("size", [16, 24, 32])
+def test_keys_of_every_aes_size_encrypt_and_a_read_of_keys_only_needs_no_value(
+    tmp_path: Path, size: int
+) -> None:
+    provider = {"aesgcm": {"keys": [{"name": "k", "secret": b64encode(bytes(size)).decode()}]}}
+
+    async def story() -> None:
+        encryption = Encryption(write_config(tmp_path, provider))
+        store = TransformingStore(MemoryStore(VirtualClock()), encryption)
+        await store.txn((), [Put(KEY, VALUE)])
+        assert await stored(store) == VALUE
+        assert [kv.key for kv in (await store.range(Range(KEY, keys_only=True))).kvs] == [KEY]
+
+    run(story())
+
+
+def test_a_large_secret_is_not_compressed() -> None:
+    """The size of compressed data tells about its content, also after encryption."""
+    value = orjson.dumps(
+        {"metadata": {"name": "s"}, "data": {"k": "A" * (MAX_COMMAND_BYTES - 4096)}}
+    )
+
+    async def story() -> None:
+        store = MemoryStore(VirtualClock())
+        await TransformingStore(store, Encryption()).txn((), [Put(KEY, value)])
+        assert len(await stored(store)) == len(value)
 
     run(story())

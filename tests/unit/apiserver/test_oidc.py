@@ -1,13 +1,14 @@
 """ID tokens: whom they name, which are refused, and a provider that changes its key or is down."""
 
 import asyncio
+import ssl
 
 import pytest
 
 from support.apiserver.oidc_provider import Provider
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
-from wherry.apiserver.access.authentication.oidc import Oidc
+from wherry.apiserver.access.authentication.oidc import Oidc, fetch
 from wherry.apiserver.access.authentication.tokens import InvalidTokenError
 from wherry.apiserver.serving.access_flags import AccessFlags, oidc_config
 
@@ -114,3 +115,14 @@ def test_documents_that_make_no_sense(document: bytes) -> None:
 def test_a_wrong_flag_is_named(flag: str, value) -> None:
     with pytest.raises(ConfigError, match=f"--oidc-{flag.replace('_', '-')}"):
         config(**{flag: value})
+
+
+@pytest.mark.parametrize(("host", "port"), [("id.invalid", 443), ("id.invalid:8443", 8443)])
+def test_an_issuer_without_a_port_is_asked_at_443(monkeypatch, host: str, port: int) -> None:
+    async def refuse(name: str, port: int, **_) -> None:
+        raise ConnectionRefusedError(f"{name} {port}")
+
+    monkeypatch.setattr(asyncio, "open_connection", refuse)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    with pytest.raises(ConnectionRefusedError, match=f"id.invalid {port}"):
+        asyncio.run(fetch(context, f"https://{host}/keys"))

@@ -196,6 +196,19 @@ def test_a_bundle_has_roots_and_its_signers_name_and_consent():
     in_world(run)
 
 
+def test_a_change_of_a_bundle_needs_consent_unless_it_is_the_garbage_collectors():
+    async def run(w):
+        name, ann = "example.com:pods:a", LocalApi(w.registry, User("ann"))
+        await w.create(BUNDLE, name=name, spec={"signerName": SIGNER, "trustBundle": ROOT})
+        await ann.patch(BUNDLE, name, b'{"metadata": {"finalizers": ["orphan"]}}')
+        other = create_ca("other", now_s=w.clock.now()).certificate.decode()
+        for change in ({"spec": {"trustBundle": other}}, {"metadata": {"labels": {"a": "b"}}}):
+            with pytest.raises(ForbiddenError, match="not permitted to attest"):
+                await ann.patch(BUNDLE, name, orjson.dumps(change))
+
+    in_world(run)
+
+
 def test_controllers_start_on_an_api_server_of_an_earlier_release():
     async def run(w):
         caches = SharedInformers(WithoutTheKinds(w.registry, ADMIN), Random(1))

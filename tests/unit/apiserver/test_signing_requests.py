@@ -397,3 +397,14 @@ def test_everybody_is_told_the_authority() -> None:
         assert info["metadata"]["annotations"]["wherry.io/grpc-port"] == "7444"
 
     in_world(run)
+
+
+@pytest.mark.parametrize("signer", [SIGNER, API_CLIENT, "example.com/other"])
+@pytest.mark.parametrize("user", ["system:apiserver", "system:store", "front-proxy-client"])
+def test_nobody_asks_for_a_name_that_is_trusted_without_rbac(user: str, signer: str) -> None:
+    async def run(w: World) -> None:
+        request = base64.b64encode(create_request(KEY, Subject(user))).decode()
+        with pytest.raises(ForbiddenError, match=f"with {user} user is not allowed"):
+            await create(w, asked(request=request, signerName=signer), ADMIN)
+
+    in_world(run)

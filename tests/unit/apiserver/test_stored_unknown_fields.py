@@ -4,7 +4,7 @@ import pytest
 
 from support.apiserver.registry_world import in_world
 from wherry.api.errors import InvalidError
-from wherry.api.kinds import POD
+from wherry.api.kinds import LEASE, POD
 from wherry.apiserver.cache.storage import encode
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
@@ -20,5 +20,16 @@ def test_a_pod_with_such_a_field_can_be_patched_and_its_spec_stays_immutable():
             await w.api.patch(POD, "p", b'{"spec":{"hostname":"h"}}', "default")
         await w.api.patch(POD, "p", b'{"metadata":{"labels":{"a":"b"}}}', "default")
         assert (await w.get(POD, "p", "default"))["metadata"]["labels"] == {"a": "b"}
+
+    in_world(story)
+
+
+def test_an_object_that_was_stored_without_a_spec_can_get_one():
+    async def story(w):
+        lease = await w.create(LEASE, "default", name="l")
+        lease.pop("spec", None)
+        await w.store.txn((), [Put(BUILT_IN[LEASE].key("default", "l"), encode(lease))])
+        await w.api.patch(LEASE, "l", b'{"spec":{"holderIdentity":"a"}}', "default")
+        assert (await w.get(LEASE, "l", "default"))["spec"] == {"holderIdentity": "a"}
 
     in_world(story)

@@ -288,3 +288,23 @@ def test_a_review_of_a_token_that_is_only_ours() -> None:
                 await who(w).review(token, wanted)
 
     in_world(run)
+
+
+def test_a_node_gets_the_audience_of_a_csi_driver_although_a_claim_of_the_pod_is_missing() -> None:
+    async def run(w: World) -> None:
+        await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
+        await w.create(kinds.CSI_DRIVER, name="d", spec={"tokenRequests": [{"audience": "vault"}]})
+        volumes = [
+            {"name": "a", "csi": {"driver": "d"}},
+            {"name": "b", "persistentVolumeClaim": {"claimName": "missing"}},
+        ]
+        spec = {"containers": [{"name": "c", "image": "i"}], "volumes": volumes}
+        spec |= {"serviceAccountName": "robot", "nodeName": "n1"}
+        pod = await w.create(kinds.POD, "default", name="p", spec=spec)
+        ref = {"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": pod["metadata"]["uid"]}
+        answer = await ask(w, {"spec": {"boundObjectRef": ref, "audiences": ["vault"]}}, NODE)
+        assert claims_of(answer)["aud"] == ["vault"]
+        error = await refusal(w, {"spec": {"boundObjectRef": ref, "audiences": ["bank"]}}, NODE)
+        assert 'audience "bank" not found in pod spec volume' in error.message
+
+    in_world(run, config=CONFIG)
