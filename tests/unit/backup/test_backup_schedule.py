@@ -4,6 +4,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from wherry.addons.backup import jobs, schedule
 from wherry.addons.backup.restore import choose_node
@@ -131,6 +132,17 @@ def test_what_starts() -> None:
     assert started(task("a"), task("b", "Restore"), running="a") == ""
     assert started(*three, task("d", "Restore"), blocked=jobs.BLOCKS["check"]) == "d"
     assert started(task("a", phase="Failed")) == ""
+    lists = [task(name, "List", claim=name) for name in "ab"]
+    assert started(task("0", "List", claim=""), *lists) == "0a"
+
+
+def test_the_restores_of_a_claim_run_in_the_order_of_their_creation() -> None:
+    def restore(name: str, at: float) -> BackupTask:
+        made = task(name, "Restore")
+        return replace(made, metadata=replace(made.metadata, creation_timestamp=format_time(at)))
+
+    of = world(None, None, restore("a", NIGHT + 1), restore("b", NIGHT))
+    assert [each.metadata.name for each in schedule.startable(of, (), ())] == ["b"]
 
 
 def test_only_a_volumes_own_node_gets_it_refilled() -> None:

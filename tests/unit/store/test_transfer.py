@@ -2,9 +2,15 @@
 
 from random import Random
 
+import pytest
+
 from support.store.sim import SimDisk
+from support.store.world import StoreWorld
+from support.virtual_loop import run, until
+from wherry.store.kv import Put
+from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.message import SnapshotAck, SnapshotChunk
-from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId
+from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, newest_valid
 from wherry.store.raft.transfer import INSTALL_S, RESEND_S, Transfers
 
 
@@ -73,3 +79,30 @@ def test_a_snapshot_that_was_deleted_meanwhile_is_replaced_by_the_newest() -> No
     newer = chunk(transfers, now=0.2)
     assert newer is not None
     assert (newer.index, newer.offset) == (20, 0)
+
+
+def test_a_member_that_was_away_gets_a_snapshot_of_several_pieces() -> None:
+    async def main() -> None:
+        world = StoreWorld(("m1", "m2", "m3"), Random(1), snapshot_count=5, segment_bytes=1 << 16)
+        world.start_all()
+        await until(lambda: all(each.ready for each in world.replicas.values()))
+        leader = world.leader() or ""
+        away = next(name for name in world.names if name != leader)
+        await world.kill(away)
+        client, rng = world.client(leader), Random(2)
+        for number in range(40):
+            await client.txn([], [Put(b"/%d" % number, rng.randbytes(PIECE_BYTES // 16))])
+        member, state = world.start(away), world.replicas[leader].state
+        await until(lambda: member.ready and member.state.revision == state.revision, within_s=3)
+        assert member.state.digest() == state.digest()
+        assert not world.failures
+        await world.stop()
+
+    run(main())
+
+
+def test_snapshots_that_are_all_damaged_do_not_count_as_none() -> None:
+    disk = disk_with((10, 100), (20, 100))
+    assert newest_valid(disk, []) is None
+    with pytest.raises(CorruptError, match=SnapshotId(20, 1).name):
+        newest_valid(disk, [SnapshotId(10, 1), SnapshotId(20, 1)])

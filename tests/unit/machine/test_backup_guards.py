@@ -1,0 +1,66 @@
+"""What a backup of a stopped master refuses, what it warns of, and what a restore makes of it."""
+
+import asyncio
+from pathlib import Path
+
+import msgspec
+import pytest
+from click.testing import CliRunner
+
+from support.store.files import write_member
+from wherry.api.errors import ConfigError
+from wherry.cli.main import wherry
+from wherry.client.clock import SystemClock
+from wherry.machine.backup.contents import LAST_START, UNFINISHED, LastStart
+from wherry.machine.backup.restore import restore
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.lists import write_masters
+from wherry.machine.recovery.nightly import archive
+from wherry.store.tools.inspection import inspect
+
+HOSTS = (Host("m", "127.0.0.1"), Host("m2", "127.0.0.2"))
+
+
+@pytest.fixture
+def master(tmp_path: Path) -> Path:
+    directory = tmp_path / "old"
+    initialise(Cluster(directory, HOSTS[:1], HOSTS[:1]), now_s=1_800_000_000)
+    write_member(directory / "store", count=9, snapshot_at=5)
+    start = LastStart({"name": "m", "address": "127.0.0.1"}, str(directory), "/")
+    (directory / LAST_START).write_bytes(msgspec.json.encode(start))
+    return directory
+
+
+def back_up(master: Path, file: Path) -> str:
+    done = CliRunner().invoke(wherry, ["backup", str(file), "--data-dir", str(master)])
+    assert done.exit_code == 0, done.output
+    return done.output
+
+
+@pytest.mark.parametrize("masters", [1, 2])
+def test_a_stopped_master_may_be_behind_only_if_there_is_another(
+    master: Path, tmp_path: Path, masters: int
+) -> None:
+    write_masters(master, ClusterFile(HOSTS[:masters], {}))
+    said = back_up(master, tmp_path / "b.tar")
+    assert ("lacks what the others have written since" in said) == (masters == 2)
+
+
+def test_a_half_restored_master_sends_no_nightly_archive(master: Path) -> None:
+    async def send(_file: Path) -> str:
+        pytest.fail("it would become the newest backup")
+
+    (master / UNFINISHED).touch()
+    with pytest.raises(ConfigError, match="'wherry restore' did not come to its end"):
+        asyncio.run(archive(master, SystemClock(), send))
+
+
+def test_a_restored_member_knows_its_id_at_once(master: Path, tmp_path: Path) -> None:
+    back_up(master, tmp_path / "b.tar")
+    restore(tmp_path / "b.tar", tmp_path / "new")
+    log = inspect(tmp_path / "new/store").wal
+    assert log is not None
+    assert log.member_id
+    assert not log.fresh

@@ -1,0 +1,26 @@
+"""What the backup's Secret keeps when it gets another location."""
+
+from support.apiserver.registry_world import World, in_world
+from wherry.api import kinds
+from wherry.api.volumes.backup import NAMESPACE, VOLUMES_SECRET
+from wherry.machine.recovery.file import Recovery
+from wherry.machine.recovery.secret import read_secret, write_secrets
+
+
+def at(location: str, access: dict[str, str]) -> Recovery:
+    return Recovery(
+        cluster="c", location=location, masters_password="m", volumes_password="v", access=access
+    )
+
+
+def test_the_schedule_stays_and_the_credentials_of_the_old_location_go() -> None:
+    async def story(w: World) -> None:
+        await w.create(kinds.NAMESPACE, name=NAMESPACE)
+        old = at("s3:s3.example/b", {"AWS_SECRET_ACCESS_KEY": "old", "ca.crt": "old"})
+        new = at("/mnt/nas", {})
+        await write_secrets(w.api, old, {"keep-daily": "7", "keep-weekly": "4"})
+        await write_secrets(w.api, new, {"keep-daily": "3"})
+        schedule = {"keep-daily": b"3", "keep-weekly": b"4"}
+        assert await read_secret(w.api, VOLUMES_SECRET) == new.volumes | schedule
+
+    in_world(story)
