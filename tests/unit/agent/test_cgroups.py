@@ -1,5 +1,6 @@
 """The cgroups of pods, named and made for either cgroup driver."""
 
+import asyncio
 import json
 import logging
 from collections.abc import Sequence
@@ -8,7 +9,10 @@ from pathlib import Path
 import pytest
 
 from support import virtual_loop
+from support.agent.node_storage import FakeMounter, node_storage
 from support.objects.agent import pod
+from wherry.agent.node.orphans import Orphans
+from wherry.agent.pod.checkpoint import DiskCheckpoint
 from wherry.agent.resources.cgroups.cgroupfs import LinuxCgroups
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
 from wherry.agent.resources.cgroups.systemd import SystemdError
@@ -23,6 +27,7 @@ from wherry.agent.resources.cgroups.values import (
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.runtime.cri.values import Configuration, cgroup_driver, configuration
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.spec.views import Pod
 from wherry.wire.cri import runtime_pb2 as pb
 
@@ -249,3 +254,27 @@ def test_what_systemd_refuses_is_one_line_and_no_obstacle(
         f"cgroup not set up fully: systemd: SetUnitProperties {NAME}: Access denied"
     )
     assert record.exc_info is None
+
+
+def test_a_pod_keeps_its_directory_while_it_is_known_even_without_containers(
+    unified: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    root = tmp_path_factory.mktemp("agent")
+    for uid in ("gone", "known"):
+        (root / "pods" / uid / "volumes").mkdir(parents=True)
+
+    async def main() -> None:
+        runtime = HollowRuntime(virtual_loop.VirtualClock())
+        kernel = LinuxCgroups(unified, FakeSystemd(unified))
+        await Orphans(
+            runtime,
+            node_storage(root).volumes,
+            LogFiles(root / "logs"),
+            NodeCgroups(kernel, runtime.cgroup_driver, list),
+            DiskCheckpoint(root, FakeMounter()),
+            lambda: {"known": pod({})},
+            asyncio.Event(),
+        ).sweep()
+
+    asyncio.run(main())
+    assert [each.name for each in (root / "pods").iterdir()] == ["known"]

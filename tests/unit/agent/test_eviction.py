@@ -9,14 +9,16 @@ import orjson
 import pytest
 
 from support import virtual_loop
+from support.agent.hollow_bench import Bench, play
 from support.objects.agent import pod, running
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.node.eviction.evictor import Evictor
-from wherry.agent.node.eviction.garbage import GarbageCollector
+from wherry.agent.node.eviction.garbage import GarbageCollector, ImagePolicy
 from wherry.agent.node.eviction.thresholds import Pressure
-from wherry.agent.node.eviction.victims import has_storage_limit, over_limit, rank, refusal
+from wherry.agent.node.eviction.victims import EVICTED, has_storage_limit, over_limit, rank, refusal
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.node.resource_flags import ResourceFlags
+from wherry.agent.plugins.interface import Rejection
 from wherry.agent.resources.machine import Filesystem, Supply
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.stats.inspector import Inspector
@@ -162,6 +164,20 @@ class SmallDisk(Inspector):
         return Filesystem(
             Supply(1 << 30, 1 << 30), Supply(self.inodes, self.inodes - used), 1 << 29
         )
+
+
+def test_the_containers_of_an_evicted_pod_go_without_disk_pressure() -> None:
+    async def story(b: Bench) -> None:
+        await b.create("p", restartPolicy="Never", annotations={"wherry.io/hollow-exit-code": "0"})
+        uid = (await b.create("evicted"))["metadata"]["uid"]
+        await b.until(lambda pod: pod.get("status", {}).get("phase") == "Running", "evicted")
+        b.agent.reject(uid, Rejection(EVICTED, "over its limit", grace_s=0))
+        garbage = GarbageCollector(ImagePolicy(), b.agent, SmallDisk(b.runtime), b.clock)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(garbage.run(), 200)
+        assert [p.pod.name for p in await b.runtime.list_pods() if p.containers] == ["p"]
+
+    play(story)
 
 
 def test_garbage_goes_before_pods_and_no_more_pods_than_needed() -> None:

@@ -322,3 +322,19 @@ def test_dependents_are_orphaned_that_no_cache_shows_yet() -> None:
         assert set(names) <= set(await left(w, SECRET))
 
     collecting(story)
+
+
+def test_an_owner_waits_for_a_grandchild_that_blocks_its_child() -> None:
+    async def story(w: World) -> None:
+        child = await make(w, CONFIG_MAP, "child", by(await make(w, CONFIG_MAP, "owner")))
+        meta = {"ownerReferences": [by(child)], "finalizers": ["example.com/held"]}
+        await w.create(CONFIG_MAP, "default", name="grandchild", metadata=meta)
+        await w.api.delete(CONFIG_MAP, "owner", "default", propagation="Foreground")
+        await asyncio.sleep(30)
+        assert await left(w) == ["child", "grandchild", "owner"]
+        released = b'{"metadata": {"finalizers": null}}'
+        await w.api.patch(CONFIG_MAP, "grandchild", released, "default")
+        await asyncio.sleep(30)
+        assert await left(w) == []
+
+    collecting(story)

@@ -138,3 +138,9 @@ def test_conditions_turn_when_nothing_remains() -> None:
     result = reconcile(namespace(remaining), {}, now=NOW)
     assert told(result) == FINE
     assert isinstance(result.actions[1], Finalize)
+
+
+def test_a_namespace_stays_while_an_aggregated_api_cannot_say_what_it_holds() -> None:
+    result = reconcile(namespace(), {}, undiscovered=["a.test/v1"], now=NOW)
+    assert told(result)["NamespaceDeletionDiscoveryFailure"][:2] == ("True", "DiscoveryFailed")
+    assert not [a for a in result.actions if isinstance(a, Finalize)]

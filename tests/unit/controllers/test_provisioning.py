@@ -24,6 +24,7 @@ from wherry.api.objects.storage import (
     IS_DEFAULT_CLASS,
     PROVISIONED_BY,
     SELECTED_NODE,
+    STORAGE_PROVISIONER,
     PersistentVolume,
     PersistentVolumeClaim,
     SecretReference,
@@ -33,7 +34,9 @@ from wherry.control.driver import Pass
 from wherry.controllers.volume.provisioning import csi_parameters
 from wherry.controllers.volume.provisioning.backend import BackendError, Order
 from wherry.controllers.volume.provisioning.csi import CSIBackend
-from wherry.controllers.volume.provisioning.lifecycle import Deleter
+from wherry.controllers.volume.provisioning.lifecycle import Deleter, Provisioner
+from wherry.controllers.volume.provisioning.local_path import LocalPath
+from wherry.controllers.volume.reclaim import is_abandoned
 
 
 def play(story) -> None:
@@ -250,3 +253,51 @@ def test_classes_of_ranchers_provisioner_are_served_unless_it_is_installed() -> 
             await m.until(VOLUME, lambda found: not found)
 
     play(story)
+
+
+@pytest.mark.parametrize(
+    ("chosen", "cached_uid", "abandoned"),
+    [("other", "", True), ("v", "", False), ("", "", False), ("other", "of an earlier one", False)],
+)
+def test_a_living_claim_abandons_a_volume_only_by_choosing_another(
+    chosen: str, cached_uid: str, abandoned: bool
+) -> None:
+    async def story(world: World) -> None:
+        claim = await world.create(CLAIM, "default", name="c", spec=claim_spec(volumeName=chosen))
+        ref = {key: claim["metadata"][key] for key in ("namespace", "name", "uid")}
+        volume = await world.create(VOLUME, **volume_manifest("v", claimRef=ref)[1])
+        claim["metadata"]["uid"] = cached_uid or ref["uid"]
+        caches = {CLAIM: {"default/c": msgspec.convert(claim, PersistentVolumeClaim)}}
+        env = Pass(caches, 0.0, current=True, failure="", api=world.api)
+        assert await is_abandoned(msgspec.convert(volume, PersistentVolume), env) is abandoned
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    ("provisioner", "spec", "created"),
+    [
+        ("disks", {}, True),  # binding is Immediate, so no node is selected
+        ("disks", {"volumeName": "static"}, False),
+        ("other", {}, False),
+    ],
+)
+def test_which_claims_get_a_new_disk(provisioner: str, spec: Json, created: bool) -> None:
+    meta = {"name": "c", "uid": "u", "annotations": {STORAGE_PROVISIONER: provisioner}}
+    claim = {"metadata": meta, "spec": claim_spec(storageClassName="fast", **spec)}
+    caches = {
+        CLAIM: {"c": msgspec.convert(claim, PersistentVolumeClaim)},
+        STORAGE_CLASS: {"fast": StorageClass(provisioner=provisioner)},
+        VOLUME: {},
+        NODE: {},
+    }
+    create = AsyncMock(side_effect=BackendError("the driver has no space"))
+    driver = SimpleNamespace(serves=lambda name, _: name == "disks", create=create)
+    env = Pass(caches, 0.0, current=True, failure="", api=None)
+    virtual_loop.run(Provisioner("disks", driver).reconcile("c", env))
+    assert create.called == created
+
+
+def test_local_path_leaves_the_claims_of_other_provisioners_alone() -> None:
+    names = (local_path.PROVISIONER, "disks.example.com")
+    assert [LocalPath().serves(name, {}) for name in names] == [True, False]

@@ -178,6 +178,36 @@ def test_delete_and_recycle() -> None:
     play(told)
 
 
+@pytest.mark.parametrize("reserved", [False, True])
+def test_a_recycled_volume_stays_reserved_only_if_a_user_has_reserved_it(reserved: bool) -> None:
+    ref = {"namespace": "default", "name": "c"} if reserved else None
+
+    async def told(s: Story) -> None:
+        made = volume("v", node="n2", persistentVolumeReclaimPolicy="Recycle", claimRef=ref)
+        await s.create(made, claim("c"))
+        await s.delete(PVC, "c")
+        [name] = s.placed()
+        done = b'{"status": {"phase": "Succeeded"}}'
+        await s.world.api.patch(POD, name, done, "kube-system", subresource="status")
+        await s.create(claim("other"))
+        assert s.field(PV, "spec.claimRef.name") == {"v": "c" if reserved else "other"}
+
+    play(told)
+
+
+@pytest.mark.parametrize("fits", [False, True])
+def test_a_volume_that_names_a_claim_says_why_it_does_not_fit(fits: bool) -> None:
+    async def told(s: Story) -> None:
+        await s.create(claim("c"))
+        meta = s.field(PVC, "metadata")["c"]
+        ref = {key: meta[key] for key in ("namespace", "name", "uid")}
+        await s.create(volume("v", claimRef=ref, volumeMode="Filesystem" if fits else "Block"))
+        assert s.field(PVC, "status.phase") == {"c": "Bound" if fits else "Pending"}
+        assert ('Cannot bind PersistentVolume "v" to the claim' in s.said("c")) != fits
+
+    play(told)
+
+
 def test_pods_of_a_new_claim_of_the_same_name_do_not_hold_up_recycling() -> None:
     async def told(s: Story) -> None:
         await s.create(volume("v", node="n2", persistentVolumeReclaimPolicy="Recycle"), claim("c"))

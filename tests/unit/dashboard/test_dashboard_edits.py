@@ -174,3 +174,10 @@ def test_keep_its_pods_orphans_them(orphan: bool, policy: str) -> None:
     plan = plans.delete(DEPLOYMENT, READ, orphan=orphan)
     assert plan.body == {"preconditions": {"uid": "1"}, "propagationPolicy": policy}
     assert ("--cascade=orphan" in plan.arguments) is orphan
+
+
+def test_scaling_takes_only_a_whole_number() -> None:
+    assert plans.scale(DEPLOYMENT, READ, " 0 ").body["spec"] == {"replicas": 0}
+    for typed in ("", "-1", "1.5", "\N{ARABIC-INDIC DIGIT THREE}", "1" * 10):
+        with pytest.raises(BadRequestError, match="whole number"):
+            plans.scale(DEPLOYMENT, READ, typed)

@@ -1,8 +1,10 @@
-"""The code that starts the browser; `integration/test_dashboard.py` has the guard's refusals."""
+"""The guard's code and key; `integration/test_dashboard.py` has its other refusals."""
 
 import asyncio
 
-from wherry.dashboard.guard import KEY_PATH, Guard
+import pytest
+
+from wherry.dashboard.guard import KEY_PATH, SOCKET_PATH, Guard
 
 HOST = "127.0.0.1:6480"
 
@@ -24,3 +26,20 @@ def test_the_code_buys_the_key_once():
     asked = ["code=wrong", f"key={code}", f"code={code}", f"code={code}", "code=", ""]
     assert [ask(guard, query) for query in asked] == ["", "", guard.key, "", "", ""]
     assert ask(guard, f"key={guard.key}") == guard.key
+
+
+@pytest.mark.parametrize(("kind", "path"), [("websocket", "/any"), ("http", SOCKET_PATH)])
+def test_only_the_key_opens_a_channel_for_data(kind, path):
+    reached = []
+
+    async def app(scope, _receive, _send):
+        reached.append(scope["query_string"].decode())
+
+    async def send(_message):
+        pass
+
+    guard = Guard(app, HOST)
+    for query in ("", "key=", "key=wrong", f"key={guard.code}", f"key={guard.key}"):
+        scope = {"type": kind, "path": path, "query_string": query.encode()}
+        asyncio.run(guard(scope | {"headers": [(b"host", HOST.encode())]}, None, send))
+    assert reached == [f"key={guard.key}"]

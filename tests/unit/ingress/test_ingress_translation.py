@@ -178,3 +178,17 @@ def test_a_client_cannot_tell_the_auth_server_another_request() -> None:
         "x-original-url": "${scheme}://${http_host}${request_uri}",
         "x-scheme": "${scheme}",
     }
+
+
+@pytest.mark.parametrize("host", ["", "*.shop.example"])
+def test_a_client_cannot_choose_the_auth_server_by_its_host_header(host: str) -> None:
+    result = translated({"auth-url": "https://$host/auth"}, host)
+    assert result.rules[0].action.status == 503
+    assert "$host needs rules with a host that is no wildcard" in result.warnings[0][1]
+
+
+@pytest.mark.parametrize(("scheme", "port"), [("http", 80), ("https", 443)])
+def test_the_auth_server_is_asked_by_the_scheme_of_its_url(scheme: str, port: int) -> None:
+    forward = translated({"auth-url": f"{scheme}://login.shop.example/"}).rules[0].action.forward
+    assert forward is not None
+    assert (forward.to.tls, forward.to.outside) == (scheme == "https", ("login.shop.example", port))
