@@ -15,7 +15,7 @@ from click.shell_completion import CompletionItem
 
 from wherry.api.errors import WherryError
 from wherry.cli.about import help as help_text
-from wherry.cli.about.commands import HEADINGS, SUBCOMMANDS
+from wherry.cli.about.commands import HEADINGS, INSTEAD, SUBCOMMANDS
 
 _IMPORTED_OBJECTS: Final = 200_000
 """The number of allocated objects before Python's first garbage collection.
@@ -33,7 +33,8 @@ class _Lazy(click.Group):
         return list(SUBCOMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        del ctx
+        if cmd_name in INSTEAD and not ctx.resilient_parsing:
+            ctx.fail(f"No such command {cmd_name!r}. {INSTEAD[cmd_name]}")
         if cmd_name not in SUBCOMMANDS:
             return None
         command: click.Command = importlib.import_module(SUBCOMMANDS[cmd_name].module).command

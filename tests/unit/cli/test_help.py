@@ -78,7 +78,7 @@ def test_headings_hold_each_flag_once_and_none_is_empty(name):
 def test_completion_in_bash_imports_no_command(tmp_path):
     """The line is that of the manual."""
     line = 'eval "$(_WHERRY_COMPLETE=bash_source wherry)"'
-    assert line in (ROOT / "docs" / "README.md").read_text()
+    assert line in (ROOT / "docs" / "completion.md").read_text()
     script = f"""{line}
         COMP_WORDS=(wherry st) COMP_CWORD=1
         PYTHONPROFILEIMPORTTIME=1 _wherry_completion wherry; echo "${{COMPREPLY[@]}}"
@@ -90,6 +90,17 @@ def test_completion_in_bash_imports_no_command(tmp_path):
     assert done.stdout == "status stack store\n"
     assert "wherry.cli.about.commands" in done.stderr
     assert not re.search("grpc|wherry.machine", done.stderr)
+
+
+@pytest.mark.parametrize(
+    ("name", "remedy"),
+    [("start", "wherry up"), ("stop", "systemctl stop wherry"), ("completion", "docs completion")],
+)
+def test_a_command_of_other_tools_is_refused_with_what_to_do_instead(name, remedy):
+    done = CliRunner().invoke(wherry, [name])
+    assert done.exit_code == 2
+    assert f"No such command '{name}'. " in done.output
+    assert remedy in done.output
 
 
 @pytest.mark.parametrize("page", ["masters", "masters.md", "docs/masters.md"])
