@@ -421,4 +421,5 @@ class HollowRuntime(HollowImages):
 
 
 def _no_processes() -> RuntimeRefusedError:
-    return RuntimeRefusedError("Unimplemented", "hollow pods have no processes")
+    remedy = "'wherry up --runtime cri' runs real containers"
+    return RuntimeRefusedError("Unimplemented", f"hollow pods have no processes; {remedy}")
