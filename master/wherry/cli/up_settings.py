@@ -25,7 +25,6 @@ from wherry.machine.install.observe import observe_installed, read
 from wherry.machine.install.record import Node
 from wherry.machine.join.node import read_or_empty
 from wherry.machine.last_start import known_start, read_last_start
-from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import PORTS, Machine, listeners, plan, ports_from
 from wherry.machine.ranges import Ranges, dns_addresses
 from wherry.machine.up.address import AUTO, choose_address, detect_address
@@ -197,6 +196,7 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
     )
     _check_process_flags(machine, values)
     pods = tuple(map(str, parse_ranges(ranges.pods, "--cluster-cidr")))
+    last = preflight.last_ranges(data_dir) if "master" in roles else None
     node = Node(
         endpoint=preflight.parse_endpoint(values["runtime_endpoint"]),
         pod_ranges=pods,
@@ -219,7 +219,7 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         master="master" in roles,
         node=node if "node" in roles else None,
         pod_ranges=pods,
-        pod_ranges_in_use=_pod_ranges_in_use(data_dir) if "master" in roles else (),
+        pod_ranges_in_use=tuple(last.pods.split(",")) if last else (),
         ranges=() if joining and not have else (*pods, *ranges.services.split(",")),
         listeners=(*listeners(machine), *((p.name, host.address, p.number) for p in further)),
         addon_ports=tuple(port.number for port in further),
@@ -229,13 +229,6 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         addons=enabled,
         dns=_dns_arguments(machine, values),
     )
-
-
-def _pod_ranges_in_use(data_dir: Path) -> tuple[str, ...]:
-    flags = read_masters(data_dir).flags
-    if "service-cidr" not in flags:  # every start records it, and the pod range unless default
-        return ()
-    return tuple(str(flags.get("cluster-cidr", Ranges().pods)).split(","))
 
 
 def _check_process_flags(machine: Machine, values: Mapping[str, Any]) -> None:

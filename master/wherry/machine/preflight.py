@@ -102,16 +102,23 @@ def _other_address(machine: Machine) -> str:
     return f"this machine does not have that address: give it back, or {change}"
 
 
+def last_ranges(data_dir: Path) -> Ranges | None:
+    """Return the pod and Service ranges of a master's last start; None before its first."""
+    flags = read_masters(data_dir).flags
+    if "service-cidr" not in flags:  # every start records it, and the pod range unless default
+        return None
+    return Ranges(str(flags.get("cluster-cidr", CLUSTER_CIDR)), str(flags["service-cidr"]))
+
+
 def check_ranges(machine: Machine) -> None:
     """Refuse to start a master with other IP families than at its last start.
 
     Raises:
         ConfigError: names the flags of that start.
     """
-    flags = read_masters(machine.directory).flags
-    if "service-cidr" not in flags or machine.ephemeral:
+    was = last_ranges(machine.directory)
+    if was is None or machine.ephemeral:
         return
-    was = Ranges(str(flags.get("cluster-cidr", CLUSTER_CIDR)), str(flags["service-cidr"]))
     if was.dual_stack != Ranges(machine.cluster_cidr).dual_stack:
         raise ConfigError(
             "dual stack cannot be switched on or off in an existing cluster: start it with "

@@ -171,7 +171,7 @@ def test_an_add_ons_port_is_checked_unless_the_add_on_has_it(tmp_path, running, 
         ({"cluster-cidr": "10.42.0.0/16"}, "", "10.42.0.0/16"),
     ],
 )
-def test_a_master_keeps_the_pod_range_of_its_first_start(tmp_path, was, flags, remedy):
+def test_a_master_keeps_the_pod_range_of_its_last_start(tmp_path, was, flags, remedy):
     if was is not None:
         recorded = {**was, "service-cidr": "10.96.0.0/12"}
         write_masters(tmp_path, ClusterFile((Host("m1", "198.51.100.1"),), recorded))

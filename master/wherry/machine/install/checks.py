@@ -91,7 +91,7 @@ def _ranges(wanted: Wanted, facts: Facts) -> _Found:
                 break
     if wanted.pod_ranges_in_use not in ((), wanted.pod_ranges):
         was = ",".join(wanted.pod_ranges_in_use)
-        yield True, f"pods keep the range of the cluster's first start: give --cluster-cidr {was}"
+        yield True, f"the pod range must stay as at the last start: give --cluster-cidr {was}"
 
 
 def _swap(wanted: Wanted, facts: Facts) -> _Found:
