@@ -19,7 +19,7 @@ from wherry.store.rpc.peer import Welcome
 from wherry.store.tools import recovery
 from wherry.store.tools.files import held
 from wherry.store.tools.inspection import inspect, state_of
-from wherry.store.tools.rebuild import Founding, Origin, build, first_session, restore
+from wherry.store.tools.rebuild import Founding, Origin, build, exchange, first_session, restore
 from wherry.store.tools.recovery import Survivor, choose, survey
 from wherry.store.tools.rejoin import begin_anew
 
@@ -132,6 +132,13 @@ def test_what_cannot_be_renamed_stays_where_it_was(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"cannot put .* in the place of .*: Directory not empty"):
         recovery.recover(tmp_path / "d", NEW, bump=0)
     assert state_of(inspect(tmp_path / "d"))[0] == 5
+
+
+def test_an_exchange_that_fails_halfway_says_where_the_old_data_is(tmp_path: Path) -> None:
+    write_member(tmp_path / "d", count=5)
+    with pytest.raises(ConfigError, match=f"the old data is now in {tmp_path}/old"):
+        exchange(tmp_path / "missing", tmp_path / "d", tmp_path / "old")
+    assert state_of(inspect(tmp_path / "old"))[0] == 5
 
 
 def test_what_is_not_complete_is_not_put_in_place(tmp_path: Path) -> None:

@@ -129,17 +129,18 @@ def exchange(building: Path, path: Path, aside: Path) -> None:
     """Rename the directory `path` to `aside`, and the finished `building` to `path`.
 
     Raises:
-        ConfigError: that cannot be done; the old one is where it was.
+        ConfigError: that cannot be done; the message says so if `path` was renamed already.
     """
+    hint = "a mount point cannot be renamed: the data directory must be one below it"
     try:
         if path.exists():
             path.rename(aside)
+            hint = f"the old data is now in {aside}"
             sync_directory(path.parent)
         put_in_place(building, path)
     except OSError as error:
         raise ConfigError(
-            f"cannot put {building} in the place of {path}: {error.strerror} (a mount point "
-            "cannot be renamed: the data directory must be one below it)"
+            f"cannot put {building} in the place of {path}: {error.strerror} ({hint})"
         ) from error
 
 
