@@ -27,10 +27,28 @@ STORIES = sorted((HERE / "kubectl").glob("*.txt"))
 MANIFESTS = HERE / "manifests"
 OLD_PROTOCOLS = ("apply", "explain", "streams")
 """Stories in which the oldest build differs most on the wire: OpenAPI v2, and SPDY for streams."""
+LONG = (
+    "change",
+    "create",
+    "delete",
+    "errors",
+    "kinds",
+    "lifecycle",
+    "output",
+    "pods",
+    "run",
+    "set",
+)
+"""Stories that only `scripts/test --release` plays: they have half of all commands."""
 
 
 @pytest.mark.parametrize(
-    "story", [s for s in STORIES if s.stem not in OLD_PROTOCOLS], ids=lambda path: path.stem
+    "story",
+    [
+        pytest.param(story, id=story.stem, marks=pytest.mark.release if story.stem in LONG else ())
+        for story in STORIES
+        if story.stem not in OLD_PROTOCOLS
+    ],
 )
 @every_build
 def test_the_table(kubectl: Session, hollow: HollowCluster, story: Path, tmp_path: Path) -> None:

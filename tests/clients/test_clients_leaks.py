@@ -73,6 +73,7 @@ def watches(hollow: HollowCluster, namespace: str) -> Iterator[None]:
         yield
 
 
+@pytest.mark.release
 def test_pods_and_watches_leave_nothing(hollow: HollowCluster, namespace: str) -> None:
     until(lambda: watching(hollow) == 0, "the end of other tests' watches")
     with watches(hollow, namespace):

@@ -11,6 +11,7 @@ from support.clusters.lab import Lab, until
 pytestmark = pytest.mark.cluster
 
 
+@pytest.mark.release
 def test_a_lost_nodes_application_comes_back_on_another(lab: Lab, tmp_path: Path) -> None:
     with switched_on(lab):
         volume = Backups.set_up(lab, tmp_path).namespace()

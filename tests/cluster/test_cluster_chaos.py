@@ -23,7 +23,7 @@ EXPERIMENTS = {
     [
         "kill_leader",
         "kill_agent",
-        pytest.param("kill_containerd", marks=pytest.mark.release),  # the random kills include it
+        pytest.param("kill_containerd", marks=pytest.mark.release),
         "kill_all_masters",
         "cut_node",
     ],
@@ -34,6 +34,7 @@ def test_the_failure_contract_holds(lab: Lab, experiment: str) -> None:
     assert {line.split()[-1] for line in lab("status").splitlines()[1:]} == {"running"}
 
 
+@pytest.mark.release
 def test_random_kills_on_the_nodes_leave_nothing_behind(lab: Lab) -> None:
     arguments = ("--name", lab.name, "--seconds", "0", "--seed", "1")
     for attempt in attempts(pause_s=CONTRACT_PAUSE_S):

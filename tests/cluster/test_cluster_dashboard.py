@@ -30,6 +30,7 @@ def kubectl(lab: Lab) -> Iterator[Kubectl]:
     kubectl("delete", "namespace", "story")
 
 
+@pytest.mark.release
 def test_deploy_break_repair_look_inside_and_go_back(lab: Lab, kubectl: Kubectl) -> None:
     with (
         dashboard(lab.kubeconfig) as served,

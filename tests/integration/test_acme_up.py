@@ -38,6 +38,7 @@ def check_the_definition(kubectl, issuer):
         assert "does not serve this field" in kubectl.fails(*dry, "--validate=false", stdin=body)
 
 
+@pytest.mark.release
 def test_from_a_refused_order_to_a_certificate_and_to_the_real_cert_manager(tmp_path):
     (tmp_path / "up").mkdir()
     with pebble(tmp_path) as authority, hollow_cluster(tmp_path / "up", "--enable", "acme") as up:

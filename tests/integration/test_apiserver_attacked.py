@@ -234,7 +234,7 @@ ASKED = b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n"  # whoever has asked may be 
     ("room", "crowd_size", "request_first"),
     [
         pytest.param(200, 300, b"", id="300 silent"),
-        pytest.param(600, 620, ASKED, id="600 idle"),
+        pytest.param(600, 620, ASKED, id="600 idle", marks=pytest.mark.release),
         pytest.param(1_000, 1_500, b"", id="1500 silent", marks=pytest.mark.release),
         pytest.param(10_000, 10_200, ASKED, id="10000 idle", marks=pytest.mark.release),
     ],

@@ -11,6 +11,7 @@ from support.search import sized
 pytestmark = pytest.mark.netns
 
 
+@pytest.mark.release
 def test_it_restarts_pages_its_lists_is_restored_and_takes_a_new_master(tmp_path: Path) -> None:
     with machines(tmp_path, 3) as three:
         life = Life(three, scale=1, pods=sized(300, release=2_000))

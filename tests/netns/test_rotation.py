@@ -52,6 +52,7 @@ def gives_up(made: Machines, credential: str, *flags: str) -> str:
     return done.stderr
 
 
+@pytest.mark.release
 def test_a_leaked_kubeconfig_and_join_token_are_refused(made: Machines) -> None:
     become_node(made, "m2")
     leaked, token = leak(made, "m1"), bearer(join_token(made, "m1"))

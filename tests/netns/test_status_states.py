@@ -30,7 +30,7 @@ pytestmark = pytest.mark.netns
 Story = Generator[None, str, None]
 BEFORE_RECORDS = released.THIRD
 STATES: dict[str, Callable[[Owner], Story]] = {}
-BY_DEFAULT = ("m3's store cannot be reached by its peers", "m3's log is damaged")
+BY_DEFAULT = ("m3's store cannot be reached by its peers",)
 
 
 def table() -> dict[str, tuple[str, str]]:
