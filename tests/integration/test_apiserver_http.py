@@ -17,7 +17,7 @@ from support.pki.certificates import TestPki
 from support.ports import claim
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream
+from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream, Upgrade
 from wherry.pki.certificates import identity
 from wherry.pki.tls import client_context, server_context
 
@@ -48,6 +48,11 @@ class World:
             return Stream(self.flood())
         if request.target == "/hang":
             await asyncio.sleep(3600)
+        if request.target.startswith("/bytes/"):
+            body = b"x" * int(request.target.removeprefix("/bytes/"))
+            if request.upgrade:
+                return Upgrade(lambda tunnel: tunnel.write(b"HTTP/1.1 101 \r\n\r\n" + body))
+            return Response(body=body)
         der = request.peer.certificate
         who = identity(der)[0] if der else ""
         return Response(body=orjson.dumps({"who": who, "size": len(request.body)}))
@@ -272,6 +277,37 @@ def test_a_client_that_keeps_idle_connections_does_not_hold_up_the_end(tmp_path:
         pooled.close()
 
     uvloop.run(main())
+
+
+@pytest.mark.parametrize("size", [300_000, 500_000])
+@pytest.mark.parametrize("last", [b"close", b"Upgrade\r\nUpgrade: tcp"], ids=["answer", "tunnel"])
+def test_a_slow_client_gets_the_last_bytes_before_the_server_closes(tmp_path, last, size):
+    """As in `kubectl exec POD -- cat FILE | slow`; uvloop drops what is unread when TCP ends."""
+
+    async def story(w: World) -> None:
+        reader, writer = await w.connect()
+        writer.write(b"GET /bytes/%d HTTP/1.1\r\nHost: a\r\nConnection: %b\r\n\r\n" % (size, last))
+        await reader.readuntil(b"\r\n\r\n")
+        await asyncio.sleep(0.5)  # the client's slowness
+        assert len(await reader.read()) == size
+        writer.close()
+
+    in_world(tmp_path, story, replace(LIMITS, goodbye_s=0.01))
+
+
+def test_a_client_that_does_not_close_after_its_last_answer_gives_way(tmp_path: Path) -> None:
+    async def story(w: World) -> None:
+        raw = socket.create_connection(("127.0.0.1", w.server.port))
+        wrap = anonymous(w.pki).wrap_socket
+        with await asyncio.to_thread(wrap, raw, server_hostname="127.0.0.1") as silent:
+            silent.sendall(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+            assert b" 200 " in await asyncio.to_thread(silent.recv, 100)
+            reader, writer = await w.connect()
+            writer.write(GET % b"/")
+            assert b" 200 " in await reader.readline()
+            writer.close()
+
+    in_world(tmp_path, story, replace(LIMITS, connections=1))
 
 
 def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:

@@ -300,6 +300,7 @@ class Connection(asyncio.Protocol):
         self._reading = True
         self._ending = False
         self._task: asyncio.Task[None] | None = None
+        self._goodbye: asyncio.TimerHandle | None = None
         self._continue_due = False
         self._large = False
         """Whether the answer under way has to wait for room, or has got it."""
@@ -353,6 +354,8 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, _exc: Exception | None) -> None:
         """Release the connection's resources, and cancel a running handler or stream."""
         self._output.end()
+        if self._goodbye is not None:
+            self._goodbye.cancel()
         if self._task is None:
             return
         self._parser.detach()
@@ -432,21 +435,32 @@ class Connection(asyncio.Protocol):
             and not (self._requests or self._parser.in_body)
             and self._deadlines.idle_too_long(now)
         ):
-            self._transport.close()
+            self._close_soon()
 
     def end(self) -> None:
         """Drain the connection: close it if idle, end a stream, let other requests finish."""
         self._ending = True
-        if self._phase is Phase.IDLE and not self._requests:
-            self._transport.close()
+        if self._phase is Phase.CLOSED or (self._phase is Phase.IDLE and not self._requests):
+            self._close_soon()
         elif self._phase is Phase.STREAMING and self._task is not None:
             self._task.cancel()
 
+    def _close_soon(self) -> None:
+        """Close the connection, and cut it if the client has not closed within `goodbye_s`."""
+        if self._goodbye is None and not self._output.lost:
+            loop = asyncio.get_running_loop()
+            self._goodbye = loop.call_later(self._limits.goodbye_s, self._transport.abort)
+        if not self._transport.is_closing():
+            self._transport.close()
+
     def waiting_since(self) -> float | None:
-        """Return since when (monotonic) the server awaits a request; None while answering."""
-        if self._phase is not Phase.IDLE or self._requests:
-            return None
-        return self._deadlines.waiting_since()
+        """Return since when (monotonic) the server awaits a request or the client's close.
+
+        Return None while it answers.
+        """
+        if self._phase is Phase.CLOSED or (self._phase is Phase.IDLE and not self._requests):
+            return self._deadlines.waiting_since()
+        return None
 
     def refuse(self, error: StatusError) -> None:
         """Make the connection answer with the Status of `error` and close, parsing no request."""
@@ -482,7 +496,10 @@ class Connection(asyncio.Protocol):
             pass  # the client went away while it was being answered
         finally:
             self._phase = Phase.CLOSED
-            self._transport.close()
+            if self._ending or self._parser.refused is not None:
+                self._close_soon()
+            else:
+                self._transport.close()  # a slow client may not have read the answer's end yet
 
     async def _next(self) -> Request | None:
         while True:

@@ -64,7 +64,9 @@ class Limits:
     write_stall_s: float = 60.0
     """A client that takes no byte of its answer for so long is cut off."""
     goodbye_s: float = 1.0
-    """For a client to answer the end of TLS; one that keeps idle connections in a pool never does."""
+    """For a client to answer the end of TLS, if the connection is idle or refused, or the server
+    drains; one that keeps connections in a pool never does. After a last answer it has
+    `write_stall_s`, because it may still be reading."""
     drain_s: float = 10.0
     gzip_bytes: int = 128 * 1024
     """Larger bodies are compressed for clients that accept it; kube-apiserver's threshold."""

@@ -126,7 +126,7 @@ class HttpServer:
                 **where,
                 ssl=self._tls,
                 ssl_handshake_timeout=self.limits.handshake_s if self._tls else None,
-                ssl_shutdown_timeout=self.limits.goodbye_s if self._tls else None,
+                ssl_shutdown_timeout=self.limits.write_stall_s if self._tls else None,
                 backlog=1024,
             )
         except OSError as error:
