@@ -247,7 +247,7 @@ def test_idle_connections_hold_up_nobody_and_leave_nothing(
         pytest.skip(f"a process may have {hard} descriptors, {crowd_size} connections need more")
     with victim_in(tmp_path, "--max-connections", str(room)) as victim:
         memory_mb, descriptors = victim.rss_mb(), victim.descriptors()
-        served, most_mb_each = 0, 0.0
+        served = 0
         with crowds(victim.port, victim.ca, crowd_size, request=request_first) as crowd:
             deadline = CLOCK.monotonic() + 1800  # handshakes, on a machine that may be busy
             while not all(one.assembled() for one in crowd):
@@ -258,13 +258,13 @@ def test_idle_connections_hold_up_nobody_and_leave_nothing(
             for _ in range(50):
                 assert victim.is_prompt()
             opened = victim.descriptors() - descriptors
-            most_mb_each = (victim.rss_mb() - memory_mb) / opened
+            grown_mb = victim.rss_mb() - memory_mb
             fates = sum((one.disperse() for one in crowd), Counter[str]())
         assert served > (20 if room == 10_000 else 1)
         assert fates["open"] + fates["closed"] + fates["reset"] == crowd_size, fates
         if request_first:
             assert 0.98 * room < opened <= room + 10
-            assert most_mb_each < 80 / 1024
+            assert grown_mb / opened < 80 / 1024
             victim.log_has("connections are open, which is the most: cut")  # told once a second
         assert victim.settled_descriptors(descriptors + 5) <= descriptors + 5
         # of 45 kB for each connection; what stays is scattered over pages that others use
