@@ -104,6 +104,15 @@ def test_a_signal_between_two_waits_is_passed_on(tmp_path):
         terminal.expect("got [2];")
 
 
+def test_a_stop_that_outlasts_a_wait_is_not_taken_for_a_signal():
+    """Uninitialized memory often reads as signal 0, so any result of the wait is a failure."""
+    watching = "import signal, sys; wait = signal.sigtimedwait\n"
+    watching += "signal.sigtimedwait = lambda *given: wait(*given) and sys.exit(9)\n"
+    stop = "kill -STOP $PPID; sleep 0.1; kill -CONT $PPID; sleep 0.02;"
+    with started([sys.executable, "-c", watching + PARENT, "sh", "-c", stop * 10]) as process:
+        assert process.wait(DEADLINE_S) == 0
+
+
 def test_a_program_that_ignores_sigterm_is_killed():
     deaf = parent("sh", "-c", "trap '' TERM; echo ready; exec sleep 1000")
     with on_terminal(*deaf, env=os.environ | {"GRACE_S": "0.1"}) as terminal:

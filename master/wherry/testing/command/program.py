@@ -145,9 +145,10 @@ class Programs:
         if self._pending:  # the handler is not told the sender
             number = self._pending.pop(0)
             return number, number in _KEYS and _is_in_foreground()
-        if not hasattr(signal, "sigtimedwait"):  # macOS
-            time.sleep(_POLL_S)
-        elif info := signal.sigtimedwait(self._handled, _POLL_S):
+        # `sigtimedwait` must not do the waiting: if its timeout passes while Ctrl-Z has stopped the
+        # process, CPython returns uninitialized memory as the signal. macOS lacks the function.
+        time.sleep(_POLL_S)
+        if hasattr(signal, "sigtimedwait") and (info := signal.sigtimedwait(self._handled, 0)):
             return info.si_signo, info.si_signo in _KEYS and info.si_code == _SI_KERNEL
         return 0, False
 
