@@ -1,6 +1,7 @@
 """The backup controller's periodic jobs: the masters' archive, pruning, and `restic check`."""
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final, Literal
 
 from wherry.addons.backup.catalogue import KEEP_ALL_S, Retention, expired
@@ -8,6 +9,7 @@ from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.schedule import DAY_S, last_of
 from wherry.addons.backup.views import World
 from wherry.api.volumes.backup import RECENT_S, time_of
+from wherry.process.addon import Master
 
 Job = Literal["archive", "prune", "check"]
 JOBS: Final[dict[Job, str]] = {
@@ -50,6 +52,23 @@ def problem(job: Job, state: Mapping[str, str], now: float) -> str:
     if job == "archive" and job in state and now - time_of(state[job]) > RECENT_S:
         return f"the masters have had no backup since {state[job]}: see their logs/addon-backup.log"
     return ""
+
+
+async def save_archive(restic: Restic, master: Master) -> None:
+    """Write this master's backup archive, and save it in the restic repository.
+
+    The archive passes through a file: from standard input, restic would save the half that a killed
+    process has written, and that would be the newest archive.
+
+    Raises:
+        WherryError: it is not saved, or lacks something that a restore needs.
+    """
+
+    async def send(file: Path) -> str:
+        await restic.run("backup", "--quiet", "--host=wherry", str(file))
+        return "the backup location"
+
+    await master.archive(send)
 
 
 async def prune(volumes: Restic, masters: Restic, retention: Retention, now: float) -> None:

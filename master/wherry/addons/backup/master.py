@@ -17,7 +17,6 @@ import msgspec
 import orjson
 
 from wherry.addons.backup import jobs, schedule
-from wherry.addons.backup.archive import save_archive
 from wherry.addons.backup.catalogue import listed
 from wherry.addons.backup.pods import Pods
 from wherry.addons.backup.restic import LIST_S, Restic
@@ -313,7 +312,7 @@ class Controller:
                 volumes, masters = self._restic(VOLUMES_SECRET), self._restic(MASTERS_SECRET)
                 if job == "archive":
                     await masters.run("unlock", deadline_s=LIST_S)
-                    await save_archive(masters, self._master)
+                    await jobs.save_archive(masters, self._master)
                 elif job == "prune":
                     await jobs.prune(volumes, masters, self._settings().retention, begun)
                 else:
