@@ -87,7 +87,8 @@ def test_history_says_who_changed_what(story: Story) -> None:
         "deleted by alice",
     ]
     assert "  +            cpu: '900'" in lines
-    short = story.run("history", "deployment", "web", "-o", "short", "--since", "75s")
+    since = format_micro_time(story.broken - 15)
+    short = story.run("history", "deployment", "web", "-o", "short", "--since", since)
     assert ["deleted by alice" in line for line in short.splitlines()] == [True]
     changes = map(json.loads, story.run("history", "deploy/web", "-o", "json").splitlines())
     assert any(each["user"].endswith(":deployment-controller") for each in changes)
@@ -100,10 +101,12 @@ def test_history_says_who_changed_what(story: Story) -> None:
         story.run("history", "deploy/web", "--since", "yesterday")
 
 
-@pytest.mark.parametrize("more", [(), ("--no-status",), ("--until", "75s")])
+@pytest.mark.parametrize("more", [(), ("--no-status",), ("--until", "{}")])
 def test_tail_shows_the_newest_changes_with_their_diffs(story: Story, more: tuple[str]) -> None:
+    given = [word.format(format_micro_time(story.broken - 15)) for word in more]
+
     def entries(*flags: str) -> list[str]:
-        return story.run("history", "deploy/web", *more, *flags).split("\n\n")[:-1]
+        return story.run("history", "deploy/web", *given, *flags).split("\n\n")[:-1]
 
     every = entries()
     assert len(every) > 2

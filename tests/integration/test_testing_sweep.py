@@ -136,7 +136,7 @@ def blocks(language):
 def write_first_example(directory):
     for text in blocks("python")[:2]:
         (directory / text.split()[1]).write_text(text)
-    (directory / "pytest.ini").write_text(f"{blocks('ini')[0]}wherry_sweep_timeout = 2\n")
+    (directory / "pytest.ini").write_text(blocks("ini")[0])
     return re.search(r"^\$ pytest (.*?)\n(.*?)```", PAGE, re.S | re.M).groups()
 
 
