@@ -32,7 +32,7 @@ def test_the_tutorial(cluster, shell):
         raise
 
 
-@pytest.mark.parametrize("page", ["services.md", "pods.md"])
+@pytest.mark.parametrize("page", ["services.md", "pods.md", "agent.md"])
 def test_the_first_task_of_a_page(lab, shell, page, tmp_path):
     first = list(steps((ROOT / "docs" / page).read_text().partition("\n## ")[0]))
     assert first
