@@ -87,7 +87,7 @@ def test_history_says_who_changed_what(story: Story) -> None:
         "deleted by alice",
     ]
     assert "  +            cpu: '900'" in lines
-    since = format_micro_time(story.broken - 15)
+    since = f"{story.cluster.now - story.broken + 15:.0f}s"
     short = story.run("history", "deployment", "web", "-o", "short", "--since", since)
     assert ["deleted by alice" in line for line in short.splitlines()] == [True]
     changes = map(json.loads, story.run("history", "deploy/web", "-o", "json").splitlines())

@@ -238,7 +238,7 @@ def run_pytest(directory, bug, *arguments):
 
 def test_the_sweep_finds_the_one_write_after_which_a_crash_hurts(tmp_path):
     arguments = ["app_suite.py::test_create", "--wherry-sweep-only=crash"]
-    code, output = run_pytest(tmp_path, "crash", *arguments, "-o", "wherry_sweep_timeout=15")
+    code, output = run_pytest(tmp_path, "crash", *arguments, "-o", "wherry_sweep_timeout=5")
     assert code == 1, output
     assert (
         "crash at create secrets default/web-password\n"
