@@ -16,7 +16,7 @@ from support.clients.manual import ROOT, Shell, steps
 from support.clients.stack import path_with_compose, write
 from support.clusters.lab import call, until
 from support.clusters.volumes import Volumes
-from support.file_trees import described, many, varied
+from support.file_trees import below, described, many, varied
 
 pytestmark = pytest.mark.cluster
 
@@ -120,7 +120,7 @@ def test_a_node_without_room_keeps_nothing_of_a_transfer(volume, tmp_path):
         assert "has only 2.0 MiB free" in volume("move", "large", "--to", "node-2", "-y", code=2)
         assert "No space left on device" in volume("import", "small", folder, code=2)
         seen = Path(f"/proc/{agent}/root{storage}")
-        until(lambda: [path.name for path in seen.rglob("*")] == [".incoming"], "nothing left")
+        until(lambda: [path.name for path in below(seen)] == [".incoming"], "nothing left")
     finally:
         subprocess.run([*inside, "umount", "-l", storage], check=True)
 

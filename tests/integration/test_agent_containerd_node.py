@@ -10,6 +10,7 @@ import pytest
 from support.agent import oci_image
 from support.agent.containerd_host import BUSYBOX
 from support.agent.containerd_world import FOREVER, Play, World, container, settled, waiting
+from support.file_trees import below
 from support.objects.agent import phase, ready
 from support.virtual_loop import until
 from wherry.agent.images.node_registries import RegistryFlags
@@ -201,7 +202,7 @@ def test_images_come_from_a_private_mirror_and_from_an_archive(play: Play, tmp_p
             await world.until(name, ready)
         await world.api.delete(SECRET, "wherry-registries", "kube-system")
         await settled(lambda: default.read_text() == before)
-        assert list(default.parents[1].rglob("*")) == [default.parent, default]
+        await settled(lambda: below(default.parents[1]) == [default.parent, default])
         for task in serving:
             task.cancel()
 

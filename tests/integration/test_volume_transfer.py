@@ -9,7 +9,7 @@ from pathlib import Path
 import orjson
 import pytest
 
-from support.file_trees import described, varied
+from support.file_trees import below, described, varied
 from support.pki.certificates import TestPki
 from wherry.agent.server.routes import AgentServer
 from wherry.agent.server.streaming import SWITCHED
@@ -71,7 +71,7 @@ class Nodes:
         with pytest.raises(WherryError, match=told):
             await self.fetch(source_port)
         async with asyncio.timeout(60):
-            while [path.name for path in (self.home / "n2").rglob("*")] != [".incoming"]:
+            while [path.name for path in below(self.home / "n2")] != [".incoming"]:
                 await asyncio.sleep(0.01)
 
 

@@ -39,6 +39,11 @@ def many(top: Path, files: int, size_bytes: int) -> Path:
     return top
 
 
+def below(top: Path) -> list[Path]:
+    """List a tree that is in use: `Path.rglob` raises when a directory goes meanwhile."""
+    return [Path(parent, name) for parent, dirs, files in os.walk(top) for name in dirs + files]
+
+
 def described(top: Path) -> dict[str, tuple[object, ...]]:
     """Return all that a copy must keep of the entries below `top`."""
     found: dict[str, tuple[object, ...]] = {}

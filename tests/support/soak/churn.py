@@ -21,6 +21,7 @@ from typing import Any
 import orjson
 
 from support.clusters.hollow import READY, HollowCluster, first_port, until
+from support.file_trees import below
 from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.client.grpc_api import GrpcApi
@@ -154,7 +155,7 @@ def sample(cluster: HollowCluster, pids: dict[str, int]) -> dict[str, float]:
         for name, pid in pids.items()
     }
     sizes |= {"data": 0, "logs": 0}
-    for path in cluster.directory.rglob("*"):
+    for path in below(cluster.directory):
         with contextlib.suppress(FileNotFoundError):
             sizes["logs" if path.parent.name == "logs" else "data"] += path.stat().st_size
     return {name: size / 1e6 for name, size in sizes.items()}
