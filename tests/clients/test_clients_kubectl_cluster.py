@@ -292,6 +292,7 @@ def test_events(kubectl: Session) -> None:
     )
 
 
+@pytest.mark.release
 @with_builds(NEWEST, release=[OLDEST, (1, 27)])
 def test_every_kind_is_described(kubectl: Session) -> None:
     """`kubectl describe` of each kind that is served reads other objects too; none may fail."""

@@ -25,7 +25,7 @@ EXPERIMENTS = {
         "kill_agent",
         pytest.param("kill_containerd", marks=pytest.mark.release),
         "kill_all_masters",
-        "cut_node",
+        pytest.param("cut_node", marks=pytest.mark.release),
     ],
 )
 def test_the_failure_contract_holds(lab: Lab, experiment: str) -> None:

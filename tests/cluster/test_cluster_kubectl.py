@@ -19,7 +19,6 @@ DEBIAN = "debian"
 OTHERS = {path.name: path for path in others()}
 BUILDS = (DEBIAN, *sized(list(OTHERS)[-1:], release=list(OTHERS)))
 ENDS = sorted({DEBIAN, BUILDS[-1], *(name for name in BUILDS if name.endswith(".1.27"))})
-FULL = sized(BUILDS[-1:], release=ENDS)
 
 DEPLOYMENT = """\
 apiVersion: apps/v1
@@ -118,7 +117,8 @@ def test_the_short_way(kubectl: Kubectl) -> None:
     assert "NotFound" in kubectl.fails("get", "pod", "nginx")
 
 
-@pytest.mark.parametrize("kubectl", FULL, indirect=True)
+@pytest.mark.release
+@pytest.mark.parametrize("kubectl", ENDS, indirect=True)
 def test_all_the_way(kubectl: Kubectl) -> None:
     """The rest of the tutorial, in its order."""
     kubectl("create", "-f", "-", stdin=POD)

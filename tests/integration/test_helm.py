@@ -102,6 +102,7 @@ def test_a_release_is_installed_fails_is_rolled_back_and_uninstalled(system):
     assert not values(system, "small")
 
 
+@pytest.mark.release
 def test_hooks_run_before_the_pods_are_ready_and_a_slow_release_is_left_running(team):
     allow(team)
     hook = "{name: migrated, annotations: {helm.sh/hook: post-install}}"

@@ -92,6 +92,7 @@ def test_every_master_knows_the_user_and_raft_answers_without_a_quorum() -> None
     asyncio.run(main())
 
 
+@pytest.mark.release
 @pytest.mark.needs("etcd")
 def test_on_etcd_changes_are_recorded_and_a_compaction_leaves_a_gap() -> None:
     async def main() -> None:

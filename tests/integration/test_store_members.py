@@ -186,7 +186,7 @@ def test_a_machine_with_a_new_disk_comes_back_under_a_new_id(processes: Growing)
     assert processes.list(lost)[lost]["ID"] == now["ID"]
 
 
-@pytest.mark.parametrize("how", ["etcdctl", "wherry"])
+@pytest.mark.parametrize("how", [pytest.param("etcdctl", marks=pytest.mark.release), "wherry"])
 def test_a_voter_keeps_the_id_that_was_printed_until_its_disk_is_lost(
     processes: Growing, how: str
 ) -> None:

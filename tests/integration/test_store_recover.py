@@ -82,6 +82,7 @@ async def written(load: Load, count: int) -> None:
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.release
 def test_a_snapshot_of_a_busy_member_starts_a_new_cluster() -> None:
     async def main() -> None:
         async with cluster(3, flags=("--snapshot-count", "300")) as processes:

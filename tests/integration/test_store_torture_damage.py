@@ -133,6 +133,7 @@ async def clocks(count: int) -> AsyncIterator[tuple[Processes, dict[str, Path]]]
         processes.close()
 
 
+@pytest.mark.release
 def test_clocks_that_are_set_change_nothing() -> None:
     """By a day, forward under the leader and back under the others: no lease ends early or late."""
 

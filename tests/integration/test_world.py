@@ -38,9 +38,9 @@ def test_a_rollout_keeps_its_promises_while_masters_die() -> None:
     assert len(tell(f"1-{seeds}").splitlines()) == seeds
 
 
-@pytest.mark.release  # the test of the replay runs one such seed
 def test_a_rollout_converges_while_nodes_die_too() -> None:
-    assert len(tell("1-4", "--nodes-die").splitlines()) == 4
+    seeds = sized(1, release=4)
+    assert len(tell(f"1-{seeds}", "--nodes-die").splitlines()) == seeds
 
 
 def test_jobs_count_each_pod_once_while_masters_die() -> None:
@@ -48,6 +48,7 @@ def test_jobs_count_each_pod_once_while_masters_die() -> None:
     assert len(tell(f"1-{seeds}", story="jobs").splitlines()) == seeds
 
 
+@pytest.mark.release
 def test_a_seed_tells_the_same_story_in_another_process() -> None:
     first = tell("7", "--nodes-die", "--trace")
     assert first.count("kill") > 5

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.integration
 FAULTS = 50
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.release)])
 def test_nothing_is_lost_under_random_faults(seed: int) -> None:
     story = world_soak.run(seed, FAULTS)
     assert story.faults.total() == FAULTS

@@ -17,7 +17,9 @@ pytestmark = [
 TESTS = Path(__file__).parents[1]
 
 
-@pytest.mark.parametrize("fault", ["frozen", "killed", "cut"])
+@pytest.mark.parametrize(
+    "fault", ["frozen", *(pytest.param(f, marks=pytest.mark.release) for f in ("killed", "cut"))]
+)
 def test_lists_and_writes_go_on_and_nothing_acknowledged_is_lost(fault: str) -> None:
     env = {**os.environ, "PYTHONPATH": str(TESTS)}
     argv = [sys.executable, "-m", "support.store.real.etcd_story", fault]

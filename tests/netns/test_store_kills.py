@@ -17,7 +17,8 @@ pytestmark = pytest.mark.netns
 FLAGS = ("--snapshot-count", "500")  # so that snapshots and trimmed logs take part
 
 
-@pytest.mark.parametrize("count", [3, pytest.param(5, marks=pytest.mark.release)])
+@pytest.mark.release
+@pytest.mark.parametrize("count", [3, 5])
 def test_kill_9_storms_lose_nothing(count: int) -> None:
     """Of leaders, of followers (as many as may die), of all at once."""
 
