@@ -5,6 +5,7 @@ import socket
 from pathlib import Path
 
 import pytest
+from pyroute2.netlink.nfnetlink.nfctsocket import nfct_msg
 
 from support.network.netns_lab import Place, eventually
 from support.network.service_hosts import world
@@ -188,6 +189,36 @@ def test_a_tcp_connection_that_stands_keeps_its_endpoint(tmp_path: Path) -> None
                         ] == []
                         accepted.sendall(b"finished")
                         assert await asyncio.to_thread(client.recv, 200) == b"finished"
+
+    asyncio.run(main())
+
+
+def test_the_kernel_leaves_unanswered_udp_out_of_the_tcp_entries(
+    tmp_path: Path, monkeypatch
+) -> None:
+    """VXLAN leaves such an entry for each connection; to decode them all held up the next rules."""
+    decoded, decode = [], nfct_msg.decode
+
+    def noting(message: nfct_msg) -> None:
+        decode(message)
+        decoded.append(message)
+
+    async def main() -> None:
+        async with world(tmp_path) as w:
+            await w.programmed()
+            with await w.client.call(socket.socket, socket.AF_INET, socket.SOCK_DGRAM) as client:
+                for port in range(20_000, 20_100):
+                    client.sendto(b"?", (w.hosts[0].address, port))
+            table = NetlinkConntrack(w.hosts[0].thread)
+
+            async def tracked() -> bool:
+                return len(await table.read("udp")) >= 100
+
+            await eventually(tracked, what="an entry for each datagram")
+            monkeypatch.setattr(nfct_msg, "decode", noting)
+            assert await table.read("tcp") == []
+            assert len(decoded) == 0
+            assert len(await table.read("udp")) == len(decoded)
 
     asyncio.run(main())
 

@@ -9,8 +9,15 @@ from itertools import groupby
 from typing import Any, Final, Protocol
 
 from pyroute2 import NFCTSocket
+from pyroute2.netlink import NLM_F_DUMP, NLM_F_REQUEST
 from pyroute2.netlink.exceptions import NetlinkError
-from pyroute2.netlink.nfnetlink.nfctsocket import IPS_SEEN_REPLY, NFCTAttrTuple
+from pyroute2.netlink.nfnetlink.nfctsocket import (
+    FILTER_FLAG_CTA_PROTO_NUM,
+    IPCTNL_MSG_CT_GET,
+    IPS_SEEN_REPLY,
+    NFCTAttrTuple,
+    nfct_msg,
+)
 
 from wherry.api.families import IPV4, family_of
 from wherry.host.thread import HostError, HostThread
@@ -59,13 +66,16 @@ def _guarded(function: Any, family: str, *args: Any) -> Any:
 
 
 def _dump(table: Any, family: int, protocol: str) -> list[Flow]:
-    # The kernel filters, because a busy host has many established connections. Linux before 5.15
-    # does not, so the answers are filtered again.
-    if protocol == "udp":
-        entries = list(table.dump(tuple_orig=NFCTAttrTuple(family, proto=PROTOCOL_NUMBERS["udp"])))
-    else:
-        half_open = table.dump(status=0, status_mask=IPS_SEEN_REPLY)
-        entries = [e for e in list(half_open) if not e.get_attr("CTA_STATUS") & IPS_SEEN_REPLY]
+    # The kernel filters, because a busy host has many established TCP connections, and VXLAN leaves
+    # an unanswered UDP entry for each. pyroute2's `dump` sends only one filter, protocol or status.
+    request = nfct_msg.create_from(
+        tuple_orig=NFCTAttrTuple(family, proto=PROTOCOL_NUMBERS[protocol]),
+        cta_filter={"attrs": [["CTA_FILTER_ORIG_FLAGS", FILTER_FLAG_CTA_PROTO_NUM]]},
+        **({"status": 0, "status_mask": IPS_SEEN_REPLY} if protocol == "tcp" else {}),
+    )
+    entries = list(table.request(request, IPCTNL_MSG_CT_GET, msg_flags=NLM_F_REQUEST | NLM_F_DUMP))
+    if protocol == "tcp":  # Linux before 5.15 does not filter by status
+        entries = [e for e in entries if not e.get_attr("CTA_STATUS") & IPS_SEEN_REPLY]
     found = (_flow(entry, protocol) for entry in entries)
     return [flow for flow in found if flow is not None]
 
