@@ -16,6 +16,7 @@ import pytest
 from support.clusters.hollow import until
 from support.clusters.kit import cluster as cluster
 from support.clusters.kit import is_gone, named
+from support.ports import claim
 from wherry.api.errors import ConfigError
 
 pytestmark = [pytest.mark.integration, pytest.mark.needs("kubectl")]
@@ -128,7 +129,7 @@ def test_kubectl_port_forward_and_the_proxy_reach_the_stand_in(db, echo):
 
 
 PYTHON_CLIENTS = """
-import socket
+import socket, sys
 import kr8s, kubernetes
 from kubernetes.stream import portforward, stream
 
@@ -143,7 +144,7 @@ forwarded = portforward(api.connect_get_namespaced_pod_portforward, "db", "defau
 forwarded.socket(5432).sendall(b"hello")
 print(forwarded.socket(5432).recv(5), forwarded.error(80))
 
-with kr8s.objects.Pod.get("db").portforward(5432, local_port="auto") as port:
+with kr8s.objects.Pod.get("db").portforward(5432, local_port=int(sys.argv[1])) as port:
     with socket.create_connection(("127.0.0.1", port), 120) as sock:
         sock.sendall(b"kr8s")
         print(sock.recv(4))
@@ -152,8 +153,10 @@ with kr8s.objects.Pod.get("db").portforward(5432, local_port="auto") as port:
 
 def test_the_python_clients_reach_stand_ins_over_websockets(db, echo):
     db.stand_in({"name": "db"}, ports={5432: echo}, exec=SAYS)
-    operator = db.run([sys.executable, "-W", "ignore", "-c", PYTHON_CLIENTS])
+    (port,) = claim(1)  # kr8s's "auto" may choose the source port of another test's connection
+    operator = db.run([sys.executable, "-W", "ignore", "-c", PYTHON_CLIENTS, str(port)])
     until(lambda: operator.returncode is not None, "the clients' end")
+    assert operator.returncode == 0, operator.output
     assert operator.output.splitlines() == [
         r"('default/db/db a\n', 'no\n', 3)",
         "b'hello' error forwarding port 80: no stand-in has this port",
