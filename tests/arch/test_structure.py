@@ -104,6 +104,15 @@ def test_nothing_is_raised_in_except_star() -> None:
     assert found == []
 
 
+def test_no_grpc_channel_retries_by_itself() -> None:
+    """`NO_RETRIES` has the reason."""
+    texts = {path: path.read_text() for path in SOURCES}
+    opening = {path: text for path, text in texts.items() if "secure_channel(" in text}
+    assert opening
+    used = r'(?m)^ +(?!from).*(NO_RETRIES|"grpc.enable_retries", 0)'
+    assert [path for path, text in opening.items() if not re.search(used, text)] == []
+
+
 def test_files_that_docstrings_and_comments_name_exist() -> None:
     """A name in backquotes may leave out the first folders: `raft/match.py`."""
     folders = (*ROOTS, "scripts", "tests", "examples")

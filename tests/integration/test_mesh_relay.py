@@ -11,6 +11,7 @@ from support.network.mesh_rig import Rig, define
 from support.network.netns_lab import eventually
 from support.objects.mesh import pod, service
 from wherry.api import kinds, mesh
+from wherry.client.grpc_failure import NO_RETRIES
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest
 from wherry.xds import stream
 from wherry.xds.resource import LISTENER
@@ -32,7 +33,7 @@ async def listeners(folder) -> set[str]:
 
 
 async def answer_to(rig, user, group) -> grpc.StatusCode:
-    target, options = f"127.0.0.1:{rig.port}", [("grpc.use_local_subchannel_pool", 1)]
+    target, options = f"127.0.0.1:{rig.port}", [("grpc.use_local_subchannel_pool", 1), NO_RETRIES]
     async with grpc.aio.secure_channel(target, rig.credentials(user, group), options) as channel:
         return await stream.call(channel).code()
 

@@ -17,6 +17,7 @@ import grpc
 import grpc.aio
 
 from wherry.api.errors import ConfigError
+from wherry.client.grpc_failure import NO_RETRIES
 from wherry.client.grpc_renewals import Renewals
 from wherry.pki.tls import TlsFiles, client_context, modification_times
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
@@ -48,7 +49,7 @@ _OPTIONS: Final = (
     ("grpc.max_metadata_size", 64 * 1024),
     ("grpc.absolute_max_metadata_size", 128 * 1024),
     ("grpc.enable_http_proxy", 0),
-    ("grpc.enable_retries", 0),
+    NO_RETRIES,
     ("grpc.enable_channelz", 0),
     ("grpc.use_local_subchannel_pool", 1),
 )

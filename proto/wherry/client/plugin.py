@@ -8,10 +8,12 @@ from urllib.parse import quote
 import grpc
 
 from wherry.api.errors import WherryError
+from wherry.client.grpc_failure import NO_RETRIES
 
 _OPTIONS: Final = (
     ("grpc.default_authority", "localhost"),  # some servers refuse a path as authority
     ("grpc.use_local_subchannel_pool", 1),  # no back-off is inherited from an earlier connection
+    NO_RETRIES,
 )
 
 

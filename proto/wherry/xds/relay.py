@@ -25,6 +25,7 @@ from google.protobuf.message import DecodeError
 from wherry.api import mesh
 from wherry.api.errors import ConfigError
 from wherry.client.backoff import Backoff
+from wherry.client.grpc_failure import NO_RETRIES
 from wherry.process.files import atomic_write
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, DeltaDiscoveryResponse, Resource
 from wherry.xds import stream
@@ -35,6 +36,7 @@ from wherry.xds.session import Session
 log = logging.getLogger(__name__)
 _CHANNEL: Final = (
     *stream.KEEPALIVE,
+    NO_RETRIES,
     ("grpc.max_receive_message_length", -1),
     ("grpc.min_reconnect_backoff_ms", 5000),  # the time for connecting
     ("grpc.enable_http_proxy", 0),

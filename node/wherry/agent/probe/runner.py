@@ -28,6 +28,7 @@ from wherry.api import version
 from wherry.api.clock import Clock
 from wherry.api.dialing import dial_failure
 from wherry.api.errors import UnavailableError
+from wherry.client.grpc_failure import NO_RETRIES
 
 MAX_OUTPUT: Final = 10 * 1024
 MAX_REQUESTS: Final = 10
@@ -204,7 +205,7 @@ async def _grpc_probe(dialer: Dialer, port: int, service: str, timeout_s: float)
 
 async def _grpc_check(target: str, address: str, service: str, timeout_s: float) -> ProbeResult:
     # The node's HTTP proxy, which is there for image pulls, does not reach pods.
-    options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+    options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1), NO_RETRIES]
     try:
         async with grpc.aio.insecure_channel(target, options) as channel:
             stub = health_pb2_grpc.HealthStub(channel)

@@ -16,7 +16,7 @@ from wherry.wire.cri import runtime_pb2_grpc as rpc
 QUICK_TIMEOUT_S: Final = 10.0
 MAX_SETTLE_S: Final = 0.6
 _OWN_DEADLINE: Final = "Deadline Exceeded"
-"""gRPC's message when a call times out in the client; containerd's own timeouts have longer ones."""
+"""In gRPC's message when a call times out in the client; containerd's own timeouts are lower case."""
 _STARTING: Final = "server is not initialized yet"
 """The CRI plugin's answer while containerd restores its containers after a start."""
 
@@ -66,6 +66,8 @@ def pass_not_found(error: RuntimeRefusedError) -> None:
 def _refusal(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedError:
     """Convert a gRPC error: either the runtime did not answer (retry), or it refused."""
     code, details = error.code(), error.details() or ""
+    if code is grpc.StatusCode.DEADLINE_EXCEEDED and _OWN_DEADLINE in details:
+        details = _OWN_DEADLINE  # without the "Stream removed" that gRPC may put around it
     if code is grpc.StatusCode.UNAVAILABLE or details in (_OWN_DEADLINE, _STARTING):
         return UnavailableError(f"the container runtime does not answer: {details}")
     name = "".join(part.capitalize() for part in code.name.split("_"))  # as Go prints codes

@@ -52,6 +52,7 @@ from wherry.agent.runtime.interface import (
     Sandbox,
 )
 from wherry.api.errors import UnavailableError
+from wherry.client.grpc_failure import NO_RETRIES
 from wherry.host.program import running
 from wherry.wire.containerd import events_pb2, events_pb2_grpc
 from wherry.wire.cri import runtime_pb2 as pb
@@ -92,6 +93,7 @@ class CriRuntime:
             ("grpc.min_reconnect_backoff_ms", 100),
             ("grpc.max_reconnect_backoff_ms", 1000),
             ("grpc.use_local_subchannel_pool", 1),
+            NO_RETRIES,
             # Both cost CPU in every call, and neither helps on a Unix socket.
             ("grpc.enable_channelz", 0),
             ("grpc.http2.bdp_probe", 0),
