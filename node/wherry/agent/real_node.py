@@ -312,11 +312,14 @@ class NodeAgent:
         return {p.metadata.uid: p for p in (*self._pods.values(), *self.agent.pods())}
 
     def unready(self) -> str | None:
-        """Return why the agent is not ready; None once the node's pods have been listed.
+        """Return why the agent is not ready; None once its pods are listed and its Node exists.
 
         A later outage of the API servers does not make it unready.
         """
-        return None if self._pods.synced.is_set() else "the node's pods have not been listed yet"
+        if not self._pods.synced.is_set():
+            return "the node's pods have not been listed yet"
+        known = self.agent.heartbeat.registered.is_set() or self._nodes.items
+        return None if known else "the Node is not registered yet"
 
     def report_to(self, health: Health) -> None:
         """Register the agent's readiness check and problem reports with `health`."""
