@@ -252,6 +252,42 @@ def test_port_53_of_the_host_is_left_to_a_server_and_to_a_host_port(tmp_path: Pa
     asyncio.run(main())
 
 
+def test_the_redirect_never_leads_to_a_closed_port(tmp_path: Path) -> None:
+    """A query is sent just after the table is written, and another just before it is removed."""
+    query = DNSRecord.question(WEB).pack()
+
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        async with lab(tmp_path, 1) as made:
+            host, answers = made.hosts[0], []
+
+            async def receive() -> None:
+                reply = await asyncio.wait_for(loop.sock_recv(client, 512), 30)
+                answers.append(str(DNSRecord.parse(reply).a.rdata))
+
+            class Asking(NftCommand):
+                async def apply(self, script: str) -> None:
+                    if "dport set" in script:
+                        await super().apply(script)
+                        client.sendto(query, (ADDRESS, 53))
+                    else:
+                        client.sendto(query, (ADDRESS, 53))
+                        await receive()
+                        await super().apply(script)
+
+            with await host.udp_socket(("", 0)) as client:
+                client.settimeout(0)
+                listener = SocketListener(host.thread, [(ADDRESS, 53)], nft=Asking(host.thread))
+                serving = asyncio.create_task(listener.serve(example_org))
+                await receive()
+                serving.cancel()
+                await asyncio.wait([serving])
+            assert answers == ["192.0.2.80"] * 2
+            assert "wherry" not in await host.sh("nft", "list", "tables")
+
+    asyncio.run(main())
+
+
 def test_without_nft_the_sockets_take_port_53(tmp_path: Path) -> None:
     class NoNft(NftCommand):
         async def apply(self, script: str) -> None:

@@ -5,7 +5,9 @@ Every node answers on the same address, which is therefore on the loopback inter
 the node, and a name resolves as long as the node stands.
 
 The sockets leave port 53 to the host's own programs (`redirect.py`). A process that is stopped
-removes the redirect, because its successor may be an older release, or CoreDNS.
+removes the redirect, because its successor may be an older release, or CoreDNS. The sockets are
+open before the redirect is written and until it is gone: a query that it leads to a closed port is
+lost, and costs glibc 5 s and one of its two tries.
 """
 
 import asyncio
@@ -14,7 +16,7 @@ import logging
 import socket
 import struct
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from ipaddress import IPv4Address
 from typing import Any, Final, Protocol
 
@@ -36,6 +38,8 @@ _IN_FLIGHT: Final = 1000
 _TCP_IDLE_S: Final = 10.0
 _TCP_CONNECTIONS: Final = 200
 _REFRESH_S: Final = 30.0
+_Pair = tuple[socket.socket, socket.socket]
+"""The UDP and the TCP socket of one address."""
 
 
 class Handler(Protocol):
@@ -80,7 +84,7 @@ class SocketListener:
         self._interface = interface
         self._iptables = iptables
         self._nft = nft
-        self._redirected = [address for address, port in self._clusters if port == DNS_PORT]
+        self._redirected = [a for a, port in self._clusters if nft and port == DNS_PORT]
         self._filter_error = ""
         self._connections = 0
         self.serving = False
@@ -92,33 +96,44 @@ class SocketListener:
             ConfigError: an address is in use, or the process may not use ports below 1024.
         """
         await self._add_addresses()
-        sockets: list[tuple[socket.socket, socket.socket]] = []
-        try:
-            if not await self._redirect():
-                self._redirected = []
-            for address, port in self._addresses:
-                redirected = port == DNS_PORT and address in self._redirected
-                sockets.append(await self._bind((address, SOCKET_PORT if redirected else port)))
+        async with AsyncExitStack() as opened:
+            sockets = await self._open(opened)
             async with asyncio.TaskGroup() as tasks:
                 for udp, tcp in sockets:
                     tasks.create_task(self._serve_udp(udp, handler, at_once), name="dns-udp")
                     tasks.create_task(self._serve_tcp(tcp, handler), name="dns-tcp")
                 self.serving = True
-                while True:
-                    await self._let_in()
-                    await asyncio.sleep(_REFRESH_S)
-                    await self._refresh()
-                    await self._redirect(only_if_flushed=True)
-        finally:
-            self.serving = False
-            for pair in sockets:
-                for one in pair:
-                    one.close()
-            if self._nft is not None and self._redirected:
                 try:
-                    await self._nft.apply(removal(TABLE))
-                except HostError as error:
-                    log.warning("the redirect of port 53 stays: %s", error)
+                    while True:
+                        await self._let_in()
+                        await asyncio.sleep(_REFRESH_S)
+                        await self._refresh()
+                        await self._redirect(only_if_flushed=True)
+                finally:
+                    self.serving = False
+                    await self._end_redirect()  # here, where the tasks still answer
+
+    async def _open(self, opened: AsyncExitStack) -> list[_Pair]:
+        """Bind the sockets, and then redirect port 53 to them; `opened` undoes both."""
+        sockets = []
+        for address, port in self._addresses:
+            redirected = port == DNS_PORT and address in self._redirected
+            pair = await self._bind((address, SOCKET_PORT if redirected else port))
+            sockets.append((opened.enter_context(pair[0]), opened.enter_context(pair[1])))
+        opened.push_async_callback(self._end_redirect)
+        if not self._redirected or await self._redirect():
+            return sockets
+        self._redirected = []
+        await opened.aclose()
+        return await self._open(opened)
+
+    async def _end_redirect(self) -> None:
+        if self._nft is not None and self._redirected:
+            self._redirected = []
+            try:
+                await self._nft.apply(removal(TABLE))
+            except HostError as error:
+                log.warning("the redirect of port 53 stays: %s", error)
 
     async def _redirect(self, *, only_if_flushed: bool = False) -> bool:
         """Install the nftables table that redirects port 53; return whether it is in place."""
@@ -160,7 +175,7 @@ class SocketListener:
             log.warning("a firewall of this host may drop queries of pods: %s", error)
         self._filter_error = error
 
-    async def _bind(self, address: Server) -> tuple[socket.socket, socket.socket]:
+    async def _bind(self, address: Server) -> _Pair:
         try:
             return await self._host.call(_bind, address)
         except OSError as error:
@@ -260,7 +275,7 @@ async def _converse(
             await writer.drain()
 
 
-def _bind(address: Server) -> tuple[socket.socket, socket.socket]:
+def _bind(address: Server) -> _Pair:
     udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     try:
         udp.settimeout(0)
