@@ -253,18 +253,24 @@ def test_the_sweep_finds_the_one_write_after_which_a_crash_hurts(tmp_path):
 
 @pytest.mark.release
 @pytest.mark.parametrize(
-    ("bug", "effect", "difference"),
+    ("bug", "fault", "difference"),
     [
         ("crash", "crash", "configmaps default/web-config is missing"),
         ("stale", "stale-read", "the operator deleted secrets default/web-password"),
-        ("missed", "expired-watch", "configmaps default/entry-<uid> (2) is extra"),
+        # At an earlier write, it shows only if a read of the operator follows the test's deletion.
+        (
+            "missed",
+            "expired-watch at delete secrets",
+            "configmaps default/entry-<uid> (2) is extra",
+        ),
     ],
 )
-def test_the_sweep_finds_a_planted_bug_and_its_line_replays_it(tmp_path, bug, effect, difference):
+def test_the_sweep_finds_a_planted_bug_and_its_line_replays_it(tmp_path, bug, fault, difference):
     short = ["-o", "wherry_sweep_timeout=5"]
-    arguments = ["app_suite.py::test_recreate", f"--wherry-sweep-only={effect}", *short]
+    arguments = ["app_suite.py::test_recreate", f"--wherry-sweep-only={fault.split()[0]}", *short]
     code, output = run_pytest(tmp_path, bug, *arguments)
-    found = re.search(rf"  {re.escape(difference)}\n(?:  .*\n)*?  replay: pytest (.*)", output)
+    replay = rf"  replay: pytest (.*--wherry-fault={fault}.*)"
+    found = re.search(rf"  {re.escape(difference)}\n(?:  .*\n)*?{replay}", output)
     assert code == 1, output
     assert found, output
     code, output = run_pytest(tmp_path, bug, *shlex.split(found[1]), *short)
