@@ -251,11 +251,17 @@ def test_routes(run):
         with closing(await s.client.connect(WEB, 80)) as one:
             counts = Counter([(await one.ask("web"))["to"] for _ in range(500)])
         assert 15 < counts["web-v2"] < 95
-        later = await s.client.page(mesh.METRICS_PORT, mesh.METRICS_PATH)
-        caller = ObjectMeta(name="client", namespace="shop")
-        edges = graph.edges([(graph.read(caller, metrics, 0), graph.read(caller, later, 1))])
-        assert {f"web-{e.subset}": e.requests_per_s for e in edges if e.subset} == counts
-        assert all(0 < e.median_ms <= e.p99_ms for e in edges if e.subset)
+        caller, edges = ObjectMeta(name="client", namespace="shop"), []
+
+        async def have_latencies():  # Envoy updates counters at once, and histograms every 5 s
+            later = await s.client.page(mesh.METRICS_PORT, mesh.METRICS_PATH)
+            pair = graph.read(caller, metrics, 0), graph.read(caller, later, 1)
+            edges[:] = [e for e in graph.edges([pair]) if e.subset]
+            return all(e.median_ms is not None for e in edges)
+
+        await eventually(have_latencies, within_s=30, what=edges)
+        assert {f"web-{e.subset}": e.requests_per_s for e in edges} == counts
+        assert all(0 < e.median_ms <= e.p99_ms for e in edges)
 
     run(story)
 
