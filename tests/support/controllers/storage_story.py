@@ -75,9 +75,14 @@ def _home(kind: Kind) -> str:
 async def masters(
     csi_drivers: dict[str, str] | None = None, now: float = 0.0
 ) -> AsyncIterator[Masters]:
-    """Run the registry, the scheduler and the controllers of volumes; `now` sets their clock."""
+    """Run the registry, the scheduler and the controllers of volumes.
+
+    `now` sets their clock and seeds the uids. Stories share a node, and its agent ignores a pod
+    whose uid is that of a deleted pod which it is still removing.
+    """
     tokens = RegistryConfig(tokens=TokenConfig(create_signing_key()))
-    async with registry_world.world(config=tokens) as w, asyncio.TaskGroup() as tasks:
+    seed = int(now * 1000) or 1
+    async with registry_world.world(seed=seed, config=tokens) as w, asyncio.TaskGroup() as tasks:
         w.clock.skew_s = now - w.clock.now() if now else 0.0
         for name in ("kube-system", "kube-node-lease"):
             await w.create(kinds.NAMESPACE, name=name)
