@@ -13,6 +13,7 @@ from support.objects.agent import phase, ready
 from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import CONFIG_MAP, POD, SERVICE
+from wherry.client.api import EventType
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]
 
@@ -43,6 +44,24 @@ def test_a_killed_agent_readopts_everything(play: Play) -> None:
             return list((world.host.directory / "logs").glob(f"default_{goes}_*"))
 
         await settled(lambda: not (agent.find("default", goes) or logs()))
+
+    play(scenario)
+
+
+def test_a_pod_restored_during_its_removal_starts_when_it_is_annotated(play: Play) -> None:
+    """The limit and the remedy of docs/backup.md, "After a restore"."""
+
+    async def scenario(world: World) -> None:
+        name, agent = await world.run(), world.agent.agent
+        saved = await world.until(name, ready)
+        old = container(saved)["containerID"]
+        await world.api.delete(POD, name, "default", grace_s=0)
+        await world.api._store(POD, EventType.ADDED, saved)  # with its uid, as a restore does
+        await settled(lambda: agent.find("default", name) is None)
+        assert phase(await world.pod(name)) == "Running"
+
+        await world.api.patch(POD, name, b'{"metadata": {"annotations": {"a": "b"}}}', "default")
+        await world.until(name, lambda p: ready(p) and container(p)["containerID"] != old)
 
     play(scenario)
 
