@@ -48,19 +48,13 @@ def test_a_killed_agent_readopts_everything(play: Play) -> None:
     play(scenario)
 
 
-def test_a_pod_restored_during_its_removal_starts_when_it_is_annotated(play: Play) -> None:
-    """The limit and the remedy of docs/backup.md, "After a restore"."""
-
+def test_a_pod_restored_during_its_removal_starts_by_itself(play: Play) -> None:
     async def scenario(world: World) -> None:
-        name, agent = await world.run(), world.agent.agent
+        name = await world.run()
         saved = await world.until(name, ready)
         old = container(saved)["containerID"]
         await world.api.delete(POD, name, "default", grace_s=0)
         await world.api._store(POD, EventType.ADDED, saved)  # with its uid, as a restore does
-        await settled(lambda: agent.find("default", name) is None)
-        assert phase(await world.pod(name)) == "Running"
-
-        await world.api.patch(POD, name, b'{"metadata": {"annotations": {"a": "b"}}}', "default")
         await world.until(name, lambda p: ready(p) and container(p)["containerID"] != old)
 
     play(scenario)

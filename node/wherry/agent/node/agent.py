@@ -130,6 +130,7 @@ class Agent:
         self._pods = pods
         self._nodes = nodes
         self._workers: dict[str, PodWorker] = {}
+        self._returned: dict[str, Pod] = {}  # by uid: pods that wait for their own removal
         self._pleg = Pleg(parts.runtime, self._workers, self._orphan, rng)
         self._tasks: asyncio.TaskGroup | None = None
         self._node_state: NodeState | None = None
@@ -302,16 +303,24 @@ class Agent:
         if self._tasks is None:
             return
         if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
-            worker = self._workers.get(old.metadata.uid)
-            if worker is not None:
-                worker.update(None)
+            self._remove(old.metadata.uid)
         if new is not None:
             just_bound = self._pods.synced.is_set() and new.metadata.uid not in self._workers
             self._update(new)
             if just_bound and not new.static and new.status.start_time is None:
                 self._workers[new.metadata.uid].cache.assume_empty()
 
+    def _remove(self, uid: str) -> None:
+        self._returned.pop(uid, None)
+        if worker := self._workers.get(uid):
+            worker.update(None)
+
     def _update(self, pod: Pod) -> None:
+        """Pass a pod to its worker, and start the worker if there is none.
+
+        A restore brings a deleted pod back with its uid. A worker cannot undo a removal, so such a
+        pod gets a new worker when the old one has ended.
+        """
         worker = self._workers.get(pod.metadata.uid)
         if worker is None:
             worker = self._new_worker(pod_ref(pod))
@@ -321,7 +330,8 @@ class Agent:
                 PodEvents(worker.ref, self._parts.event).pod("Warning", rejection.reason, why)
                 worker.reject(rejection)
         elif worker.pod is None:
-            return  # the pod was deleted, and this event is late
+            self._returned[pod.metadata.uid] = pod
+            return
         worker.update(pod)
 
     def _admit(self, pod: Pod) -> Rejection | None:
@@ -352,6 +362,8 @@ class Agent:
         self._pleg.forget(worker.ref.uid)
         for other in self._workers.values():
             other.other_pod_removed()
+        if (returned := self._returned.pop(worker.ref.uid, None)) is not None:
+            self._update(returned)
 
     async def _forget_unbound(self) -> None:
         """Stop the checkpointed pods that are missing from the API server's first pod list."""

@@ -1,0 +1,50 @@
+"""A deleted pod that returns with its uid while the agent still removes it."""
+
+import asyncio
+
+from support.agent.hollow_bench import Bench, container, play
+from support.objects.agent import ready
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.api.kinds import POD
+from wherry.client.api import EventType
+
+REMOVAL_S = 5
+
+
+class SlowToStop(HollowRuntime):
+    async def stop_sandbox(self, sandbox_id):
+        await asyncio.sleep(REMOVAL_S)
+        await super().stop_sandbox(sandbox_id)
+
+
+async def deleted_and_restored(bench: Bench) -> str:
+    """Return the id of the pod's first container."""
+    await bench.create("p")
+    saved = await bench.until(ready)
+    await bench.api.delete(POD, "p", "default", grace_s=0)
+    await asyncio.sleep(1)
+    assert bench.agent.find("default", "p").deleted
+    await bench.api._store(POD, EventType.ADDED, saved)
+    return container(saved)["containerID"]
+
+
+def test_it_starts_by_itself():
+    async def scenario(bench: Bench) -> None:
+        old = await deleted_and_restored(bench)
+        await bench.until(lambda pod: ready(pod) and container(pod)["containerID"] != old)
+        [running] = await bench.runtime.list_pods()
+        assert len(running.sandboxes) == len(running.containers) == 1
+
+    play(scenario, runtime=SlowToStop)
+
+
+def test_it_does_not_start_if_it_was_deleted_again():
+    async def scenario(bench: Bench) -> None:
+        await deleted_and_restored(bench)
+        await asyncio.sleep(1)
+        await bench.api.delete(POD, "p", "default", grace_s=0)
+        await asyncio.sleep(10 * REMOVAL_S)
+        assert bench.agent.workers() == []
+        assert await bench.runtime.list_pods() == []
+
+    play(scenario, runtime=SlowToStop)
