@@ -12,7 +12,8 @@ ROOT = Path(__file__).parents[2]
 FIRST = "487e1b78cd3392b4256a8c36459fede2f9b16a0d"
 SECOND = "8e0634afa372d78cee9c328f097be491f84eca95"
 THIRD = "1dd1378a15473c8f295bc0693d5a90e5c2c28b46"
-ALL = (FIRST, SECOND, THIRD)
+FOURTH = "e0bfec774d152e68e56a2f963753045b105d40ae"
+ALL = (FIRST, SECOND, THIRD, FOURTH)
 """The releases whose programs and data must keep working, oldest first."""
 LAST = ALL[-1]
 """Moves with each release. A test that needs what one release did or lacked names that release."""
