@@ -10,9 +10,9 @@ import click
 import pytest
 
 from lablib.cli import cli as lab
+from support import ROOT
 from wherry.cli.main import wherry
 
-ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "tests/README.md"])
 FILES = [
     path.relative_to(ROOT).as_posix()

@@ -3,15 +3,16 @@
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
+
+from support import ROOT
 
 
 def collected(seed: str) -> list[str]:
     output = subprocess.check_output(
         [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", "", "tests"],
-        cwd=Path(__file__).parents[2],
+        cwd=ROOT,
         env={**os.environ, "PYTHONHASHSEED": seed},
         text=True,
     )

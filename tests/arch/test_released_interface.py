@@ -11,7 +11,7 @@ from typing import Any
 import click
 import pytest
 
-from support import released
+from support import ROOT, released
 from wherry.api import yaml_text
 from wherry.api.errors import UnreadableError
 from wherry.cli.main import wherry
@@ -221,7 +221,7 @@ def test_routes(revision):
         (proto, proto),
     ]:
         (old,) = released.texts(revision, then).values()
-        assert statements(old) - statements((released.ROOT / now).read_text()) == set()
+        assert statements(old) - statements((ROOT / now).read_text()) == set()
 
 
 def statements(text: str) -> set[tuple[str, ...]]:

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from support import ROOT
+
 ROOTS = ("proto", "master", "node", "overlay")
 SOURCES = sorted(
     p for r in ROOTS for p in (ROOT / r).rglob("*.py") if "wire" not in p.relative_to(ROOT).parts

@@ -1,6 +1,6 @@
 """`wherry dashboard` as a process, and Chromium in front of it.
 
-    pytestmark = [pytest.mark.integration, pytest.mark.needs("chromium")]
+    pytestmark = pytest.mark.needs("chromium")
 
     with dashboard(kubeconfig) as served, chromium() as browser, tab(browser, served) as page:
         go(page, "/pods?ns=default")

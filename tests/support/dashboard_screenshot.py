@@ -6,8 +6,8 @@ import sys
 from PIL import Image
 from playwright.sync_api import expect
 
+from support import ROOT
 from support.dashboard import chromium, dashboard, tab
-from support.released import ROOT
 from wherry.testing import Cluster
 
 

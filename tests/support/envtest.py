@@ -6,27 +6,20 @@ import socket
 import ssl
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
 from support.ports import claim
+from support.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, create_signing_key, issue
 from wherry.pki.subject import Subject
 
 CLOCK = SystemClock()
 NAMESPACES = "/api/v1/namespaces"
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = CLOCK.monotonic() + 120
-    while not condition():
-        assert CLOCK.monotonic() < deadline
-        time.sleep(0.05)
 
 
 def listens(port: int) -> bool:

@@ -6,9 +6,9 @@ import subprocess
 import tarfile
 from pathlib import Path
 
+from support import ROOT
 from support.programs import missing
 
-ROOT = Path(__file__).parents[2]
 FIRST = "487e1b78cd3392b4256a8c36459fede2f9b16a0d"
 SECOND = "8e0634afa372d78cee9c328f097be491f84eca95"
 THIRD = "1dd1378a15473c8f295bc0693d5a90e5c2c28b46"

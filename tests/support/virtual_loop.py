@@ -138,14 +138,3 @@ def run(main: Coroutine[Any, Any, T], *, limit_s: float = 86_400.0) -> T:
 async def _bounded(main: Coroutine[Any, Any, T], limit_s: float) -> T:
     async with asyncio.timeout(limit_s):
         return await main
-
-
-async def until(
-    condition: Callable[[], bool], *, within_s: float = 60.0, step_s: float = 0.01
-) -> None:
-    """Wait for `condition`, in the loop's own time; fails after `within_s`."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + within_s
-    while not condition():
-        assert loop.time() < deadline, f"not within {within_s} s: {condition}"
-        await asyncio.sleep(step_s)

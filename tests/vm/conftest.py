@@ -8,13 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from support import ROOT
 from support.clusters.lab import call
 from vmlib import bringup
 from vmlib.checks import Cluster
 from vmlib.layout import Layout, nodes
 from vmlib.machine import Machine
 
-VM = Path(__file__).parents[2] / "scripts" / "vm"
+VM = ROOT / "scripts" / "vm"
 UP_S = 3600
 
 

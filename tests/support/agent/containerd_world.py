@@ -14,10 +14,10 @@ from typing import Any
 import orjson
 import pytest
 
-from support import virtual_loop
 from support.agent.containerd_host import BUSYBOX, ContainerdHost
 from support.apiserver.http_answer import parse
 from support.pki.certificates import TestPki
+from support.waiting import eventually
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.real_node import NodeAgent, NodeConfig
 from wherry.agent.runtime.cri.client import CriRuntime
@@ -150,14 +150,14 @@ class World:
         return found
 
     async def until(self, name: str, holds: Callable[[Json], bool]) -> Json:
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + WITHIN_S
-        while True:
+        seen: Json = {}
+
+        async def found() -> Json | None:
             pod = await self.pod(name)
-            if holds(pod):
-                return pod
-            assert loop.time() < deadline, orjson.dumps(pod.get("status")).decode()
-            await asyncio.sleep(0.05)
+            seen["status"] = pod.get("status")
+            return pod if holds(pod) else None
+
+        return await eventually(found, seen, step_s=0.05)
 
     async def gone(self, name: str) -> None:
         async with asyncio.timeout(WITHIN_S):
@@ -238,7 +238,7 @@ def play(containerd: ContainerdHost, tmp_path: Path) -> Play:
                     for pod in world.api.objects(POD):
                         await world.api.delete(POD, pod["metadata"]["name"], "default", grace_s=1)
                     workers = world.agent.agent._workers
-                    await settled(lambda: not (world.api.objects(POD) or workers))
+                    await eventually(lambda: not (world.api.objects(POD) or workers))
                 finally:
                     await world.kill()
 
@@ -246,11 +246,6 @@ def play(containerd: ContainerdHost, tmp_path: Path) -> Play:
             asyncio.run(main())
 
     return play_it
-
-
-async def settled(holds: Callable[[], bool]) -> None:
-    """Wait until something holds."""
-    await virtual_loop.until(holds, within_s=WITHIN_S, step_s=0.05)
 
 
 def container(pod: Json) -> Json:

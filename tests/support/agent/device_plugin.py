@@ -8,7 +8,7 @@ from typing import Any
 
 import grpc.aio
 
-from support import virtual_loop
+from support.waiting import eventually
 from wherry.client.plugin import connect
 from wherry.wire.deviceplugin import deviceplugin_pb2 as pb
 from wherry.wire.deviceplugin import deviceplugin_pb2_grpc as rpc
@@ -53,7 +53,7 @@ class Zeros(rpc.DevicePluginServicer):
 
 
 async def register(directory: Path, **other: str) -> None:
-    await virtual_loop.until((directory / "kubelet.sock").exists, within_s=60, step_s=0.01)
+    await eventually((directory / "kubelet.sock").exists, within_s=60, step_s=0.01)
     fields = {"version": "v1beta1", "endpoint": "zero.sock", "resource_name": RESOURCE} | other
     async with connect(str(directory / "kubelet.sock")) as channel:
         stub = rpc.RegistrationStub(channel)
@@ -63,7 +63,7 @@ async def register(directory: Path, **other: str) -> None:
 @asynccontextmanager
 async def serving(directory: Path, ids: str) -> AsyncIterator[Zeros]:
     """Run and register a plugin with a healthy device for each letter."""
-    await virtual_loop.until((directory / "kubelet.sock").exists, within_s=60, step_s=0.01)
+    await eventually((directory / "kubelet.sock").exists, within_s=60, step_s=0.01)
     plugin, server = Zeros(), grpc.aio.server()
     plugin.lists.put_nowait(dict.fromkeys(ids, "Healthy"))
     rpc.add_DevicePluginServicer_to_server(plugin, server)

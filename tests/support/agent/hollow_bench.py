@@ -8,6 +8,7 @@ from typing import Any
 import orjson
 
 from support import virtual_loop
+from support.waiting import eventually
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.objects import NodeIdentity
@@ -76,12 +77,14 @@ class Bench:
     async def until(
         self, holds: Callable[[Json], bool], name: str = "p", within_s: float = 600
     ) -> Json:
-        async with asyncio.timeout(within_s):
-            while True:
-                pod = await self.pod(name)
-                if holds(pod):
-                    return pod
-                await asyncio.sleep(0.1)
+        seen: Json = {}
+
+        async def found() -> Json | None:
+            pod = await self.pod(name)
+            seen["status"] = pod.get("status")
+            return pod if holds(pod) else None
+
+        return await eventually(found, seen, within_s=within_s, step_s=0.1)
 
     def reasons(self) -> list[str]:
         return [e["reason"] for e in self.api.objects(EVENT)]

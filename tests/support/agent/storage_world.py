@@ -5,9 +5,10 @@ from pathlib import Path
 from typing import Any
 
 from support.agent.containerd_host import BUSYBOX
-from support.agent.containerd_world import Play, World, settled
+from support.agent.containerd_world import Play, World
 from support.controllers.storage_story import Json, Masters, masters
 from support.objects.agent import phase
+from support.waiting import eventually
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.api.kinds import (
     NODE,
@@ -34,7 +35,7 @@ def with_masters(play: Play, story: Any, csi_drivers: dict[str, str] | None = No
             await restart(world, m.node_api)
             await m.until(NODE, lambda nodes: nodes and not nodes[0]["spec"].get("taints"))
             await story(world, m)
-            await settled(lambda: not any((root / "pods").iterdir()))
+            await eventually(lambda: not any((root / "pods").iterdir()))
             assert LinuxMounter().below(root) == [root / "secrets"]
             await restart(world, fake)
 

@@ -6,7 +6,7 @@
 import asyncio
 import base64
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -106,9 +106,3 @@ async def serve_as_pod(api: Api, port: int) -> None:
     )
     await api.create(kinds.ENDPOINT_SLICE, orjson.dumps(endpoints), "default")
     await api.list(kinds.ENDPOINT_SLICE)  # the caches have all of it now
-
-
-async def until(condition: Callable[[], Awaitable[object]]) -> None:
-    async with asyncio.timeout(60):
-        while not await condition():
-            await asyncio.sleep(0.02)

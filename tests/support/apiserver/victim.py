@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from support.pauses import attempts
 from support.pki.certificates import TestPki
 from support.ports import claim
+from support.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.pki.tls import client_context
 
@@ -121,10 +122,7 @@ class Victim:
 
     def log_has(self, words: str) -> None:
         """Wait until its log has these words."""
-        deadline = CLOCK.monotonic() + 30
-        while words not in self.log.read_text():
-            assert CLOCK.monotonic() < deadline, words
-            pause(0.1)
+        until(lambda: words in self.log.read_text(), words)
 
     def is_prompt(self) -> bool:
         """Return True if another client is served as usual; fail with the duration if not."""

@@ -18,8 +18,9 @@ from lablib.errors import LabError
 from lablib.kubectl import builds
 from lablib.layout import CACHE
 from support.clients.kubectl_transcript import Output, Step, Version, parse
-from support.clusters.hollow import HollowCluster, poll_interval_s
+from support.clusters.hollow import HollowCluster
 from support.programs import CONDA_FORGE, missing
+from support.waiting import poll_interval_s
 
 VERSIONS: Final = tuple((1, minor) for minor in (20, *range(27, 35)))
 _FROM_CONDA: Final = "put micromamba on PATH and run scripts/programs"

@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-ROOT = Path(__file__).parents[3]
+from support import ROOT
+
 _READS = re.compile(r"kubectl (get|logs|exec|auth) |wherry (why|history) |curl ")
 _VARIES = {
     r"\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)": "DATE",

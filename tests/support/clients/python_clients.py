@@ -23,7 +23,6 @@ lightkube_apps: Any = importlib.import_module("lightkube.resources.apps_v1")
 lightkube_core: Any = importlib.import_module("lightkube.resources.core_v1")
 
 CLIENT_MARKS: Final = [
-    pytest.mark.integration,
     # Some of these libraries leave connections open at the end (kr8s keeps its client for ever).
     pytest.mark.filterwarnings("ignore::ResourceWarning"),
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from support.clusters.hollow import until
 from support.clusters.master_hosts import Machines
+from support.waiting import until
 from wherry.api.times import format_time
 from wherry.client.clock import SystemClock
 

@@ -10,10 +10,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
+from support import ROOT
 from support.clients import kubectl_session
 from support.programs import CONDA_FORGE, missing
 
-ROOT: Final = Path(__file__).parents[3]
 PAGE: Final = ROOT / "docs/any-language.md"
 DEADLINE_S: Final = 300
 GO: Final = CONDA_FORGE.parent.parent / "go/bin"

@@ -20,7 +20,8 @@ from lablib.images import restic
 from lablib.kubectl import debian_build
 from lablib.names import Role
 from lablib.steps import Steps
-from support.clusters.lab import Kubectl, Lab, call, until
+from support.clusters.lab import Kubectl, Lab, call
+from support.waiting import until
 from wherry.machine.addons import write_manifests
 
 WHERRY = Path(sys.executable).with_name("wherry")

@@ -17,9 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from support.clusters.lab import Kubectl, until
+from support.clusters.lab import Kubectl
 from support.ports import claim
 from support.programs import CONDA_FORGE, missing
+from support.waiting import until
 
 SETTINGS = """\
 apiVersion: v1

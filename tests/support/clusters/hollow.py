@@ -12,15 +12,15 @@ import signal
 import ssl
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from support.ports import claim_row
+from support.waiting import until
 from wherry.machine.plan import PORTS, ports_from
 
 NODES: Final = 3
@@ -30,23 +30,6 @@ READY: Final = "the cluster is ready at"
 BUSY: Final = "is another cluster running here?"
 _ATTEMPTS: Final = 5
 _LOG_TAIL: Final = 40
-
-T = TypeVar("T")
-
-
-def until(condition: Callable[[], T | None], what: str, *, timeout_s: float = 180) -> T:
-    """Return the condition's first true value; wait for it with a deadline."""
-    began_s = time.perf_counter()
-    while not (result := condition()):
-        waited_s = time.perf_counter() - began_s
-        assert waited_s < timeout_s, f"{what}: not within {timeout_s:g} s"
-        time.sleep(poll_interval_s(waited_s))
-    return result
-
-
-def poll_interval_s(waited_s: float) -> float:
-    """Return the pause before the next look: long waits must not take the CPU from the cluster."""
-    return min(0.05 + waited_s / 5, 0.5)
 
 
 @dataclass(frozen=True)

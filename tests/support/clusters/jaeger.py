@@ -7,8 +7,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from support.clusters.lab import get, until
+from support.clusters.lab import get
 from support.programs import CONDA_FORGE, missing
+from support.waiting import until
 
 PROGRAM = CONDA_FORGE.parents[1] / "jaeger/bin/jaeger-all-in-one"
 ZIPKIN_PORT = 9411

@@ -11,22 +11,20 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
+from support import ROOT
 from support.pauses import Attempt
 
-ROOT = Path(__file__).parents[3]
 LAB = ROOT / "scripts" / "lab"
 UP_S = 900
 CALL_S = 300
 CONTRACT_PAUSE_S = 0.1
 """A pause that may break the contract's second: a failover passes a dozen processes in turn."""
-
-T = TypeVar("T")
 
 
 def call(
@@ -42,15 +40,6 @@ def call(
         timeout=timeout_s,
         check=False,
     )
-
-
-def until(condition: Callable[[], T | None], what: str, *, timeout_s: float = 180) -> T:
-    """Wait for a condition with a deadline."""
-    deadline = time.perf_counter() + timeout_s
-    while not (result := condition()):
-        assert time.perf_counter() < deadline, f"{what}: not within {timeout_s:g} s"
-        time.sleep(0.2)
-    return result
 
 
 def get(url: str, *, timeout_s: float = 30) -> str | None:

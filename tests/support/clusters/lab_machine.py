@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from support.clusters.lab import call, until
+from support.clusters.lab import call
+from support.waiting import until
 
 LAYERED = ("etc", "opt", "usr")
 """Directories in which a machine sees this one's files, and keeps its changes to itself."""

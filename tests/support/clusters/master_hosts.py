@@ -17,9 +17,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from random import Random
 
-from support.clusters.hollow import until
 from support.search import sized
 from support.store.real.hosts import Hosts
+from support.waiting import until
 from wherry.api.errors import UnavailableError
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets

@@ -10,8 +10,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlencode
 
-from support.clusters.lab import get, until
+from support.clusters.lab import get
 from support.programs import CONDA_FORGE, missing
+from support.waiting import until
 
 PREFIX = CONDA_FORGE.parents[1] / "opensearch"
 NOBODY = 65534

@@ -7,8 +7,8 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from support.clusters.hollow import until
 from support.clusters.master_hosts import Machines
+from support.waiting import until
 
 MASTER_PORTS = (6443, 6444, 2379, 2380, 2381)
 PATIENCE_S = 900

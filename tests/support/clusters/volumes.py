@@ -9,7 +9,8 @@ from typing import Any
 
 from lablib import state
 from lablib.kubectl import debian_build
-from support.clusters.lab import Kubectl, Lab, call, until
+from support.clusters.lab import Kubectl, Lab, call
+from support.waiting import until
 
 COUNT = """trap exit TERM
 while :; do

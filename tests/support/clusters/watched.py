@@ -6,8 +6,8 @@ import shlex
 import shutil
 from typing import Any
 
-from support.clusters.hollow import until
 from support.clusters.master_hosts import Machines
+from support.waiting import until
 
 MASTERS = ("m1", "m2", "m3")
 API_ADDRESS = "192.168.78.100"

@@ -16,7 +16,7 @@ from support.controllers.default_rights import MANAGER, Rights
 from support.controllers.unsteady_api import UnsteadyApi
 from support.objects.claims import Json, Manifest, manifest
 from support.objects.scheduling import node_object
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.controllers.catalogue import CONTROLLERS
@@ -124,7 +124,7 @@ def play(told: Callable[[Story], Awaitable[None]], *, unlucky_seed: int = 0) -> 
                 group.create_task(story.unlucky(each, rng) if unlucky_seed else each(world.api))
                 for each in (story.manager, story.scheduler)
             ]
-            await until(lambda: bool(story.mirror.objects(kinds.NODE)))
+            await eventually(lambda: bool(story.mirror.objects(kinds.NODE)))
             await told(story)
             for task in tasks:
                 task.cancel()

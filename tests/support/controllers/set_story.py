@@ -16,7 +16,8 @@ import orjson
 
 from support.controllers.unsteady_api import LAG_S, Look, UnsteadyApi
 from support.objects.workloads import Json, view
-from support.virtual_loop import VirtualClock, until
+from support.virtual_loop import VirtualClock
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
@@ -83,7 +84,7 @@ class SetStory:
 
     async def reaches(self, condition: Callable[[], bool], *, within_s: float = 1800.0) -> None:
         """Wait for `condition`, unless the controller breaks a promise first."""
-        await until(lambda: bool(self._broken) or condition(), within_s=within_s, step_s=0.5)
+        await eventually(lambda: bool(self._broken) or condition(), within_s=within_s, step_s=0.5)
         if self._broken:  # the controller's driver has caught it as one more failure
             raise self._broken[0]
 

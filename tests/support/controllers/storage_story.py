@@ -10,6 +10,7 @@ import orjson
 
 from support.apiserver import registry_world
 from support.controllers.default_rights import MANAGER, Rights, user_named
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver.access.authentication.tokens import TokenConfig
@@ -51,14 +52,15 @@ class Masters:
 
     async def until(self, kind: Kind, holds: Callable[[list[Json]], Any] = bool) -> list[Json]:
         """Wait until all objects of a kind are so, and return them."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + 120
-        while not holds(found := await self.world.objects(kind)):
-            if loop.time() > deadline:
-                events = [event["message"] for event in await self.world.objects(kinds.EVENT)]
-                raise AssertionError(f"{found}\nevents: {events}")
-            await asyncio.sleep(0.05)
-        return found
+        seen: dict[str, Any] = {}
+
+        async def found() -> bool:
+            seen["events"] = [event["message"] for event in await self.world.objects(kinds.EVENT)]
+            seen["objects"] = await self.world.objects(kind)
+            return holds(seen["objects"])
+
+        await eventually(found, seen, within_s=120, step_s=0.05)
+        return seen["objects"]
 
     async def none(self, kind: Kind) -> None:
         await self.until(kind, lambda found: not found)

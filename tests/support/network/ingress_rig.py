@@ -6,7 +6,7 @@ import json
 import ssl
 import tempfile
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -15,6 +15,7 @@ from random import Random
 from typing import Any, Final
 
 from support.ports import claim
+from support.waiting import eventually
 from wherry.addons.ingress import views
 from wherry.addons.ingress.command import serve
 from wherry.addons.ingress.haproxy.archive import default_certificate
@@ -121,7 +122,7 @@ class Rig:
         haproxy = LocalHaproxy(self.directory, self.setup)
         task = asyncio.ensure_future(serve(self.api, haproxy, "a", CLOCK, Random(1)))
         try:
-            await until(lambda: haproxy.pid or task.done())
+            await eventually(lambda: haproxy.pid or task.done())
             if task.done():
                 task.result()
             yield haproxy
@@ -204,12 +205,6 @@ class Rig:
 def _place(kind: str, key: str) -> tuple[str, str]:
     namespace, _, name = key.rpartition("/")
     return (namespace or "shop") if KINDS[kind].namespaced else "", name
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(DEADLINE_S):
-        while not condition():
-            await asyncio.sleep(0.02)
 
 
 @asynccontextmanager

@@ -20,10 +20,11 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from lablib.images.envoy import program
 from support.network.ingress_rig import Connection, Seen, echo
-from support.network.netns_lab import Place, eventually, lab, sh
+from support.network.netns_lab import Place, lab, sh
 from support.objects import mesh as objects
 from support.pki.certificates import TestPki
 from support.ports import claim
+from support.waiting import eventually
 from wherry.addons.mesh.identity.root import create_root, issue
 from wherry.addons.mesh.pilot import Pilot
 from wherry.agent.plugins import redirect

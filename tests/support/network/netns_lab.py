@@ -13,7 +13,7 @@ import os
 import socket
 import subprocess
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -218,14 +218,3 @@ async def lab(directory: Path, hosts: int) -> AsyncIterator[Lab]:
         yield made
     finally:
         made.close()
-
-
-async def eventually(
-    condition: Callable[[], Awaitable[bool]], *, within_s: float = 90.0, what: str = ""
-) -> None:
-    """Ask again until the condition holds; fails at the deadline."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + within_s
-    while not await condition():
-        assert loop.time() < deadline, f"not within {within_s} s: {what or condition}"
-        await asyncio.sleep(0.05)

@@ -32,8 +32,8 @@ from dnslib import (
     DNSRecord,
 )
 
-from support.clusters.hollow import until
 from support.ports import claim
+from support.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject

@@ -9,8 +9,9 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from support.network.netns_lab import Lab, Place, eventually, lab
+from support.network.netns_lab import Lab, Place, lab
 from support.network.overlay_hosts import pod_network
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi

@@ -20,8 +20,9 @@ from typing import Any
 
 import orjson
 
-from support.clusters.hollow import READY, HollowCluster, first_port, until
+from support.clusters.hollow import READY, HollowCluster, first_port
 from support.file_trees import below
+from support.waiting import until
 from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.client.grpc_api import GrpcApi

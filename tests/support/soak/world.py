@@ -34,7 +34,7 @@ from typing import Any, Final
 from support import virtual_loop
 from support.apiserver.widgets import CRD
 from support.apiserver.widgets import V1 as WIDGET
-from support.virtual_loop import until
+from support.waiting import eventually
 from support.world.cluster import MASTER_PROCESSES, World
 from support.world.deeds import Deeds
 from support.world.rollout import BrokenPromiseError, unwrapped
@@ -225,8 +225,8 @@ async def tell(story: Story) -> None:
                 raise BrokenPromiseError(f"not finished {SETTLE_S:.0f} s after the faults: {left}")
             await asyncio.sleep(1.0)
         await asyncio.sleep(5.0)  # for the caches that were late
-        await until(lambda: len({r.state.digest() for r in world.replicas.values()}) == 1)
-        await until(trouble.deeds.one_cluster)
+        await eventually(lambda: len({r.state.digest() for r in world.replicas.values()}) == 1)
+        await eventually(trouble.deeds.one_cluster)
         state, verdict = truth(world), Verdict(story.ledger)
         verdict.replay(state.events(0, state.revision))
         verdict.check_writes()

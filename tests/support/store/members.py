@@ -6,7 +6,7 @@ from typing import Any
 
 from support.store.number_machine import HistoryMachine
 from support.store.sim import SimCluster, SimDisk, SimMember
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.store.members.join import told
 from wherry.store.members.membership import (
     AddMember,
@@ -48,7 +48,7 @@ def others(world: Cluster, *members: Member) -> list[Member]:
 
 async def settled(world: Cluster) -> Member:
     """Wait until all the first members' disks may vote, and return the leader."""
-    await until(lambda: not any(node(one).fresh for one in world.alive()))
+    await eventually(lambda: not any(node(one).fresh for one in world.alive()))
     return await world.leader()
 
 
@@ -115,5 +115,5 @@ async def propose(member: Member, *values: int) -> list[int | Lost]:
     got: list[int | Lost] = []
     for value in values:
         node(member).propose(b"%08d" % value, got.append)
-    await until(lambda: len(got) == len(values))
+    await eventually(lambda: len(got) == len(values))
     return got

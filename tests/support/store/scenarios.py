@@ -10,7 +10,8 @@ from random import Random
 from support.store.members import Member, ask, change, cluster, learn, number, others, settled
 from support.store.three import node, three, write
 from support.store.world import StoreWorld
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.store.kv import Put
 from wherry.store.members.membership import AddMember, RemoveMember
 from wherry.store.mvcc.entry import NOBODY, Expire, Grant, Revoke, encode_command
@@ -83,9 +84,9 @@ def an_entry_of_an_older_term_on_a_majority() -> None:
         await asyncio.sleep(0.05)
         entry = node(leader)._wal.entries[-1]
         await world.kill(other.name)
-        await until(lambda: not node(leader).is_leader)
+        await eventually(lambda: not node(leader).is_leader)
         world.network.heal()
-        await until(lambda: node(leader).is_leader and node(leader).term > term, step_s=0.0001)
+        await eventually(lambda: node(leader).is_leader and node(leader).term > term, step_s=0.0001)
         world.network.partition({leader.name}, {one.name})  # nothing of it arrives
         ack = msg.Ack(node(leader).term, 0, entry[1] + 1, success=True, reset=False)
         node(leader).receive(one.name, ack)
@@ -116,7 +117,7 @@ def a_deposed_leader_is_asked_to_read() -> None:
         await asyncio.sleep(0.3)  # it believes for a while yet that it leads
         got: list[int | Lost] = []
         node(old).read_index(got.append)
-        await until(lambda: bool(got), within_s=3)
+        await eventually(lambda: bool(got), within_s=3)
         assert isinstance(got[0], Lost), "a leader without a majority answered a read"
         await world.stop()
 
@@ -132,13 +133,13 @@ def two_of_five_are_asked_to_read() -> None:
         follower, *rest = others(world, old)
         vouch = FollowerTerm(follower.name, node(follower).following_term)
         world.network.partition({old.name, follower.name}, {member.name for member in rest})
-        await until(lambda: any(node(member).is_leader for member in rest))
+        await eventually(lambda: any(node(member).is_leader for member in rest))
         (new,) = (member for member in rest if node(member).is_leader)
         assert await write(new, 2)
         assert node(old).is_leader, "it believes for a while yet that it leads"
         got: list[int | Lost] = []
         node(old).read_index(got.append, vouch)
-        await until(lambda: bool(got), within_s=3)
+        await eventually(lambda: bool(got), within_s=3)
         assert isinstance(got[0], Lost), "a leader without a majority answered a read"
         await world.stop()
 
@@ -152,7 +153,7 @@ def a_follower_forgot_whom_it_follows() -> None:
         world, old, new, voter = await three()
         world.network.partition({old.name}, {new.name, voter.name})
         node(new).receive(old.name, msg.TimeoutNow(node(new).term))  # no need to wait for it
-        await until(lambda: node(new).is_leader, step_s=0.001)
+        await eventually(lambda: node(new).is_leader, step_s=0.001)
         assert await write(new, 2)
         await world.kill(voter.name)
         voter.disk.wipe()
@@ -161,7 +162,7 @@ def a_follower_forgot_whom_it_follows() -> None:
         assert node(old).is_leader, "it believes for a while yet that it leads"
         got: list[int | Lost] = []
         node(old).read_index(got.append)
-        await until(lambda: node(voter).leader == old.name, step_s=0.001)
+        await eventually(lambda: node(voter).leader == old.name, step_s=0.001)
         await asyncio.sleep(3)
         assert all(isinstance(one, Lost) for one in got), "a stale read: 2 was acknowledged"
         await world.stop()
@@ -181,7 +182,7 @@ def a_new_leader_is_asked_before_its_first_entry_is_committed() -> None:
         def new() -> list[Member]:
             return [m for m in (one, other) if node(m).is_leader and node(m).term > term]
 
-        await until(lambda: bool(new()), step_s=0.0001)
+        await eventually(lambda: bool(new()), step_s=0.0001)
         (now,) = new()
         behind = other if now is one else one
         world.network.partition({now.name}, {behind.name})
@@ -219,14 +220,14 @@ def a_leader_comes_back_and_remembers_old_deadlines() -> None:
     async def main() -> None:
         world = StoreWorld(("a", "b", "c"), Random(1))
         world.start_all()
-        await until(lambda: any(one.ready for one in world.replicas.values()))
-        await until(lambda: world.leader() is not None)
+        await eventually(lambda: any(one.ready for one in world.replicas.values()))
+        await eventually(lambda: world.leader() is not None)
         first = str(world.leader())
         client = world.client("client")
         lease = await client.lease_grant(4)
         await client.txn([], [Put(b"/l", b"", lease)])
         second, third = (name for name in world.names if name != first)
-        await until(lambda: world.replicas[second].state.applied > 2)
+        await eventually(lambda: world.replicas[second].state.applied > 2)
         await world.kill(third)
         await _hand_over(world, first)
         await asyncio.sleep(3)
@@ -241,7 +242,7 @@ def a_leader_comes_back_and_remembers_old_deadlines() -> None:
 
 async def _hand_over(world: StoreWorld, leader: str) -> None:
     await world.replicas[leader].hand_over()
-    await until(lambda: world.leader() not in (None, leader), within_s=10)
+    await eventually(lambda: world.leader() not in (None, leader), within_s=10)
 
 
 def a_lease_ends_after_it_was_granted_anew() -> None:
@@ -260,7 +261,7 @@ def a_leader_is_alone_with_a_learner() -> None:
         removed = number(node(leader).configuration, other.name)
         assert isinstance(await change(world, RemoveMember(removed)), tuple)
         learner = await learn(world, "d")
-        await until(lambda: learner.machine.log == [1])
+        await eventually(lambda: learner.machine.log == [1])
         world.network.partition({leader.name, "d"}, {one.name})
         assert not await write(leader, 2, within_s=0.5), "acknowledged with one voter of two"
         await world.stop()

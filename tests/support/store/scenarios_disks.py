@@ -5,7 +5,8 @@ from typing import Any
 
 from support.store.members import Cluster, Member
 from support.store.three import node, three, write
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.store.raft import message as msg
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.snapshot import snapshots
@@ -94,10 +95,10 @@ def a_member_comes_back_to_damaged_snapshots() -> None:
         await _refuses(world, member, "the checksum at offset")
         _change_a_number(member, kept[0].name)  # back again
         world.start(member.name)
-        await until(lambda: member.machine.log == leader.machine.log, within_s=5)
+        await eventually(lambda: member.machine.log == leader.machine.log, within_s=5)
         assert kept[-1] not in snapshots(member.disk), "somebody may be sent what is damaged"
         assert await write(leader, 60)
-        await until(lambda: 60 in member.machine.seen, within_s=5)
+        await eventually(lambda: 60 in member.machine.seen, within_s=5)
         assert not world.failures, _first(world.failures)
         await world.stop()
 
@@ -129,7 +130,7 @@ async def _a_follower_with_a_past(**config: Any) -> tuple[Cluster, Member, Membe
     world, leader, one, _ = await three(**{"snapshot_count": 10, **config})
     for value in range(2, 60):
         assert await write(leader, value)
-    await until(lambda: len(one.machine.log) == 59)
+    await eventually(lambda: len(one.machine.log) == 59)
     await asyncio.sleep(1)  # until snapshots are taken, and what is in them is forgotten
     await world.kill(one.name)
     return world, leader, one

@@ -7,7 +7,8 @@ from support.store.members import Cluster, Member, learn, promote
 from support.store.number_machine import HistoryMachine
 from support.store.sim import SimCluster, SimDisk
 from support.store.three import node, write
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.store.raft import message as msg
 
 _MANY = 40
@@ -19,7 +20,7 @@ async def _begun(names: str = "abc", **config: int) -> tuple[Cluster, Member, li
     world.start_all()
     leader = await world.leader()
     assert await write(leader, 1)
-    await until(lambda: all(not node(m).fresh and m.machine.log == [1] for m in world.alive()))
+    await eventually(lambda: all(not node(m).fresh and m.machine.log == [1] for m in world.alive()))
     return world, leader, [one for one in world.alive() if one is not leader]
 
 
@@ -65,7 +66,7 @@ def the_leader_fails_while_a_rolled_back_follower_catches_up() -> None:
         await _roll_back(world, one, copy)
         sent = world.network.tap(one.name)
         world.start(one.name)
-        await until(lambda: any(isinstance(each, msg.Ack) for each in sent), step_s=0.0001)
+        await eventually(lambda: any(isinstance(each, msg.Ack) for each in sent), step_s=0.0001)
         await world.kill(leader.name)
         await world.kill(one.name)
         world.start(one.name)
@@ -73,7 +74,7 @@ def the_leader_fails_while_a_rolled_back_follower_catches_up() -> None:
         await asyncio.sleep(10)
         assert not world.leaders(), "a leader without the acknowledged writes"
         world.start(leader.name)
-        await until(lambda: all(len(m.machine.log) == _MANY - 1 for m in world.alive()))
+        await eventually(lambda: all(len(m.machine.log) == _MANY - 1 for m in world.alive()))
         await world.stop()
 
     run(main())
@@ -107,7 +108,7 @@ async def _lose_writes(*, same_term: bool, another_election: bool = False) -> No
     if same_term:  # the two hold an election that both of the others will know nothing of
         await world.kill(leader.name)
         world.start(leader.name)
-        await until(lambda: len(world.leaders()) == 1 and node(world.leaders()[0]).term > 1)
+        await eventually(lambda: len(world.leaders()) == 1 and node(world.leaders()[0]).term > 1)
     await _write_many(await world.leader())
     term = node(leader).term
     await asyncio.sleep(1.5)  # until the commit index is on the disks
@@ -157,7 +158,7 @@ async def _first_member_rolled_back(fellows: str, *, with_learner: bool) -> None
     for _ in range(5):
         await world.kill("a")
         world.start("a")
-        await until(lambda: node(first).ready)
+        await eventually(lambda: node(first).ready)
     await _write_many(first)
     await asyncio.sleep(3)
     terms = [node(world.members[name]).term for name in fellows]
@@ -183,13 +184,13 @@ def a_lone_member_meets_a_member_whose_addition_was_cut_off() -> None:
         world, first, _ = await _begun("a")
         copy = first.disk.copy()
         learner = await learn(world, "b")
-        await until(lambda: learner.machine.log == [1])
+        await eventually(lambda: learner.machine.log == [1])
         await world.kill("b")
         learner.disk.wipe()  # all that it knows is what it was told, which need not be committed
         await _roll_back(world, first, copy)
         world.start("a")
         world.start("b")
-        await until(lambda: node(first).ready and learner.node is not None)
+        await eventually(lambda: node(first).ready and learner.node is not None)
         node(first).introduced("b", node(learner).committed_members)
         await asyncio.sleep(1)
         assert not world.failures, "stopped by a configuration that was not committed"

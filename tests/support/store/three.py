@@ -7,7 +7,7 @@ from typing import Any
 from support.store.members import Cluster, Member
 from support.store.number_machine import HistoryMachine
 from support.store.sim import SimCluster
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.store.raft.machine import Lost
 
 
@@ -20,7 +20,7 @@ async def three(**config: Any) -> tuple[Cluster, Member, Member, Member]:
     world.start_all()
     leader = await world.leader()
     await write(leader, 1)
-    await until(lambda: all(not node(m).fresh and m.machine.log == [1] for m in world.alive()))
+    await eventually(lambda: all(not node(m).fresh and m.machine.log == [1] for m in world.alive()))
     one, other = (member for member in world.members.values() if member is not leader)
     return world, leader, one, other
 

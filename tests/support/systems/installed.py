@@ -32,7 +32,6 @@ from vmlib.image import ROOT
 from vmlib.layout import MASTER, Guest, nodes
 
 MARKS: Final = [
-    pytest.mark.netns,
     pytest.mark.release,
     pytest.mark.needs("debootstrap", "docker-registry"),
 ]

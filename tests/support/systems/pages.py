@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lablib.waiting import until
-from support.clients.manual import ROOT, Step, steps
+from support import ROOT
+from support.clients.manual import Step, steps
 from support.systems.system import ADMIN, System
 
 _PROGRAM = re.compile(

@@ -23,7 +23,8 @@ import orjson
 
 from support.controllers.default_rights import MANAGER, Rights, user_named
 from support.store.sim import SimDisk
-from support.virtual_loop import VirtualClock, until
+from support.virtual_loop import VirtualClock
+from support.waiting import eventually
 from support.world.net import Door, Life, Network, Process, RemoteApi
 from support.world.store import MemberLink, Streams
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
@@ -252,7 +253,7 @@ class World:
 
         task = self.spawn(look())
         try:
-            await until(lambda: ready == len(self.nodes), within_s=within_s)
+            await eventually(lambda: ready == len(self.nodes), within_s=within_s)
         finally:
             task.cancel()
 

@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 from support.store.directories import RESTORED, restored
 from support.store.sim import SimDisk
-from support.virtual_loop import until
+from support.waiting import eventually
 from support.world.cluster import MASTER_PROCESSES, World
 from support.world.net import Life
 from support.world.store import MemberLink
@@ -53,7 +53,9 @@ class Deeds:
     async def _do(self, deed: Deed, host: str, copy: SimDisk) -> None:
         world = self._world
         # A master that another fault has killed would be started by that fault's end.
-        await until(lambda: all(world.processes[host, name].running for name in MASTER_PROCESSES))
+        await eventually(
+            lambda: all(world.processes[host, name].running for name in MASTER_PROCESSES)
+        )
         victims = MASTER_PROCESSES if deed == "restore" or self._rng.random() < 0.5 else ["store"]
         for name in victims:
             world.kill(host, name)
@@ -63,11 +65,11 @@ class Deeds:
         if deed == "restore":
             await self._serve_restored(host, copy)
         await asyncio.sleep(self._rng.choice([0.01, 0.3, 1.5]))
-        await until(lambda: not self._failures())
+        await eventually(lambda: not self._failures())
         before = world.replicas[host]
         for name in victims:
             world.start(host, name)
-        await until(lambda: world.replicas[host] is not before)
+        await eventually(lambda: world.replicas[host] is not before)
         await self._reached(world.replicas[host])
         self.unreached = False
 
@@ -84,7 +86,7 @@ class Deeds:
         )
         server = StoreServer(replica, world.streams.on(host, life), [f"{host}:2381"])
         serving = world.spawn(server.run())
-        await until(lambda: replica.ready)
+        await eventually(lambda: replica.ready)
         revision = replica.state.revision
         await asyncio.sleep(self._rng.uniform(0.5, 3.0))
         assert replica.state.revision == revision, f"a client wrote to the restored {host}"
@@ -101,7 +103,7 @@ class Deeds:
             committed.append(leader.node.commit)
             return member.node.fresh or member.node.applied >= committed[0]
 
-        await until(reached)
+        await eventually(reached)
 
     def one_cluster(self) -> bool:
         """Whether all masters are voters, with one leader and one list of members."""

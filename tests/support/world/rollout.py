@@ -26,7 +26,7 @@ from typing import Any, Final
 import orjson
 
 from support import virtual_loop
-from support.virtual_loop import until
+from support.waiting import eventually
 from support.world.cluster import MASTER_PROCESSES, World, is_ready
 from support.world.net import RemoteApi
 from wherry.api import kinds
@@ -266,7 +266,9 @@ async def check_end(world: World, story: Story) -> None:
     lost = [name for name in acked if name not in there]
     if lost:
         raise BrokenPromiseError(f"{len(lost)} acknowledged writes are gone: {lost[:5]}")
-    await until(lambda: len({r.state.digest() for r in world.replicas.values()}) == 1, within_s=30)
+    await eventually(
+        lambda: len({r.state.digest() for r in world.replicas.values()}) == 1, within_s=30
+    )
 
 
 def digest(world: World, story: Story) -> str:

@@ -6,7 +6,7 @@ from typing import Any
 
 import orjson
 
-from support.virtual_loop import until
+from support.waiting import eventually
 from support.world.cluster import World, is_ready
 from support.world.rollout import DEPLOYMENT, REPLICAS, patiently, wait_converged
 from wherry.api import kinds
@@ -199,7 +199,7 @@ async def a_new_leader_knows_what_the_former_one_made() -> None:
         ):
             await patiently(client, "create", kind, orjson.dumps(body), "default")
         wanted = {"ReplicaSet": 3, "StatefulSet": 3, "DaemonSet": 1, "Job": 2}
-        await until(lambda: {kind: len(uids) for kind, uids in made.items()} == wanted)
+        await eventually(lambda: {kind: len(uids) for kind, uids in made.items()} == wanted)
         world.kill(former, "controller-manager")
         while await leader(world) == former:
             await asyncio.sleep(0.5)

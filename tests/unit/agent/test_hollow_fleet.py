@@ -8,9 +8,9 @@ from typing import Any
 import orjson
 import pytest
 
-from support import virtual_loop
 from support.agent.hollow_bench import Bench, Json, container, play
 from support.objects.agent import phase, ready
+from support.waiting import eventually
 from wherry.agent.runtime.config import SandboxConfig
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import RuntimeRefusedError, RuntimeVersion
@@ -174,7 +174,7 @@ def test_a_deleted_pod_goes_and_leaves_nothing() -> None:
         await bench.until(ready)
         await bench.api.delete(POD, "p", "default", grace_s=5)
         runtime = bench.runtimes["hollow-0"]
-        await virtual_loop.until(lambda: not bench.api.objects(POD) and not runtime._boxes)
+        await eventually(lambda: not bench.api.objects(POD) and not runtime._boxes)
         assert bench.fleet.agents["hollow-0"].find("default", "p") is None
 
     play(scenario)
@@ -254,7 +254,7 @@ def test_a_deletion_does_not_wait_for_a_slow_start() -> None:
         await bench.until(lambda p: phase(p) == "Pending")
         await asyncio.sleep(10)
         await bench.api.delete(POD, "p", "default", grace_s=1)
-        await virtual_loop.until(lambda: not bench.api.objects(POD), within_s=20)
+        await eventually(lambda: not bench.api.objects(POD), within_s=20)
 
     play(scenario, start_latency_s=1000.0)
 
@@ -341,7 +341,7 @@ def test_pods_that_left_while_the_agent_was_dead_are_removed() -> None:
         await bench.api.delete(POD, "p", "default", grace_s=0)
         bench.start()
         runtime = bench.runtimes["hollow-0"]
-        await virtual_loop.until(lambda: not runtime._boxes)
+        await eventually(lambda: not runtime._boxes)
 
     play(scenario)
 
@@ -350,7 +350,7 @@ def test_a_hundred_nodes_run_a_thousand_pods() -> None:
     async def scenario(bench: Bench) -> None:
         for i in range(1000):
             await bench.create(f"p{i}", nodeName=f"hollow-{i % 100}")
-        await virtual_loop.until(
+        await eventually(
             lambda: all(ready(p) for p in bench.api.objects(POD)), within_s=20, step_s=1
         )
         assert len(bench.api.objects(NODE)) == 100

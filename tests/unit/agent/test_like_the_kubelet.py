@@ -8,7 +8,7 @@ import pytest
 from support import virtual_loop
 from support.agent.hollow_bench import Bench, container, play
 from support.objects.agent import phase
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.agent.probe.results import ProbeResult
 from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.agent.runtime.interface import RuntimeRefusedError
@@ -90,7 +90,7 @@ def test_killing_promises_a_restart_only_if_one_follows(field, policy, message) 
         fail_probes(bench)
         probed = {"name": "p", "image": "i", "livenessProbe": PROBE, "restartPolicy": policy}
         await bench.create("p", **{field: [probed]})
-        await until(lambda: messages(bench, "Killing"))
+        await eventually(lambda: messages(bench, "Killing"))
         assert messages(bench, "Killing") == [message]
 
     play(scenario)
@@ -136,7 +136,7 @@ def test_a_container_that_cannot_start_shows_the_words_of_the_runtime() -> None:
 
         bench.runtime.create_container = refuse
         await bench.create("p")
-        await until(lambda: messages(bench, "Failed"))
+        await eventually(lambda: messages(bench, "Failed"))
         assert messages(bench, "Failed") == ["Error: no such program"]
 
     play(scenario)
@@ -185,7 +185,7 @@ def test_a_deleted_pod_no_longer_waits_for_its_image(first, field, reason) -> No
             inits.append(NEVER_PULLED | {"name": "second"})
         await bench.create("p", initContainers=inits, containers=[NEVER_PULLED])
         await bench.api.patch(POD, "p", b'{"metadata":{"finalizers":["a.test/b"]}}', "default")
-        await until(lambda: messages(bench, "ErrImageNeverPull"))
+        await eventually(lambda: messages(bench, "ErrImageNeverPull"))
         await bench.api.delete(POD, "p", "default")
         ended = await bench.until(lambda pod: phase(pod) == "Failed")
         (state,) = ended["status"][field][-1]["state"].values()
@@ -200,7 +200,7 @@ def test_a_deletion_during_a_sidecars_post_start_hook_initializes_nothing() -> N
         sidecar = {"name": "s", "image": "i", "restartPolicy": "Always", "lifecycle": hook}
         await bench.create("p", initContainers=[sidecar])
         await bench.api.patch(POD, "p", b'{"metadata":{"finalizers":["a.test/b"]}}', "default")
-        await until(lambda: messages(bench, "Started"))
+        await eventually(lambda: messages(bench, "Started"))
         await bench.api.delete(POD, "p", "default")
         ended = await bench.until(lambda pod: phase(pod) == "Failed")
         assert container(ended)["state"] == {"waiting": {"reason": "PodInitializing"}}

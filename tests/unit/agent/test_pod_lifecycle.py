@@ -9,7 +9,7 @@ import pytest
 
 from support.agent.hollow_bench import Bench, container, play
 from support.objects.agent import phase, ready
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.probe.results import ProbeResult
 from wherry.agent.probe.runner import LinuxProbeRunner
@@ -91,7 +91,7 @@ def test_hooks_apps_and_sidecars_share_one_grace_period() -> None:
         )
         await bench.until(ready)
         await bench.api.delete(POD, "p", "default", grace_s=30)
-        await until(lambda: not bench.api.objects(POD), within_s=33)
+        await eventually(lambda: not bench.api.objects(POD), within_s=33)
         assert bench.runtime.story() == [
             (0, "s1", "hook"),
             (0, "c", 30),
@@ -111,7 +111,7 @@ def test_a_new_agent_keeps_the_end_time() -> None:
         await asyncio.sleep(20)
         await bench.kill()
         bench.start()
-        await until(lambda: not bench.api.objects(POD), within_s=12)
+        await eventually(lambda: not bench.api.objects(POD), within_s=12)
         assert bench.runtime.story() == [(0, "c", 30), (20, "c", 10)]
 
     play(scenario, runtime=Stubborn)
@@ -122,7 +122,7 @@ def test_a_forced_deletion_runs_the_hook() -> None:
         await bench.create("p", containers=[one("c", lifecycle=PRE_STOP)])
         await bench.until(ready)
         await bench.api.delete(POD, "p", "default", grace_s=0)
-        await until(lambda: bench.agent.find("default", "p") is None, within_s=60)
+        await eventually(lambda: bench.agent.find("default", "p") is None, within_s=60)
         assert bench.runtime.story()[0] == (0, "c", "hook")
 
     play(scenario, runtime=Stubborn)
@@ -178,7 +178,7 @@ def test_a_new_container_has_as_many_periods_as_failures(kind: str) -> None:
         await bench.create("p", containers=[one("c") | {kind: PROBE | {"periodSeconds": 10}}])
         await asyncio.sleep(29)
         assert not bench.runtime.told
-        await until(lambda: bench.runtime.told, within_s=4)
+        await eventually(lambda: bench.runtime.told, within_s=4)
 
     play(scenario, runtime=Stubborn)
 
@@ -346,7 +346,7 @@ class Logind:
         self.locked = False
 
     async def wait_until(self, *, shutting_down: bool) -> None:
-        await until(lambda: self.shutting_down == shutting_down, within_s=600)
+        await eventually(lambda: self.shutting_down == shutting_down, within_s=600)
 
 
 @pytest.mark.parametrize(("total", "critical", "story"), [
@@ -367,9 +367,9 @@ def test_a_shutdown_waits_for_ordinary_then_critical_pods(total, critical, story
             await bench.create("p", containers=[one("web")])
             await bench.until(ready)
             logind.shutting_down = True
-            await until(lambda: not ready(bench.api.objects(NODE)[0]), within_s=1)
+            await eventually(lambda: not ready(bench.api.objects(NODE)[0]), within_s=1)
             await bench.create("late")
-            await until(lambda: not logind.locked, within_s=60)
+            await eventually(lambda: not logind.locked, within_s=60)
             assert bench.runtime.story() == story
             reasons = {p["metadata"]["name"]: p["status"]["reason"] for p in bench.api.objects(POD)}
             assert reasons == {"p": "Terminated", "logs": "Terminated", "late": "NodeShutdown"}
@@ -378,7 +378,9 @@ def test_a_shutdown_waits_for_ordinary_then_critical_pods(total, critical, story
                 == "TerminationByKubelet"
             )
             logind.shutting_down = False
-            await until(lambda: logind.locked and ready(bench.api.objects(NODE)[0]), within_s=15)
+            await eventually(
+                lambda: logind.locked and ready(bench.api.objects(NODE)[0]), within_s=15
+            )
             task.cancel()
 
     play(scenario, runtime=Stubborn)
@@ -394,10 +396,10 @@ def test_a_reboot_stops_the_containers_in_order_and_keeps_the_pods() -> None:
             sidecar = one("proxy", restartPolicy="Always")
             await bench.create("p", containers=[one("web")], initContainers=[sidecar])
             await bench.create("quick", containers=[one("quick")], terminationGracePeriodSeconds=3)
-            await until(lambda: all(map(ready, bench.api.objects(POD))), within_s=60)
+            await eventually(lambda: all(map(ready, bench.api.objects(POD))), within_s=60)
 
             logind.shutting_down = True
-            await until(lambda: not logind.locked, within_s=60)
+            await eventually(lambda: not logind.locked, within_s=60)
             assert sorted(bench.runtime.story()) == [
                 (0, "quick", 3),
                 (0, "web", 20),
@@ -409,7 +411,7 @@ def test_a_reboot_stops_the_containers_in_order_and_keeps_the_pods() -> None:
                 assert (pod["status"]["phase"], ready(pod)) == ("Running", False)
 
             logind.shutting_down = False  # the shutdown is cancelled
-            await until(lambda: all(map(ready, bench.api.objects(POD))), within_s=60)
+            await eventually(lambda: all(map(ready, bench.api.objects(POD))), within_s=60)
             assert (await bench.pod("p"))["status"]["containerStatuses"][0]["restartCount"] == 1
             task.cancel()
 

@@ -1,6 +1,6 @@
 """The default roles and the Node authorizer as a table: who, what, allowed?
 
-What NodeRestriction refuses after them is in `tests/integration/test_access_refused.py`.
+What NodeRestriction refuses after them is in `tests/integration/apiserver/test_access_refused.py`.
 """
 
 from dataclasses import replace

@@ -4,7 +4,7 @@ import asyncio
 
 from support.apiserver.registry_world import World, in_world
 from support.apiserver.widgets import CRD, V1, define, make, patch
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -14,10 +14,10 @@ def test_a_collection_does_not_include_a_successor_of_one_of_its_objects() -> No
         for number in range(600):
             await w.create(kinds.SECRET, "default", name=f"s{number:03}")
         cache = w.registry.caches[BUILT_IN[kinds.SECRET]]
-        await until(lambda: cache.count() == 600)
+        await eventually(lambda: cache.count() == 600)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(w.api.delete_collection(kinds.SECRET, "default"))
-            await until(lambda: cache.count() < 600, step_s=0.001)
+            await eventually(lambda: cache.count() < 600, step_s=0.001)
             await w.api.delete(kinds.SECRET, "s599", "default")
             successor = await w.create(kinds.SECRET, "default", name="s599")
         assert await w.objects(kinds.SECRET) == [successor]

@@ -16,7 +16,8 @@ from support.apiserver import widgets
 from support.apiserver.encryption_files import IDENTITY, key, write_config
 from support.apiserver.registry_world import ADMIN, World, in_world
 from support.store.world import StoreWorld
-from support.virtual_loop import VirtualClock, run, until
+from support.virtual_loop import VirtualClock, run
+from support.waiting import eventually
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, SECRET
 from wherry.apiserver.encryption.config import Encryption
@@ -198,7 +199,7 @@ def test_nothing_is_left_in_clear_on_any_disk_and_the_stores_start_again(tmp_pat
         for name in world.names:
             await world.kill(name)
         world.start_all()
-        await until(lambda: all(replica.ready for replica in world.replicas.values()))
+        await eventually(lambda: all(replica.ready for replica in world.replicas.values()))
         async with serving(store, encryption) as api:
             assert [HIDDEN in raw for raw in (await api.list(SECRET)).items] == [True] * 3
         assert not world.failures

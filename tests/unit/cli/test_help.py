@@ -9,7 +9,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from support.released import ROOT
+from support import ROOT
 from wherry.api.errors import ConfigError
 from wherry.cli.about import docs
 from wherry.cli.about.commands import HEADINGS

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from support import virtual_loop
-from support.virtual_loop import VirtualClock, until
+from support.virtual_loop import VirtualClock
+from support.waiting import eventually
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import LEASE
 from wherry.client.election import LeaderElector
@@ -81,11 +82,11 @@ def test_one_leads_and_another_takes_over_when_it_is_cut_off() -> None:
         candidates = [Candidate(api, n, leaders) for n in ("a", "b", "c")]
         loop = asyncio.get_running_loop()
         for _ in range(4):
-            await until(lambda: len(leaders) == 1, within_s=60)
+            await eventually(lambda: len(leaders) == 1, within_s=60)
             first = next(c for c in candidates if c.name in leaders)
             first.link.up = False
             cut_s = loop.time()
-            await until(lambda f=first: bool(leaders) and f.name not in leaders, within_s=60)  # type: ignore[misc]  # closure
+            await eventually(lambda f=first: bool(leaders) and f.name not in leaders, within_s=60)  # type: ignore[misc]  # closure
             assert loop.time() - cut_s < 15 + 2 * 2.4 + 2.4
             first.link.up = True
         for c in candidates:
@@ -107,12 +108,12 @@ def test_two_never_lead_whatever_durations_are_accepted(durations: Durations, se
         api, rng, step_s = FakeApi(VirtualClock()), Random(seed), durations[0] / 100
         candidates = [Candidate(api, f"{seed}{n}", leaders, durations) for n in "abc"]
         for _ in range(3):
-            await until(lambda: len(leaders) == 1, within_s=20 * durations[0], step_s=step_s)
+            await eventually(lambda: len(leaders) == 1, within_s=20 * durations[0], step_s=step_s)
             await asyncio.sleep(rng.uniform(0, 2 * durations[0]))
             for first in candidates:
                 if first.name in leaders:
                     first.link.up, first.link.hangs = False, rng.random() < 0.5
-                    await until(
+                    await eventually(
                         lambda f=first: bool(leaders) and f.name not in leaders,  # type: ignore[misc]  # closure
                         within_s=20 * durations[0],
                         step_s=step_s,
@@ -147,7 +148,7 @@ def test_the_lease_tells_about_its_holder() -> None:
                 annotations={"example.com/said": said},
             )
             task = asyncio.ensure_future(elector.run(asyncio.Event().wait))
-            await until(lambda e=elector: e.leading)  # type: ignore[misc]  # bound now
+            await eventually(lambda e=elector: e.leading)  # type: ignore[misc]  # bound now
             (lease,) = api.objects(LEASE)
             assert lease["metadata"].get("annotations", {}).get("example.com/said", "") == said
             task.cancel()
@@ -161,12 +162,12 @@ def test_a_leader_that_stops_cleanly_hands_over_at_once() -> None:
         leaders: set[str] = set()
         api = FakeApi(VirtualClock())
         a = Candidate(api, "a", leaders)
-        await until(lambda: leaders == {"a"})
+        await eventually(lambda: leaders == {"a"})
         b = Candidate(api, "b", leaders)
         await asyncio.sleep(5)
         a.task.cancel()
         stopped_s = asyncio.get_running_loop().time()
-        await until(lambda: leaders == {"b"})
+        await eventually(lambda: leaders == {"b"})
         assert asyncio.get_running_loop().time() - stopped_s < 3
         (lease,) = api.objects(LEASE)
         assert lease["spec"]["leaseTransitions"] == 1
@@ -179,10 +180,10 @@ def test_the_work_ends_when_the_leader_cannot_renew() -> None:
     async def main() -> None:
         leaders: set[str] = set()
         a = Candidate(FakeApi(VirtualClock()), "a", leaders)
-        await until(lambda: leaders == {"a"})
+        await eventually(lambda: leaders == {"a"})
         a.link.up = False
         cut_s = asyncio.get_running_loop().time()
-        await until(lambda: not leaders)
+        await eventually(lambda: not leaders)
         assert asyncio.get_running_loop().time() - cut_s < 15, "must stop before others may start"
         a.task.cancel()
 
@@ -193,7 +194,7 @@ def test_a_slow_server_does_not_cost_the_lease() -> None:
     async def main() -> None:
         leaders: set[str] = set()
         a = Candidate(FakeApi(VirtualClock()), "a", leaders)
-        await until(lambda: leaders == {"a"})
+        await eventually(lambda: leaders == {"a"})
         a.link.delay_s = 4.5
         for _ in range(600):
             await asyncio.sleep(0.1)
@@ -225,7 +226,7 @@ def test_only_a_lone_master_renews_less_often(
             assert leaders == {"a"}
         assert len(seen) in renewals
         first.link.up = False
-        await until(lambda: leaders == {"b"}, within_s=takeover_s)
+        await eventually(lambda: leaders == {"b"}, within_s=takeover_s)
         assert not first.task.done()
         for each in (first, second):
             each.task.cancel()

@@ -4,7 +4,8 @@ import asyncio
 from random import Random
 
 from support import virtual_loop
-from support.virtual_loop import VirtualClock, until
+from support.virtual_loop import VirtualClock
+from support.waiting import eventually
 from wherry.api.kinds import EVENT
 from wherry.client.events import MESSAGE_BYTES, EventRecorder
 from wherry.client.fake import FakeApi
@@ -22,7 +23,7 @@ def test_repeats_are_counted_and_others_are_new() -> None:
             recorder.event(REF, "Normal", "Pulled", "same")
             await asyncio.sleep(10)
         recorder.event(REF, "Warning", "Failed", "x" * 5000)
-        await until(lambda: len(api.objects(EVENT)) == 2)
+        await eventually(lambda: len(api.objects(EVENT)) == 2)
         pulled, failed = sorted(
             api.objects(EVENT, "d"), key=lambda e: str(e["reason"]), reverse=True
         )
@@ -44,7 +45,7 @@ def test_gathered_events_keep_their_order_and_their_counts() -> None:
         for reason in ("Pulled", "Pulled", "Started"):
             for name in "ab":
                 recorder.event({**REF, "name": name}, "Normal", reason, "same")
-        await until(lambda: len(api.objects(EVENT)) == 4)
+        await eventually(lambda: len(api.objects(EVENT)) == 4)
         events = sorted(api.objects(EVENT), key=lambda e: int(e["metadata"]["resourceVersion"]))
         for name in "ab":
             own = [(e["reason"], e["count"]) for e in events if e["involvedObject"]["name"] == name]
@@ -61,10 +62,10 @@ def test_an_event_that_expired_is_written_anew() -> None:
         recorder = EventRecorder(api, clock, "kubelet", rng=Random(1))
         task = asyncio.ensure_future(recorder.run())
         recorder.event(REF, "Normal", "Pulled", "same")
-        await until(lambda: len(api.objects(EVENT)) == 1)
+        await eventually(lambda: len(api.objects(EVENT)) == 1)
         await api.delete(EVENT, api.objects(EVENT)[0]["metadata"]["name"], "d")
         recorder.event(REF, "Normal", "Pulled", "same")
-        await until(lambda: len(api.objects(EVENT)) == 1)
+        await eventually(lambda: len(api.objects(EVENT)) == 1)
         assert api.objects(EVENT)[0]["count"] == 1
         task.cancel()
 
@@ -80,11 +81,11 @@ def test_one_object_is_not_written_about_without_end() -> None:
         for n in range(100):
             recorder.event(REF, "Normal", "Created", f"Created pod: {n}")
         recorder.event({**REF, "name": "b"}, "Normal", "Created", "another object")
-        await until(lambda: len(api.objects(EVENT)) == 26)
+        await eventually(lambda: len(api.objects(EVENT)) == 26)
         await asyncio.sleep(600)
         for n in range(10):
             recorder.event(REF, "Normal", "Created", f"Created pod: later {n}")
-        await until(lambda: len(api.objects(EVENT)) == 28)
+        await eventually(lambda: len(api.objects(EVENT)) == 28)
         await asyncio.sleep(10)
         assert len(api.objects(EVENT)) == 28
         task.cancel()
@@ -101,7 +102,7 @@ def test_names_sort_as_the_events_happened_also_beyond_one_round() -> None:
         for n in range(200):
             recorder.event({**REF, "uid": str(n)}, "Normal", "Pulled", str(n))
             await asyncio.sleep(0.001)
-        await until(lambda: len(api.objects(EVENT)) == 200)
+        await eventually(lambda: len(api.objects(EVENT)) == 200)
         events = sorted(api.objects(EVENT), key=lambda e: e["metadata"]["name"])
         assert [int(e["message"]) for e in events] == list(range(200))
         task.cancel()

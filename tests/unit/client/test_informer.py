@@ -9,7 +9,8 @@ import orjson
 import pytest
 
 from support import virtual_loop
-from support.virtual_loop import VirtualClock, until
+from support.virtual_loop import VirtualClock
+from support.waiting import eventually
 from wherry.api.errors import ExpiredError, UnavailableError
 from wherry.api.kinds import POD, Kind
 from wherry.api.objects import Pod
@@ -77,7 +78,7 @@ def test_it_follows_and_tells_listeners_and_indices() -> None:
         await api.create(POD, pod("b", "n1"), "d")
         await api.patch(POD, "b", b'{"spec":{"nodeName":"n2"}}', "d")
         await api.delete(POD, "a", "d", grace_s=0)
-        await until(lambda: len(seen) == 3)
+        await eventually(lambda: len(seen) == 3)
         assert seen == [(None, "b"), ("b", "b"), ("a", None)]
         assert set(informer.items) == {"d/b"}
         assert informer.by_index("node", "n1") == []
@@ -94,7 +95,7 @@ def test_a_cut_watch_goes_on_from_the_last_revision_without_listing() -> None:
         api.cut.set()
         api.watch_errors = [UnavailableError("gone"), UnavailableError("gone")]
         await api.create(POD, pod("a"), "d")
-        await until(lambda: "d/a" in informer.items)
+        await eventually(lambda: "d/a" in informer.items)
         assert api.lists == 1
         task.cancel()
 
@@ -112,10 +113,10 @@ def test_an_expired_revision_lists_again_and_finds_what_was_missed() -> None:
         api.watch_errors = [UnavailableError("gone"), ExpiredError("too old")]
         api.list_errors = [UnavailableError("gone")]
         api.cut.set()
-        await until(lambda: len(api.watch_errors) < 2)
+        await eventually(lambda: len(api.watch_errors) < 2)
         await api.delete(POD, "goes", "d", grace_s=0)
         await api.create(POD, pod("new"), "d")
-        await until(lambda: set(informer.items) == {"d/stays", "d/new"})
+        await eventually(lambda: set(informer.items) == {"d/stays", "d/new"})
         assert gone == ["goes"]
         assert api.lists == 3
         task.cancel()
@@ -146,7 +147,7 @@ def test_it_follows_in_real_time() -> None:
         api.cut.set()
         api.watch_errors = [UnavailableError("gone"), ExpiredError("too old")]
         await api.create(POD, pod("a"), "d")
-        await until(lambda: "d/a" in informer.items and api.lists == 2)
+        await eventually(lambda: "d/a" in informer.items and api.lists == 2)
         task.cancel()
 
     asyncio.run(main())
@@ -160,13 +161,13 @@ def test_an_object_that_does_not_fit_the_view_stays_as_last_known(caplog) -> Non
         informer, task = await started(api)
         await api.patch(POD, "a", pod("a", 5), "d")
         await api.create(POD, pod("b"), "d")
-        await until(lambda: informer.get("d/b"))
+        await eventually(lambda: informer.get("d/b"))
         api.watch_errors.append(ExpiredError("compacted"))
         api.cut.set()
-        await until(lambda: api.lists == 2 and informer.revision)
+        await eventually(lambda: api.lists == 2 and informer.revision)
         assert {k: p.spec.node_name for k, p in informer.items.items()} == {"d/a": "n1", "d/b": ""}
         await api.delete(POD, "a", "d", grace_s=0)
-        await until(lambda: list(informer.items) == ["d/b"])
+        await eventually(lambda: list(informer.items) == ["d/b"])
         task.cancel()
 
     virtual_loop.run(main())

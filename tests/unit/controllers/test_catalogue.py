@@ -11,6 +11,7 @@ import orjson
 import pytest
 from click.testing import CliRunner
 
+from support import ROOT
 from support.virtual_loop import EPOCH_S, VirtualClock, run
 from wherry.api.kinds import CONFIG_MAP
 from wherry.api.times import format_time
@@ -26,7 +27,7 @@ from wherry.controllers.node.ipam import PodRange
 from wherry.pki.subject import KeyPair
 
 ALL = {row.name for row in CONTROLLERS}
-PAGE = Path(__file__).parents[3] / "docs" / "new-controller.md"
+PAGE = ROOT / "docs" / "new-controller.md"
 
 
 @pytest.mark.parametrize(

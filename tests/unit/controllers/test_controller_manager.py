@@ -18,7 +18,8 @@ from support.apiserver.registry_world import world
 from support.controllers.api_mirror import Mirror
 from support.controllers.default_rights import MANAGER, Rights
 from support.objects.workloads import Json, template, view
-from support.virtual_loop import VirtualClock, run, until
+from support.virtual_loop import VirtualClock, run
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.objects import Pod
@@ -194,7 +195,7 @@ def play(server: Any, story: Story, *, agent: bool = True, **config: Any) -> Non
                 acting_as=rights.acting_as,
             )
             tasks = [group.create_task(cluster.mirror.run()), group.create_task(manager.run())]
-            await until(lambda: manager.not_ready() is None)
+            await eventually(lambda: manager.not_ready() is None)
             if agent:
                 tasks.append(group.create_task(cluster.agent()))
             await story(cluster)
@@ -254,13 +255,13 @@ def condition(obj: Json | None, type_: str) -> Json:
 def test_a_deployment_rolls_out_updates_and_is_undone(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.create(kinds.DEPLOYMENT, deployment())
-        await until(lambda: settled(cluster, 3, "nginx:1"))
-        await until(lambda: sizes(cluster) == {"nginx:1": ("1", 3)})
+        await eventually(lambda: settled(cluster, 3, "nginx:1"))
+        await eventually(lambda: sizes(cluster) == {"nginx:1": ("1", 3)})
 
         await cluster.patch(kinds.DEPLOYMENT, "web", {"spec": {"template": template("nginx:2")}})
-        await until(lambda: settled(cluster, 3, "nginx:2"))
+        await eventually(lambda: settled(cluster, 3, "nginx:2"))
         assert sizes(cluster) == {"nginx:1": ("1", 0), "nginx:2": ("2", 3)}
-        await until(
+        await eventually(
             lambda: (
                 condition(cluster.one(kinds.DEPLOYMENT, "web"), "Progressing")["reason"]
                 == "NewReplicaSetAvailable"
@@ -268,7 +269,7 @@ def test_a_deployment_rolls_out_updates_and_is_undone(server: Any) -> None:
         )
 
         await cluster.patch(kinds.DEPLOYMENT, "web", {"spec": {"template": template("nginx:1")}})
-        await until(lambda: settled(cluster, 3, "nginx:1"))
+        await eventually(lambda: settled(cluster, 3, "nginx:1"))
         assert sizes(cluster) == {"nginx:1": ("3", 3), "nginx:2": ("2", 0)}
         web = cluster.one(kinds.DEPLOYMENT, "web")
         assert web is not None
@@ -289,13 +290,13 @@ def test_a_deployment_rolls_out_updates_and_is_undone(server: Any) -> None:
 def test_scaling_and_deleting_a_deployment(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         made = await cluster.create(kinds.DEPLOYMENT, deployment(2))
-        await until(lambda: settled(cluster, 2, "nginx:1"))
+        await eventually(lambda: settled(cluster, 2, "nginx:1"))
         await cluster.patch(kinds.DEPLOYMENT, "web", {"spec": {"replicas": 50}})
-        await until(lambda: settled(cluster, 50, "nginx:1"))
+        await eventually(lambda: settled(cluster, 50, "nginx:1"))
         assert len(cluster.all(kinds.POD)) == 50  # never too many: expectations hold
         assert sum(v == "create" and k == "Pod" for v, k, _ in cluster.api.calls) == 50
         await cluster.api.delete(kinds.DEPLOYMENT, "web", "default", uid=made["metadata"]["uid"])
-        await until(lambda: not cluster.all(kinds.REPLICA_SET) and not cluster.all(kinds.POD))
+        await eventually(lambda: not cluster.all(kinds.REPLICA_SET) and not cluster.all(kinds.POD))
 
     play(server, story)
 
@@ -303,9 +304,9 @@ def test_scaling_and_deleting_a_deployment(server: Any) -> None:
 def test_foreground_deletion_takes_the_dependents_first(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.create(kinds.DEPLOYMENT, deployment(2))
-        await until(lambda: settled(cluster, 2, "nginx:1"))
+        await eventually(lambda: settled(cluster, 2, "nginx:1"))
         await cluster.api.delete(kinds.DEPLOYMENT, "web", "default", propagation="Foreground")
-        await until(lambda: cluster.one(kinds.DEPLOYMENT, "web") is None)
+        await eventually(lambda: cluster.one(kinds.DEPLOYMENT, "web") is None)
         assert cluster.all(kinds.REPLICA_SET) == cluster.all(kinds.POD) == []
         deleted = [kind for verb, kind, _ in cluster.api.calls if verb == "delete"]
         assert deleted.index("ReplicaSet") < deleted.index("Pod")
@@ -324,16 +325,16 @@ def test_orphaned_pods_stay_and_are_adopted_by_a_new_owner(server: Any) -> None:
             },
         }
         await cluster.create(kinds.REPLICA_SET, rs)
-        await until(lambda: len(cluster.running()) == 2)
+        await eventually(lambda: len(cluster.running()) == 2)
         before = {p["metadata"]["uid"] for p in cluster.running()}
         await cluster.api.delete(kinds.REPLICA_SET, "web", "default", propagation="Orphan")
-        await until(lambda: cluster.one(kinds.REPLICA_SET, "web") is None)
+        await eventually(lambda: cluster.one(kinds.REPLICA_SET, "web") is None)
         await asyncio.sleep(30)
         assert {p["metadata"]["uid"] for p in cluster.running()} == before
         assert all(not p["metadata"].get("ownerReferences") for p in cluster.running())
 
         made = await cluster.create(kinds.REPLICA_SET, rs)
-        await until(
+        await eventually(
             lambda: all(
                 p["metadata"].get("ownerReferences", [{}])[0].get("uid") == made["metadata"]["uid"]
                 for p in cluster.running()
@@ -363,17 +364,19 @@ def test_endpoints_follow_the_pods(server: Any) -> None:
             },
         }
         await cluster.create(kinds.SERVICE, service)
-        await until(lambda: ready(cluster) == [0])
+        await eventually(lambda: ready(cluster) == [0])
         await cluster.create(kinds.DEPLOYMENT, deployment(150))
-        await until(lambda: ready(cluster) == [50, 100])
-        await until(lambda: any(each.get("subsets") for each in cluster.all(kinds.ENDPOINTS)))
+        await eventually(lambda: ready(cluster) == [50, 100])
+        await eventually(lambda: any(each.get("subsets") for each in cluster.all(kinds.ENDPOINTS)))
         [endpoints] = cluster.all(kinds.ENDPOINTS)
-        await until(lambda: len(cluster.all(kinds.ENDPOINTS)[0]["subsets"][0]["addresses"]) == 150)
+        await eventually(
+            lambda: len(cluster.all(kinds.ENDPOINTS)[0]["subsets"][0]["addresses"]) == 150
+        )
         assert endpoints["metadata"]["name"] == "web"
         await cluster.patch(kinds.DEPLOYMENT, "web", {"spec": {"replicas": 3}})
-        await until(lambda: sum(ready(cluster)) == 3)
+        await eventually(lambda: sum(ready(cluster)) == 3)
         await cluster.api.delete(kinds.SERVICE, "web", "default")
-        await until(
+        await eventually(
             lambda: not cluster.all(kinds.ENDPOINT_SLICE) and not cluster.all(kinds.ENDPOINTS)
         )
 
@@ -405,14 +408,14 @@ def test_a_namespace_gets_its_account_and_goes_with_everything_in_it(server: Any
         made = await cluster.create(
             kinds.NAMESPACE, {"metadata": {"name": "shop"}, "spec": {"finalizers": ["kubernetes"]}}
         )
-        await until(lambda: len(cluster.all(kinds.CONFIG_MAP, "shop")) == 1)
+        await eventually(lambda: len(cluster.all(kinds.CONFIG_MAP, "shop")) == 1)
         assert [a["metadata"]["name"] for a in cluster.all(kinds.SERVICE_ACCOUNT, "shop")] == [
             "default"
         ]
         [ca] = cluster.all(kinds.CONFIG_MAP, "shop")
         assert (ca["metadata"]["name"], ca["data"]) == ("kube-root-ca.crt", {"ca.crt": "PEM"})
         await cluster.create(kinds.DEPLOYMENT, deployment(2), "shop")
-        await until(lambda: len(cluster.all(kinds.POD, "shop")) == 2)
+        await eventually(lambda: len(cluster.all(kinds.POD, "shop")) == 2)
         # FakeApi has no spec.finalizers; a metadata finalizer keeps the namespace as they would
         await cluster.patch(kinds.NAMESPACE, "shop", {"metadata": {"finalizers": ["test/hold"]}})
         await cluster.api.delete(kinds.NAMESPACE, "shop", uid=made["metadata"]["uid"])
@@ -421,7 +424,7 @@ def test_a_namespace_gets_its_account_and_goes_with_everything_in_it(server: Any
             shop = cluster.one(kinds.NAMESPACE, "shop")
             return shop is not None and not shop["spec"].get("finalizers")
 
-        await until(finalized, within_s=120)
+        await eventually(finalized, within_s=120)
         for kind in kinds.KINDS:
             if kind.namespaced:
                 assert cluster.all(kind, "shop") == [], kind
@@ -459,34 +462,36 @@ def test_a_silent_node_is_marked_tainted_and_emptied_and_comes_back(server: Any)
             beat = group.create_task(cluster.heartbeats(alive))
             agent = group.create_task(cluster.agent())
             await cluster.create(kinds.DEPLOYMENT, deployment(4, template=tolerant))
-            await until(lambda: settled(cluster, 4, "nginx:1"))
+            await eventually(lambda: settled(cluster, 4, "nginx:1"))
             assert len(on_n2()) == 2
             agent.cancel()
             alive.remove("n2")
             silent_since = cluster.clock.now()
-            await until(lambda: condition(node(), "Ready")["status"] == "Unknown")
+            await eventually(lambda: condition(node(), "Ready")["status"] == "Unknown")
             waited_s = cluster.clock.now() - silent_since
             assert 40 <= waited_s <= 56
             ready = condition(node(), "Ready")
             assert ready["reason"] == "NodeStatusUnknown"
             assert ready["message"] == "Kubelet stopped posting node status."
-            await until(lambda: len(node()["spec"]["taints"]) == 2)
+            await eventually(lambda: len(node()["spec"]["taints"]) == 2)
             assert {(t["key"], t["effect"]) for t in node()["spec"]["taints"]} == {
                 ("node.kubernetes.io/unreachable", "NoSchedule"),
                 ("node.kubernetes.io/unreachable", "NoExecute"),
             }
-            await until(lambda: all(condition(p, "Ready")["status"] == "False" for p in on_n2()))
+            await eventually(
+                lambda: all(condition(p, "Ready")["status"] == "False" for p in on_n2())
+            )
             assert not any("deletionTimestamp" in p["metadata"] for p in on_n2())
             await asyncio.sleep(290)
             assert not any("deletionTimestamp" in p["metadata"] for p in on_n2())
-            await until(
+            await eventually(
                 lambda: all("deletionTimestamp" in p["metadata"] for p in on_n2()), within_s=20
             )
             alive.add("n2")
             await cluster.patch(
                 kinds.NODE, "n2", {"status": {"conditions": [cluster.ready("True")]}}, "status"
             )
-            await until(lambda: not node()["spec"].get("taints"), within_s=20)
+            await eventually(lambda: not node()["spec"].get("taints"), within_s=20)
             beat.cancel()
 
     play(server, story, agent=False)
@@ -501,7 +506,7 @@ def test_pods_of_a_deleted_node_are_removed(server: Any) -> None:
         await cluster.api.delete(kinds.NODE, "n1")
         await asyncio.sleep(30)
         assert cluster.all(kinds.POD)
-        await until(lambda: not cluster.all(kinds.POD), within_s=60)
+        await eventually(lambda: not cluster.all(kinds.POD), within_s=60)
 
     play(server, story, agent=False)
 
@@ -521,7 +526,7 @@ def test_pods_leave_a_node_that_is_out_of_service() -> None:
         assert "deletionTimestamp" in going["metadata"]
         lost = {**cluster.ready("False"), "reason": "KubeletNotReady"}
         await cluster.patch(kinds.NODE, "n1", {"status": {"conditions": [lost]}}, "status")
-        await until(lambda: not cluster.all(kinds.POD), within_s=21)
+        await eventually(lambda: not cluster.all(kinds.POD), within_s=21)
 
     play(fake, story, agent=False, node_grace_s=1e6)
 
@@ -569,9 +574,9 @@ def test_a_share_of_a_stateful_set_is_of_what_it_wants(server: Any) -> None:
             names = ("expectedPods", "desiredHealthy", "currentHealthy", "disruptionsAllowed")
             return tuple(found.get("status", {}).get(name, 0) for name in names)
 
-        await until(lambda: counts() == (4, 2, 4, 2))
+        await eventually(lambda: counts() == (4, 2, 4, 2))
         await cluster.patch(kinds.STATEFUL_SET, "web", {"spec": {"replicas": 6}})
-        await until(lambda: counts() == (6, 3, 6, 3))
+        await eventually(lambda: counts() == (6, 3, 6, 3))
 
     play(server, story)
 
@@ -602,17 +607,17 @@ def test_a_stateful_set_keeps_names_and_claims(server: Any) -> None:
             3, volumeClaimTemplates=[claim], persistentVolumeClaimRetentionPolicy=policy
         )
         await cluster.create(kinds.STATEFUL_SET, made)
-        await until(lambda: names(cluster) == ["web-0", "web-1", "web-2"])
+        await eventually(lambda: names(cluster) == ["web-0", "web-1", "web-2"])
         created = [
             name for verb, kind, name in cluster.api.calls if (verb, kind) == ("create", "Pod")
         ]
         assert created == ["web-0", "web-1", "web-2"]
 
         await cluster.patch(kinds.STATEFUL_SET, "web", {"spec": {"template": template("nginx:2")}})
-        await until(lambda: len(cluster.running("nginx:2")) == 3)
-        await until(lambda: history(cluster) == {"nginx:1": 1, "nginx:2": 2})
+        await eventually(lambda: len(cluster.running("nginx:2")) == 3)
+        await eventually(lambda: history(cluster) == {"nginx:1": 1, "nginx:2": 2})
         await cluster.patch(kinds.STATEFUL_SET, "web", {"spec": {"template": template("nginx:1")}})
-        await until(lambda: len(cluster.running("nginx:1")) == 3)
+        await eventually(lambda: len(cluster.running("nginx:1")) == 3)
         assert history(cluster) == {"nginx:1": 3, "nginx:2": 2}
 
         def claims() -> list[str]:
@@ -620,9 +625,11 @@ def test_a_stateful_set_keeps_names_and_claims(server: Any) -> None:
 
         assert claims() == ["data-web-0", "data-web-1", "data-web-2"]
         await cluster.patch(kinds.STATEFUL_SET, "web", {"spec": {"replicas": 1}})
-        await until(lambda: names(cluster) == ["web-0"] and claims() == ["data-web-0"])
+        await eventually(lambda: names(cluster) == ["web-0"] and claims() == ["data-web-0"])
         await cluster.api.delete(kinds.STATEFUL_SET, "web", "default")
-        await until(lambda: not cluster.all(kinds.POD) and not claims() and not history(cluster))
+        await eventually(
+            lambda: not cluster.all(kinds.POD) and not claims() and not history(cluster)
+        )
 
     play(server, story)
 
@@ -634,13 +641,13 @@ def test_a_new_stateful_set_adopts_what_the_last_one_orphaned(server: Any) -> No
             return len(owners) > 0 and all(refs[0].get("uid") == uid for refs in owners)
 
         await cluster.create(kinds.STATEFUL_SET, stateful_set(2))
-        await until(lambda: names(cluster) == ["web-0", "web-1"])
+        await eventually(lambda: names(cluster) == ["web-0", "web-1"])
         before = {p["metadata"]["uid"] for p in cluster.running()}
         await cluster.api.delete(kinds.STATEFUL_SET, "web", "default", propagation="Orphan")
-        await until(lambda: cluster.one(kinds.STATEFUL_SET, "web") is None)
+        await eventually(lambda: cluster.one(kinds.STATEFUL_SET, "web") is None)
         made = await cluster.create(kinds.STATEFUL_SET, stateful_set(2))
         uid = made["metadata"]["uid"]
-        await until(lambda: owned(kinds.POD, uid) and owned(kinds.CONTROLLER_REVISION, uid))
+        await eventually(lambda: owned(kinds.POD, uid) and owned(kinds.CONTROLLER_REVISION, uid))
         await asyncio.sleep(30)
         assert {p["metadata"]["uid"] for p in cluster.running()} == before
         assert history(cluster) == {"nginx:1": 1}
@@ -656,13 +663,13 @@ def test_a_daemon_set_has_a_pod_on_every_node_and_is_undone(server: Any) -> None
         selector = {"matchLabels": {"app": "web"}}
         spec = {"selector": selector, "template": template("nginx:1")}
         await cluster.create(kinds.DAEMON_SET, {"metadata": {"name": "web"}, "spec": spec})
-        await until(lambda: where("nginx:1") == ["n1", "n2"])
+        await eventually(lambda: where("nginx:1") == ["n1", "n2"])
         await cluster.add_node("n3")
-        await until(lambda: where("nginx:1") == ["n1", "n2", "n3"])
+        await eventually(lambda: where("nginx:1") == ["n1", "n2", "n3"])
         await cluster.patch(kinds.DAEMON_SET, "web", {"spec": {"template": template("nginx:2")}})
-        await until(lambda: where("nginx:2") == ["n1", "n2", "n3"])
+        await eventually(lambda: where("nginx:2") == ["n1", "n2", "n3"])
         await cluster.patch(kinds.DAEMON_SET, "web", {"spec": {"template": template("nginx:1")}})
-        await until(lambda: where("nginx:1") == ["n1", "n2", "n3"])
+        await eventually(lambda: where("nginx:1") == ["n1", "n2", "n3"])
         assert history(cluster) == {"nginx:1": 3, "nginx:2": 2}
 
         def updated() -> int:
@@ -670,9 +677,9 @@ def test_a_daemon_set_has_a_pod_on_every_node_and_is_undone(server: Any) -> None
             number: int = ds["status"].get("updatedNumberScheduled", 0)
             return number
 
-        await until(lambda: updated() == 3)
+        await eventually(lambda: updated() == 3)
         await cluster.api.delete(kinds.DAEMON_SET, "web", "default")
-        await until(lambda: not cluster.all(kinds.POD) and not history(cluster))
+        await eventually(lambda: not cluster.all(kinds.POD) and not history(cluster))
 
     play(server, story)
 
@@ -686,7 +693,7 @@ def test_it_is_ready_when_its_caches_are(elect: bool) -> None:
         assert manager.not_ready()
         async with asyncio.TaskGroup() as group:
             task = group.create_task(manager.run())
-            await until(lambda: manager.not_ready() is None)
+            await eventually(lambda: manager.not_ready() is None)
             task.cancel()
 
     run(main())
@@ -708,7 +715,7 @@ def test_a_job_adopts_and_releases_pods_with_their_finalizer() -> None:
     async def story(cluster: Cluster) -> None:
         job = {"metadata": {"name": "j"}, **batch_job(parallelism=2, completions=2)}
         await cluster.create(kinds.JOB, job)
-        await until(lambda: len(cluster.running()) == 2)
+        await eventually(lambda: len(cluster.running()) == 2)
         lost, strange = (pod["metadata"]["name"] for pod in cluster.running())
 
         def meta(name: str) -> Json:
@@ -724,11 +731,11 @@ def test_a_job_adopts_and_releases_pods_with_their_finalizer() -> None:
 
         labels = dict.fromkeys(meta(strange)["labels"])
         await cluster.patch(kinds.POD, strange, {"metadata": {"labels": labels}})
-        await until(lambda: len(cluster.running()) == 3)
+        await eventually(lambda: len(cluster.running()) == 3)
         assert not {"ownerReferences", "finalizers"} & meta(strange).keys()
 
         await end_pods(cluster)
-        await until(lambda: "Completed" in cluster.reasons())
+        await eventually(lambda: "Completed" in cluster.reasons())
         done = cluster.one(kinds.JOB, "j")
         assert done is not None
         assert done["status"]["succeeded"] == 2
@@ -741,10 +748,10 @@ def test_a_cron_job_runs_each_minute_and_its_jobs_expire() -> None:
         spec = {"schedule": "* * * * *", "jobTemplate": batch_job(ttlSecondsAfterFinished=30)}
         await cluster.create(kinds.CRON_JOB, {"metadata": {"name": "c"}, "spec": spec})
         for _ in range(3):
-            await until(lambda: len(cluster.running()) == 1)
+            await eventually(lambda: len(cluster.running()) == 1)
             await end_pods(cluster)
-            await until(lambda: not cluster.all(kinds.JOB))
-            await until(lambda: not cluster.all(kinds.POD))
+            await eventually(lambda: not cluster.all(kinds.JOB))
+            await eventually(lambda: not cluster.all(kinds.POD))
         made = [name for verb, kind, name in cluster.api.calls if (verb, kind) == ("create", "Job")]
         first = int(made[0].removeprefix("c-"))
         assert made == [f"c-{first + n}" for n in range(3)]
@@ -768,6 +775,6 @@ def test_a_deployment_tells_that_its_replica_set_is_refused() -> None:
         await asyncio.sleep(10)
         assert cluster.all(kinds.DEPLOYMENT) == before
         await cluster.api.delete(kinds.RESOURCE_QUOTA, "q", "default")
-        await until(lambda: progress(cluster) == ["NewReplicaSetAvailable"])
+        await eventually(lambda: progress(cluster) == ["NewReplicaSetAvailable"])
 
     play(registry, story)

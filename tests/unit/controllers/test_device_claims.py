@@ -16,7 +16,7 @@ from support.objects.claims import (
     request,
     uses,
 )
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.api.errors import InvalidError
 from wherry.api.kinds import NAMESPACE, NODE, POD, RESOURCE_CLAIM_TEMPLATE, RESOURCE_SLICE
 from wherry.api.kinds import RESOURCE_CLAIM as CLAIM
@@ -166,12 +166,12 @@ def test_no_device_is_given_out_twice_whatever_dies(seed: int) -> None:
         await s.create(TEMPLATE, device_class(), devices("n1", "a", "b"), devices("n2", "c"))
         await s.create(*(pod_with(f"p{n}", resourceClaims=OWN) for n in range(6)))
         for _ in range(2):
-            await until(all_devices_are_used, within_s=280, step_s=1)
+            await eventually(all_devices_are_used, within_s=280, step_s=1)
             running = {name: node for name, node in s.placed().items() if node}
             assert sorted(running.values()) == ["n1", "n1", "n2"]
             for name in running:
                 await s.delete(POD, name)
-        await until(lambda: not s.mirror.objects(CLAIM), within_s=280, step_s=2)
+        await eventually(lambda: not s.mirror.objects(CLAIM), within_s=280, step_s=2)
         assert s.deaths
 
     play(told, unlucky_seed=seed)

@@ -10,7 +10,8 @@ import orjson
 import pytest
 
 from support.objects.workloads import NOW, meta, view
-from support.virtual_loop import VirtualClock, run, until
+from support.virtual_loop import VirtualClock, run
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import Cause, ForbiddenError, InvalidError, UnavailableError, WherryError
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, POD, Kind
@@ -187,9 +188,9 @@ def test_a_refusal_is_told_remembered_and_retried_later_and_later() -> None:
         assert (type_, reason, message) == ("Warning", "NotMade", "Error creating: no such thing")
         assert count > 5
         api.error = None
-        await until(lambda: bool(api.objects(POD)))
+        await eventually(lambda: bool(api.objects(POD)))
         await put(api, "d")
-        await until(lambda: controller.passes[-1][2] == "")
+        await eventually(lambda: controller.passes[-1][2] == "")
 
     play(decide, story)
 
@@ -198,7 +199,7 @@ def test_a_slow_start_stops_at_the_first_failure() -> None:
     async def story(api: Refusing, controller: Scripted) -> None:
         api.error = InvalidError("quota")
         await put(api)
-        await until(lambda: len(controller.passes) > 3)
+        await eventually(lambda: len(controller.passes) > 3)
         assert api.attempts == len(controller.passes)  # one each, not 500
 
     play(lambda *_: [a_pod(500)], story)
@@ -226,7 +227,7 @@ def test_creations_of_one_kind_go_in_parallel_and_other_kinds_wait_for_them() ->
 
     async def story(api: Refusing, _controller: Scripted) -> None:
         await put(api)
-        await until(lambda: bool(api.objects(account.kind)))
+        await eventually(lambda: bool(api.objects(account.kind)))
         assert seen == [("Pod", 1), ("Pod", 1), ("Pod", 2), ("ServiceAccount", 1)]
 
     play(decide, story, api=Slow)
@@ -277,7 +278,7 @@ def test_while_nobody_answers_it_tries_at_a_steady_pace() -> None:
         assert 50 <= len(controller.passes) <= 125
         api.error = None
         back_s = asyncio.get_running_loop().time()
-        await until(lambda: bool(api.objects(POD)))
+        await eventually(lambda: bool(api.objects(POD)))
         assert asyncio.get_running_loop().time() - back_s < 3
         assert [t for t in told(api) if t[0] == "Warning"] == []
 
@@ -325,7 +326,7 @@ def test_a_bug_in_a_controller_is_retried_and_stops_nobody(
     async def story(api: Refusing, controller: Scripted) -> None:
         await put(api)
         await put(api, "d")
-        await until(lambda: ("Normal", "Fine", "default/d", 1) in told(api))
+        await eventually(lambda: ("Normal", "Fine", "default/d", 1) in told(api))
         await asyncio.sleep(1)
         assert len(controller.passes) > 5
         assert "ZeroDivisionError" in caplog.text
@@ -379,7 +380,7 @@ def test_fetching_asks_the_server() -> None:
     async def story(api: Refusing, _controller: Scripted) -> None:
         await api.create(NAMESPACE, b'{"metadata":{"name":"n"}}')
         await put(api)
-        await until(lambda: bool(found))
+        await eventually(lambda: bool(found))
         assert found == [True, True, 1]
 
     found: list[object] = []

@@ -9,7 +9,7 @@ import orjson
 import pytest
 
 from support.apiserver.registry_world import World, in_world
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import (
     CONFIG_MAP,
@@ -239,7 +239,7 @@ def test_it_is_exact_whoever_writes_at_once(seed: int) -> None:
         async with asyncio.TaskGroup() as group:
             writers = [group.create_task(write(n)) for n in range(12)]
             await w.create(RESOURCE_QUOTA, "default", name="q", spec={"hard": hard})
-            await until(lambda: refused > 0)  # it is counted
+            await eventually(lambda: refused > 0)  # it is counted
             await asyncio.sleep(1.0)
             watcher = group.create_task(watch())
             await asyncio.wait(writers)

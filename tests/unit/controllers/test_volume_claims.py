@@ -7,7 +7,7 @@ import pytest
 from support.controllers.claim_story import Story, play
 from support.objects.claims import claim, disk, manifest, mounts, pod_with, storage_class, volume
 from support.objects.scheduling import node_object
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import (
     CSI_DRIVER,
@@ -217,7 +217,7 @@ def test_pods_of_a_new_claim_of_the_same_name_do_not_hold_up_recycling() -> None
         assert s.placed()["p"] == "n1"
         done = b'{"status": {"phase": "Succeeded"}}'
         await s.world.api.patch(POD, name, done, "kube-system", subresource="status")
-        await until(lambda: s.field(PV, "status.phase") == {"v": "Available", "w": "Bound"})
+        await eventually(lambda: s.field(PV, "status.phase") == {"v": "Available", "w": "Bound"})
 
     play(told)
 
@@ -244,7 +244,7 @@ def test_an_ephemeral_claim_belongs_to_its_pod() -> None:
         assert "PVC default/q-tmp was not created for pod default/q" in s.said("q")
         assert s.field(PVC, "metadata.labels.a") == {"p-tmp": "b", "q-tmp": None}
         await s.world.api.delete(POD, "p", "default", grace_s=0, propagation="Foreground")
-        await until(lambda: [*s.placed(), *s.field(PVC, "spec")] == ["q", "q-tmp"])
+        await eventually(lambda: [*s.placed(), *s.field(PVC, "spec")] == ["q", "q-tmp"])
 
     play(told)
 
@@ -344,7 +344,7 @@ def test_each_claim_gets_a_volume_of_its_own_whatever_dies(seed: int) -> None:
                 pod_with(f"c{n}", volumes=mounts(f"c{n}")),
             ]
         await s.create(*made)
-        await until(lambda: all(s.placed().values()), within_s=280, step_s=2)
+        await eventually(lambda: all(s.placed().values()), within_s=280, step_s=2)
         bound = s.field(PVC, "spec.volumeName")
         assert s.field(PV, "spec.claimRef.name") == {to: name for name, to in bound.items()}
         assert s.placed() == {name: nodes[to] for name, to in bound.items()}

@@ -1,4 +1,4 @@
-"""The guard's code and key; `integration/test_dashboard.py` has its other refusals."""
+"""The guard's code and key; `integration/dashboard/test_dashboard.py` has its other refusals."""
 
 import asyncio
 

@@ -13,7 +13,8 @@ from prometheus_client import REGISTRY
 
 from support.controllers.default_rights import Rights
 from support.network.fakes import NoUpstream
-from support.virtual_loop import VirtualClock, run, until
+from support.virtual_loop import VirtualClock, run
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.client.fake import FakeApi
@@ -127,7 +128,7 @@ def test_answers_follow_services_and_endpoints() -> None:
         api = FakeApi(VirtualClock())
         dns = component(api, MemoryFile())
         async with running(dns):
-            await until(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready() is None)
             assert (await ask(dns)).header.rcode == 3
             await add_service(api, clusterIP="None")
             await asyncio.sleep(0.1)
@@ -153,7 +154,7 @@ def test_clients_get_the_addresses_in_another_order_each_time() -> None:
         await api.create(kinds.ENDPOINT_SLICE, slice_of("10.0.0.1", "10.0.0.2", "10.0.0.3"), "ns")
         dns = component(api, MemoryFile())
         async with running(dns):
-            await until(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready() is None)
             firsts = {str((await ask(dns)).rr[0].rdata) for _ in range(50)}
             assert firsts == {"10.0.0.1", "10.0.0.2", "10.0.0.3"}
 
@@ -167,7 +168,7 @@ def test_what_was_known_last_is_answered_while_every_master_is_dead() -> None:
         await add_service(api)
         first = component(api, state)
         async with running(first):
-            await until(lambda: state.data is not None)
+            await eventually(lambda: state.data is not None)
         orphan = component(DeadApi(clock), state)
         async with running(orphan):
             await asyncio.sleep(3600)
@@ -197,7 +198,7 @@ def test_a_file_that_could_not_be_written_is_written_later(caplog) -> None:
         async with running(component(api, state)):
             await asyncio.sleep(60)
             state.full = False
-            await until(lambda: state.data is not None)
+            await eventually(lambda: state.data is not None)
         assert caplog.text.count("not saved") == 1
 
     run(main())
@@ -230,7 +231,7 @@ def test_other_names_go_upstream_and_failures_are_told() -> None:
         api, upstream = FakeApi(VirtualClock()), OneAddress()
         dns = component(api, MemoryFile(), upstream)
         async with running(dns):
-            await until(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready() is None)
             assert await addresses(dns, "example.org") == {"192.0.2.80"}
             assert (await ask(dns, "nope.ns.svc.cluster.local")).header.rcode == 3
             assert upstream.asked == ["example.org."], "names of the cluster stay here"
@@ -258,7 +259,7 @@ def test_aliases_are_followed_here_and_upstream_and_not_for_ever() -> None:
             await add_service(api, name, type="ExternalName", externalName=target)
         dns = component(api, MemoryFile(), upstream)
         async with running(dns):
-            await until(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready() is None)
 
             async def follow(name: str) -> tuple[int, list[str]]:
                 reply = await ask(dns, f"{name}.ns.svc.cluster.local")
@@ -286,7 +287,7 @@ def test_a_reply_stays_prepared_until_its_own_service_changes() -> None:
         again = build_query(8, tuple(WEB.split(".")), 1)
         reverse = "5.0.96.10.in-addr.arpa"
         async with running(dns):
-            await until(lambda: dns.not_ready() is None)
+            await eventually(lambda: dns.not_ready() is None)
             first = await ask(dns)
             await add_service(api, "other", clusterIP="10.96.0.6")
             await asyncio.sleep(0.1)

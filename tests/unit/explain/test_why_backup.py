@@ -1,9 +1,8 @@
 """`wherry why` names a claim without a recent backup, and the backup of a lost node's claim."""
 
-from pathlib import Path
-
 import pytest
 
+from support import ROOT
 from support.controllers import why_objects as o
 from support.controllers.why_questions import made
 from wherry.api import local_path
@@ -17,7 +16,7 @@ from wherry.explain.survey import survey
 
 ON = made("ClusterRoleBinding", "wherry:backup") | {"apiVersion": "rbac.authorization.k8s.io/v1"}
 NOW = o.reader().now
-MANUAL = Path(__file__).parents[3] / "docs/volume-backups.md"
+MANUAL = ROOT / "docs/volume-backups.md"
 
 
 def claim(hours_ago: float | None, problem: str = "") -> list[dict]:

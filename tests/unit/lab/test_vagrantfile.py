@@ -6,11 +6,10 @@ A stand-in for Vagrant's configuration object records every call and runs every 
 import json
 import re
 import subprocess
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[3]
+from support import ROOT
 
 pytestmark = pytest.mark.needs("ruby")
 

@@ -6,10 +6,9 @@ from pathlib import Path
 import pytest
 
 from lablib.errors import LabError
+from support import ROOT
 from vmlib import image, qemu, traces
 from vmlib.layout import MASTER, Layout, guest, nodes
-
-ROOT = Path(__file__).parents[3]
 
 
 @pytest.mark.parametrize(

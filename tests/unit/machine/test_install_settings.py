@@ -10,6 +10,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
+from support import ROOT
 from wherry.agent.images.registries import HEADER
 from wherry.api.errors import ConfigError
 from wherry.cli import up, up_settings
@@ -30,7 +31,6 @@ from wherry.machine.ownership import other_files, own_files
 from wherry.machine.plan import PORTS, Machine, plan
 from wherry.machine.up.address import choose_address
 
-ROOT = Path(__file__).parents[3]
 JOINED = """\
 # Written by 'wherry join'
 role: [master]

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from support.clients.manual import ROOT
+from support import ROOT
 from wherry.machine.shared.compare import Difference
 from wherry.machine.status.masters import Comparison, Endpoint, Master
 from wherry.machine.status.report import (

@@ -14,7 +14,8 @@ import pytest
 
 from support.network.fake_kernel import FakeKernel
 from support.network.fakes import FakeIptables, NoHostEvents
-from support.virtual_loop import VirtualClock, run, until
+from support.virtual_loop import VirtualClock, run
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, UnavailableError
 from wherry.api.times import parse_time
@@ -131,7 +132,7 @@ def test_nodes_that_start_at_once_get_different_subnets_and_routes_to_each_other
         api, clock = await configured()
         hosts = [Host(number) for number in range(1, 6)]
         async with running(*(host.overlay(api, clock) for host in hosts)):
-            await until(lambda: all(len(host.routes) == 4 for host in hosts))
+            await eventually(lambda: all(len(host.routes) == 4 for host in hosts))
             names = [o["metadata"]["name"] for o in api.objects(kinds.SUBNET_LEASE)]
             assert sorted(names) == [f"10.244.{n}.0-24" for n in range(1, 6)]
 
@@ -143,12 +144,12 @@ def test_a_refused_route_is_reported_and_retried_while_pods_start() -> None:
         api, clock = await configured()
         old, new = Host(1), Host(2)
         async with running(old.overlay(api, clock)):
-            await until(old.files.cni.load)
+            await eventually(old.files.cni.load)
         async with running(new.overlay(api, clock)):
             with patch.object(new.kernel, "apply", side_effect=RefusedEntryError("bad gateway")):
-                await until(lambda: "bad gateway" in str(api.objects(kinds.EVENT)))
+                await eventually(lambda: "bad gateway" in str(api.objects(kinds.EVENT)))
                 assert new.files.cni.load()
-            await until(lambda: new.routes == {"10.244.1.0/24"})
+            await eventually(lambda: new.routes == {"10.244.1.0/24"})
 
     run(main())
 
@@ -160,7 +161,7 @@ def test_the_host_is_complete_before_containerd_is_told() -> None:
         overlay = host.overlay(api, clock)
         assert overlay.not_ready()
         async with running(overlay):
-            await until(lambda: overlay.not_ready() is None)
+            await eventually(lambda: overlay.not_ready() is None)
             assert host.kernel.forwarding
             assert host.kernel.tunnels[4].mtu == 1450
             assert host.kernel.bridge is not None
@@ -192,13 +193,13 @@ def test_the_lease_belongs_to_the_node_and_the_node_shows_the_subnet() -> None:
         api, clock = await configured()
         host = Host(1)
         async with running(host.overlay(api, clock)):
-            await until(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
+            await eventually(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
             assert "ownerReferences" not in lease_of(api, "node-1")["metadata"]
             node = await add_node(api, "node-1")
-            await until(lambda: "ownerReferences" in lease_of(api, "node-1")["metadata"])
+            await eventually(lambda: "ownerReferences" in lease_of(api, "node-1")["metadata"])
             (owner,) = lease_of(api, "node-1")["metadata"]["ownerReferences"]
             assert owner["uid"] == node["metadata"]["uid"]
-            await until(lambda: "podCIDR" in api.objects(kinds.NODE)[0].get("spec", {}))
+            await eventually(lambda: "podCIDR" in api.objects(kinds.NODE)[0].get("spec", {}))
             assert api.objects(kinds.NODE)[0]["spec"] == {
                 "podCIDR": "10.244.1.0/24",
                 "podCIDRs": ["10.244.1.0/24"],
@@ -213,7 +214,7 @@ def test_a_removed_node_does_not_take_its_lease_again_until_it_returns() -> None
         await add_node(api, "node-1")
         host = Host(1)
         async with running(host.overlay(api, clock)):
-            await until(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
+            await eventually(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
             await asyncio.sleep(5)
             await api.delete(kinds.NODE, "node-1")
             await api.delete(kinds.SUBNET_LEASE, "10.244.1.0-24")  # the garbage collector
@@ -221,7 +222,7 @@ def test_a_removed_node_does_not_take_its_lease_again_until_it_returns() -> None
             assert api.objects(kinds.SUBNET_LEASE) == []
             assert host.kernel.bridge is not None, "its pods still live"
             await add_node(api, "node-1")
-            await until(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
+            await eventually(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
             assert lease_of(api, "node-1")["metadata"]["name"] == "10.244.1.0-24"
 
     run(main())
@@ -231,7 +232,7 @@ def test_the_lease_is_renewed_each_hour_and_after_a_time_without_masters() -> No
     async def main() -> None:
         api, clock = await configured()
         async with running(Host(1).overlay(api, clock)):
-            await until(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
+            await eventually(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
             first = parse_time(lease_of(api, "node-1")["Expiration"])
             await asyncio.sleep(3650)
             assert parse_time(lease_of(api, "node-1")["Expiration"]) >= first + 3599
@@ -251,14 +252,14 @@ def test_a_host_that_boots_while_every_master_is_dead_programs_what_it_knew() ->
         api, clock = await configured()
         one, two = Host(1), Host(2)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
-            await until(lambda: len(one.routes) == 1 and len(two.routes) == 1)
+            await eventually(lambda: len(one.routes) == 1 and len(two.routes) == 1)
             before = (one.kernel.tables[4], one.files.cni.load())
         api.dead = True
         one.kernel = FakeKernel(one.kernel.underlays[4])  # the host was switched off and on
         one.iptables = FakeIptables()
         overlay = one.overlay(api, clock)
         async with running(overlay):
-            await until(lambda: overlay.not_ready() is None)
+            await eventually(lambda: overlay.not_ready() is None)
             assert (one.kernel.tables[4], one.files.cni.load()) == before
             await asyncio.sleep(600)
             api.dead = False
@@ -274,7 +275,7 @@ def test_drift_is_repaired_and_failures_are_retried() -> None:
         api, clock = await configured()
         one, two = Host(1), Host(2)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
-            await until(lambda: len(one.routes) == 1)
+            await eventually(lambda: len(one.routes) == 1)
             wanted = one.kernel.tables[4]
             one.kernel.tables[4] = Tables({}, {}, {})
             one.iptables.chains[Chain("nat", "FLANNEL-POSTRTG")].clear()
@@ -293,11 +294,11 @@ def test_a_change_of_backend_moves_every_route() -> None:
         api, clock = await configured()
         one, two = Host(1), Host(2)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
-            await until(lambda: len(one.routes) == 1 and len(two.routes) == 1)
+            await eventually(lambda: len(one.routes) == 1 and len(two.routes) == 1)
             patch = {"Backend": {"Type": "host-gw"}}
             await api.patch(kinds.NETWORK_CONFIG, "config", json.dumps(patch).encode())
-            await until(lambda: not one.kernel.tunnels and not two.kernel.tunnels)
-            await until(lambda: len(one.routes) == 1 and len(two.routes) == 1)
+            await eventually(lambda: not one.kernel.tunnels and not two.kernel.tunnels)
+            await eventually(lambda: len(one.routes) == 1 and len(two.routes) == 1)
             (route,) = one.kernel.tables[4].routes.values()
             assert (str(route.gateway), route.direct) == ("192.0.2.2", True)
             assert one.kernel.bridge is not None
@@ -313,7 +314,7 @@ def test_a_damaged_memory_counts_as_none(state: bytes) -> None:
         host = Host(1)
         host.files.state.save(state)
         async with running(host.overlay(api, clock)):
-            await until(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
+            await eventually(lambda: bool(api.objects(kinds.SUBNET_LEASE)))
 
     run(main())
 
@@ -333,10 +334,10 @@ def test_a_full_disk_keeps_no_memory_but_the_host_is_programmed() -> None:
         disk = Full()
         one.files = replace(one.files, state=disk)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
-            await until(lambda: len(one.routes) == 1 and len(two.routes) == 1)
+            await eventually(lambda: len(one.routes) == 1 and len(two.routes) == 1)
             assert disk.load() is None
             disk.room = True
-            await until(lambda: b"10.244.2.0-24" in (disk.load() or b""))
+            await eventually(lambda: b"10.244.2.0-24" in (disk.load() or b""))
 
     run(main())
 
@@ -356,7 +357,7 @@ def test_a_refusal_to_show_the_subnet_does_not_stop_the_host() -> None:
         host = Host(1)
         overlay = host.overlay(api, clock)
         async with running(overlay):
-            await until(lambda: overlay.not_ready() is None)
+            await eventually(lambda: overlay.not_ready() is None)
             assert len(api.objects(kinds.SUBNET_LEASE)) == 1
 
     run(main())
@@ -368,7 +369,7 @@ def test_own_subnet_is_never_routed() -> None:
         host = Host(1)
         overlay = host.overlay(api, clock)
         async with running(overlay):
-            await until(lambda: overlay.not_ready() is None)
+            await eventually(lambda: overlay.not_ready() is None)
             assert IPv4Network("10.244.1.0/24") not in host.kernel.tables[4].routes
 
     run(main())
@@ -384,7 +385,7 @@ def test_a_lasting_fault_of_a_path_is_reported_once_and_so_is_its_end() -> None:
         one, two = Host(1), Host(2)
         one.packets.mtu, two.packets.mtu = 1400, 0
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
-            await until(lambda: bool(two.packets.pinged))
+            await eventually(lambda: bool(two.packets.pinged))
             two.packets.mtu = 1500  # its peer was only starting
             await asyncio.sleep(300)
             assert events(api) == [("PodNetworkMTU", 1)]
@@ -437,7 +438,7 @@ def test_chained_cni_entries_stay_while_ours_are_repaired(written: str, kept: st
         host = Host(1)
         cni = host.files.cni
         async with running(host.overlay(api, clock)):
-            await until(lambda: cni.load() is not None)
+            await eventually(lambda: cni.load() is not None)
             ours = json.loads(cni.load() or b"")
             own = {entry["type"]: entry for entry in ours["plugins"]}
             right = ours | {"plugins": [own.get(t, {"type": t, "x": 1}) for t in kept.split()]}
@@ -450,7 +451,7 @@ def test_chained_cni_entries_stay_while_ours_are_repaired(written: str, kept: st
             await asyncio.sleep(100)
             assert cni.load() == json.dumps(right).encode()
             cni.save(b'{"plugins": [')
-            await until(lambda: b"bridge" in (cni.load() or b""))
+            await eventually(lambda: b"bridge" in (cni.load() or b""))
 
     run(main())
 
@@ -460,7 +461,7 @@ def test_masquerading_and_forward_rules_can_be_left_to_the_host() -> None:
         api, clock = await configured()
         host, options = Host(1), HostOptions(masquerade=False, forward_rules=False)
         async with running(host.overlay(api, clock, options=options)):
-            await until(lambda: b"IPMASQ=false" in (host.files.subnet_env.load() or b""))
+            await eventually(lambda: b"IPMASQ=false" in (host.files.subnet_env.load() or b""))
         assert [r for c, r in host.iptables.chains.items() if "FLANNEL" in c.name] == [[], []]
 
     run(main())
@@ -501,7 +502,7 @@ def test_a_host_without_ipv6_in_a_dual_stack_network_says_why_it_is_not_ready() 
         del host.kernel.underlays[6]
         overlay = host.overlay(api, clock)
         async with running(overlay):
-            await until(lambda: "no IPv6 address" in overlay.not_ready())
+            await eventually(lambda: "no IPv6 address" in overlay.not_ready())
         assert api.objects(kinds.SUBNET_LEASE) == []
 
     run(main())

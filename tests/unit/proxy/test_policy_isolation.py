@@ -1,4 +1,4 @@
-"""What a policy allows; tests/netns/test_policy_hosts.py sends the packets."""
+"""What a policy allows; tests/netns/proxy/test_policy_hosts.py sends the packets."""
 
 from ipaddress import ip_network
 

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from support.network.fakes import FakeConntrack, FakeIptables, FakeNodeHost, NoHostEvents
-from support.virtual_loop import VirtualClock, run, until
+from support.virtual_loop import VirtualClock, run
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.api.load_balancer import CONDITION, POOL_ADDRESS, message_for
@@ -108,7 +109,7 @@ def test_further_service_cidrs_are_followed_and_outlast_the_masters() -> None:
             await asyncio.sleep(1)
             assert accepted(node) == ["10.96.0.0/12"]
         async with running(rebooted.proxy(DeadApi(clock), clock)):
-            await until(lambda: accepted(rebooted) == ["10.96.0.0/12", "10.112.0.0/24"])
+            await eventually(lambda: accepted(rebooted) == ["10.96.0.0/12", "10.112.0.0/24"])
 
     run(main())
 
@@ -119,12 +120,12 @@ def test_only_chains_that_changed_are_written() -> None:
         node = Node()
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await until(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready() is None)
             assert SVC in node.iptables.chains
             node.iptables.inputs.clear()
             raw = slice_of("web", "10.244.1.2", "10.244.1.3")
             await api.update(kinds.ENDPOINT_SLICE, "web", raw, "default")
-            await until(lambda: bool(node.iptables.inputs))
+            await eventually(lambda: bool(node.iptables.inputs))
             (text,) = node.iptables.inputs
             declared = [line.split()[0][1:] for line in text.splitlines() if line[0] == ":"]
             new = chain_name("KUBE-SEP", "default/web", "tcp", "10.244.1.3:8080")
@@ -187,7 +188,7 @@ def test_a_restart_changes_nothing_with_or_without_masters(kept: int | None) -> 
         node = Node()
         first = node.proxy(api, clock)
         async with running(first):
-            await until(lambda: first.not_ready() is None)
+            await eventually(lambda: first.not_ready() is None)
         before = {chain: list(rules) for chain, rules in node.iptables.chains.items()}
         node.iptables.inputs.clear()
         node.checkpoint.data = node.checkpoint.data[:kept]
@@ -198,7 +199,7 @@ def test_a_restart_changes_nothing_with_or_without_masters(kept: int | None) -> 
         assert node.iptables.chains == before
         again = node.proxy(api, clock)
         async with running(again):
-            await until(lambda: again.not_ready() is None)
+            await eventually(lambda: again.not_ready() is None)
         assert node.iptables.inputs == []
         assert node.iptables.chains == before
 
@@ -223,7 +224,7 @@ def test_nothing_is_touched_before_services_and_endpoints_are_both_known() -> No
             await asyncio.sleep(290)
             assert node.iptables.inputs == []
             assert proxy.not_ready()
-            await until(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready() is None)
 
     run(main())
 
@@ -234,7 +235,7 @@ def test_drift_is_repaired_and_a_failing_iptables_is_retried() -> None:
         node = Node()
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await until(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready() is None)
             wanted = {chain: list(rules) for chain, rules in node.iptables.chains.items()}
             node.iptables.chains[SVC].clear()
             node.iptables.chains[Chain("nat", "PREROUTING")].clear()
@@ -247,7 +248,7 @@ def test_drift_is_repaired_and_a_failing_iptables_is_retried() -> None:
             await add_service(api, "more", "10.96.0.6")
             await asyncio.sleep(40)
             node.iptables.broken = False
-            await until(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready() is None)
             services = node.iptables.chains[Chain("filter", "KUBE-SERVICES")]
             assert any("10.96.0.6" in rule for rule in services)
 
@@ -267,7 +268,7 @@ def test_chains_of_others_are_left_alone() -> None:
         node.iptables.chains.update({chain: list(rules) for chain, rules in foreign.items()})
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await until(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready() is None)
             for chain, rules in foreign.items():
                 assert set(rules) <= set(node.iptables.chains[chain])
 
@@ -286,11 +287,11 @@ def test_entries_follow_the_endpoints(protocol: str) -> None:
         node.conntrack.flows = [old]
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await until(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready() is None)
             assert node.conntrack.flows == [old]
             raw = slice_of("dns", "10.244.1.3", protocol=protocol.upper())
             await api.update(kinds.ENDPOINT_SLICE, "dns", raw, "default")
-            await until(lambda: node.conntrack.flows == [])
+            await eventually(lambda: node.conntrack.flows == [])
 
     run(main())
 
@@ -316,7 +317,7 @@ def test_what_gets_no_rules(caplog: pytest.LogCaptureFixture) -> None:
         node.iptables = WithoutSctp()
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await until(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready() is None)
         addresses = re.findall(r"([0-9.]+)/32", "".join(node.iptables.inputs))
         assert set(addresses) == {"10.96.0.5", "10.244.1.2"}
         assert "no rules for default/signal: SCTP needs xt_sctp" in caplog.text
@@ -339,7 +340,7 @@ def test_an_unreadable_address_in_a_status_is_not_announced() -> None:
         proxy = Node().proxy(api, clock)
         candidates = Candidates("here", proxy, given.extend, MemoryFile(), "boot")
         async with running(proxy), running(candidates):
-            await until(lambda: bool(given))
+            await eventually(lambda: bool(given))
         assert given == ["192.0.2.9"]
 
     run(main())
@@ -354,10 +355,10 @@ def test_hints_follow_the_zone_of_the_node() -> None:
         await api.update(kinds.ENDPOINT_SLICE, "web", json.dumps(body).encode(), "default")
         node = Node()
         async with running(node.proxy(api, clock)):
-            await until(lambda: "10.244.1.2" in str(node.iptables.chains.get(SVC)))
+            await eventually(lambda: "10.244.1.2" in str(node.iptables.chains.get(SVC)))
             here = {"metadata": {"name": "here", "labels": {"topology.kubernetes.io/zone": "b"}}}
             await api.create(kinds.NODE, json.dumps(here).encode())
-            await until(lambda: "10.244.1.2" not in str(node.iptables.chains[SVC]))
+            await eventually(lambda: "10.244.1.2" not in str(node.iptables.chains[SVC]))
             assert "10.244.1.3" in str(node.iptables.chains[SVC])
 
     run(main())
@@ -369,14 +370,14 @@ def test_a_storm_of_changes_is_few_passes() -> None:
         node = Node()
         proxy = node.proxy(api, clock)
         async with running(proxy):
-            await until(lambda: proxy.not_ready() is None)
+            await eventually(lambda: proxy.not_ready() is None)
             node.iptables.inputs.clear()
             for number in range(200):
                 raw = slice_of("web", f"10.244.1.{number + 2}")
                 await api.update(kinds.ENDPOINT_SLICE, "web", raw, "default")
                 await asyncio.sleep(0.005)
             last = chain_name("KUBE-SEP", "default/web", "tcp", "10.244.1.201:8080")
-            await until(lambda: Chain("nat", last) in node.iptables.chains)
+            await eventually(lambda: Chain("nat", last) in node.iptables.chains)
             passes = [text for text in node.iptables.inputs if f":{SVC.name} " in text]
             assert len(passes) <= 12
 

@@ -10,7 +10,8 @@ import orjson
 import pytest
 
 from support.objects.scheduling import node_object, pod_object
-from support.virtual_loop import VirtualClock, run, until
+from support.virtual_loop import VirtualClock, run
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, Kind
@@ -92,8 +93,8 @@ def test_a_pod_is_bound_and_told() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("node-1")
         await cluster.add_pods("web-1")
-        await until(lambda: cluster.placed() == {"web-1": "node-1"})
-        await until(
+        await eventually(lambda: cluster.placed() == {"web-1": "node-1"})
+        await eventually(
             lambda: cluster.events("Scheduled") == ["Successfully assigned default/web-1 to node-1"]
         )
 
@@ -104,13 +105,13 @@ def test_a_pod_waits_until_there_is_room_and_says_why() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("small", cpu="1")
         await cluster.add_pods("first", cpu="1")
-        await until(lambda: "first" in cluster.placed())
+        await eventually(lambda: "first" in cluster.placed())
         await cluster.add_pods("second", cpu="1")
         why = (
             "0/1 nodes are available: 1 Insufficient cpu. preemption: 0/1 nodes are available: "
             "1 No preemption victims found for incoming pod."
         )
-        await until(lambda: cluster.events("FailedScheduling") == [why])
+        await eventually(lambda: cluster.events("FailedScheduling") == [why])
         [condition] = cluster.pod("second")["status"]["conditions"]
         assert {k: condition[k] for k in ("type", "status", "reason", "message")} == {
             "type": "PodScheduled",
@@ -123,7 +124,7 @@ def test_a_pod_waits_until_there_is_room_and_says_why() -> None:
         await asyncio.sleep(60)
         await cluster.api.delete(POD, "first", "default", grace_s=0)
         freed_s = cluster.clock.monotonic()
-        await until(lambda: "second" in cluster.placed())
+        await eventually(lambda: "second" in cluster.placed())
         assert cluster.clock.monotonic() - freed_s < 1
 
     play(story)
@@ -132,11 +133,11 @@ def test_a_pod_waits_until_there_is_room_and_says_why() -> None:
 def test_no_node_then_one() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_pods("p")
-        await until(
+        await eventually(
             lambda: cluster.events("FailedScheduling") == ["no nodes available to schedule pods"]
         )
         await cluster.add_nodes("n")
-        await until(lambda: cluster.placed() == {"p": "n"})
+        await eventually(lambda: cluster.placed() == {"p": "n"})
 
     play(story)
 
@@ -145,9 +146,9 @@ def test_cordon_and_uncordon() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n", unschedulable=True)
         await cluster.add_pods("p")
-        await until(lambda: bool(cluster.events("FailedScheduling")))
+        await eventually(lambda: bool(cluster.events("FailedScheduling")))
         await cluster.api.patch(NODE, "n", b'{"spec":{"unschedulable":false}}')
-        await until(lambda: cluster.placed() == {"p": "n"})
+        await eventually(lambda: cluster.placed() == {"p": "n"})
 
     play(story)
 
@@ -156,7 +157,7 @@ def test_room_is_never_given_away_twice() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("a", "b", cpu="5")
         await cluster.add_pods(*(f"p{n}" for n in range(20)), cpu="1")
-        await until(lambda: len(cluster.placed()) == 10)
+        await eventually(lambda: len(cluster.placed()) == 10)
         await asyncio.sleep(30)
         placed = list(cluster.placed().values())
         assert (placed.count("a"), placed.count("b")) == (5, 5)
@@ -169,7 +170,7 @@ def test_other_peoples_pods_are_left_alone() -> None:
         await cluster.add_nodes("n")
         await cluster.add_pods("theirs", schedulerName="another")
         await cluster.add_pods("ours")
-        await until(lambda: cluster.placed() == {"ours": "n"})
+        await eventually(lambda: cluster.placed() == {"ours": "n"})
         await asyncio.sleep(30)
         assert cluster.placed() == {"ours": "n"}
 
@@ -180,10 +181,12 @@ def test_an_important_pod_evicts_another_and_takes_its_place() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n", cpu="2")
         await cluster.add_pods("batch", cpu="2")
-        await until(lambda: "batch" in cluster.placed())
+        await eventually(lambda: "batch" in cluster.placed())
         await cluster.add_pods("urgent", cpu="2", priority=100_000)
-        await until(lambda: cluster.pod("urgent").get("status", {}).get("nominatedNodeName") == "n")
-        await until(lambda: "deletionTimestamp" in cluster.pod("batch")["metadata"])
+        await eventually(
+            lambda: cluster.pod("urgent").get("status", {}).get("nominatedNodeName") == "n"
+        )
+        await eventually(lambda: "deletionTimestamp" in cluster.pod("batch")["metadata"])
         [condition] = cluster.pod("batch")["status"]["conditions"]
         assert {k: condition[k] for k in ("type", "status", "reason", "message")} == {
             "type": "DisruptionTarget",
@@ -192,12 +195,14 @@ def test_an_important_pod_evicts_another_and_takes_its_place() -> None:
             "message": "default-scheduler: preempting to accommodate a higher priority pod",
         }
         uid = cluster.pod("urgent")["metadata"]["uid"]
-        await until(lambda: cluster.events("Preempted") == [f"Preempted by pod {uid} on node n"])
+        await eventually(
+            lambda: cluster.events("Preempted") == [f"Preempted by pod {uid} on node n"]
+        )
         # While the victim ends, nobody else takes the room, and nobody else is evicted.
         await cluster.add_pods("late", cpu="2")
         await asyncio.sleep(20)
         await cluster.api.delete(POD, "batch", "default", grace_s=0)
-        await until(lambda: cluster.placed() == {"urgent": "n"})
+        await eventually(lambda: cluster.placed() == {"urgent": "n"})
         await asyncio.sleep(20)
         assert cluster.placed() == {"urgent": "n"}
         assert len(cluster.events("Preempted")) == 1
@@ -209,13 +214,13 @@ def test_a_pod_that_must_not_preempt_waits() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n", cpu="2")
         await cluster.add_pods("batch", cpu="2")
-        await until(lambda: "batch" in cluster.placed())
+        await eventually(lambda: "batch" in cluster.placed())
         await cluster.add_pods("polite", cpu="2", priority=9, preemptionPolicy="Never")
         why = (
             "0/1 nodes are available: 1 Insufficient cpu. "
             "preemption: not eligible due to preemptionPolicy=Never."
         )
-        await until(lambda: cluster.events("FailedScheduling") == [why])
+        await eventually(lambda: cluster.events("FailedScheduling") == [why])
         await asyncio.sleep(30)
         assert cluster.placed() == {"batch": "n"}
         assert "deletionTimestamp" not in cluster.pod("batch")["metadata"]
@@ -228,11 +233,11 @@ def test_a_gated_pod_is_not_tried_before_its_last_gate_is_removed() -> None:
         await cluster.add_nodes("n")
         await cluster.add_pods("p", schedulingGates=[{"name": "example.com/a"}])
         await cluster.add_pods("q")
-        await until(lambda: cluster.placed() == {"q": "n"})
+        await eventually(lambda: cluster.placed() == {"q": "n"})
         await asyncio.sleep(400)
         assert (cluster.placed(), cluster.events("FailedScheduling")) == ({"q": "n"}, [])
         await cluster.api.patch(POD, "p", b'{"spec":{"schedulingGates":null}}', "default")
-        await until(lambda: "p" in cluster.placed(), within_s=1)
+        await eventually(lambda: "p" in cluster.placed(), within_s=1)
 
     play(story)
 
@@ -246,12 +251,12 @@ def test_a_pod_waits_for_its_claim() -> None:
             '0/1 nodes are available: persistentvolumeclaim "data" not found. preemption: '
             "0/1 nodes are available: 1 Preemption is not helpful for scheduling."
         )
-        await until(lambda: cluster.events("FailedScheduling") == [why])
+        await eventually(lambda: cluster.events("FailedScheduling") == [why])
         bound = {"name": "data", "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
         claim = {"metadata": bound, "spec": {"volumeName": "disk"}}
         await cluster.create(kinds.PERSISTENT_VOLUME, {"metadata": {"name": "disk"}})
         await cluster.create(kinds.PERSISTENT_VOLUME_CLAIM, claim)
-        await until(lambda: cluster.placed() == {"p": "n"})
+        await eventually(lambda: cluster.placed() == {"p": "n"})
 
     play(story)
 
@@ -281,7 +286,7 @@ def test_a_new_leader_waits_until_its_watch_shows_all_resource_claims() -> None:
             await cluster.add_pods("p")
             await asyncio.sleep(60)
             assert not cluster.placed()
-            await until(lambda: cluster.placed() == {"p": "n"})
+            await eventually(lambda: cluster.placed() == {"p": "n"})
             tasks[1].cancel()
 
     run(main())
@@ -296,9 +301,9 @@ def test_a_pod_follows_the_one_that_it_must_be_near() -> None:
         }
         terms = {"requiredDuringSchedulingIgnoredDuringExecution": [rule]}
         await cluster.add_pods("web", affinity={"podAffinity": terms})
-        await until(lambda: bool(cluster.events("FailedScheduling")))
+        await eventually(lambda: bool(cluster.events("FailedScheduling")))
         await cluster.add_pods("store", labels={"app": "x"})
-        await until(lambda: len(cluster.placed()) == 2)
+        await eventually(lambda: len(cluster.placed()) == 2)
         assert len(set(cluster.placed().values())) == 1
 
     play(story)
@@ -327,7 +332,7 @@ def test_a_binding_that_failed_is_tried_again() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n", cpu="1")
         await cluster.add_pods("p", cpu="1")
-        await until(lambda: cluster.placed() == {"p": "n"})
+        await eventually(lambda: cluster.placed() == {"p": "n"})
 
     play(story, binder=lambda api: Flaky(api, happened=False))
 
@@ -336,7 +341,7 @@ def test_a_binding_that_happened_though_it_failed_keeps_its_room() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n", cpu="1")
         await cluster.add_pods("p", cpu="1")
-        await until(lambda: cluster.placed() == {"p": "n"})
+        await eventually(lambda: cluster.placed() == {"p": "n"})
         await cluster.add_pods("q", cpu="1")
         await asyncio.sleep(30)
         assert cluster.placed() == {"p": "n"}
@@ -360,10 +365,10 @@ def test_a_new_leader_goes_on() -> None:
                 await asyncio.sleep(3)
             await cluster.add_nodes("n", cpu="2")
             await cluster.add_pods("p", cpu="1")
-            await until(lambda: "p" in cluster.placed())
+            await eventually(lambda: "p" in cluster.placed())
             tasks[0].cancel()
             await cluster.add_pods("q", "r", cpu="1")
-            await until(lambda: len(cluster.placed()) == 2)
+            await eventually(lambda: len(cluster.placed()) == 2)
             await asyncio.sleep(20)
             assert len(cluster.placed()) == 2
             tasks[1].cancel()
@@ -375,7 +380,7 @@ def test_a_thousand_pods_on_a_hundred_nodes() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes(*(f"n{n:02}" for n in range(100)))
         await cluster.add_pods(*(f"p{n}" for n in range(1000)), cpu="10m", owner="rs")
-        await until(lambda: len(cluster.placed()) == 1000)
+        await eventually(lambda: len(cluster.placed()) == 1000)
         counts = list(cluster.placed().values())
         assert {counts.count(name) for name in set(counts)} == {10}
 
@@ -462,10 +467,10 @@ def test_each_profile_schedules_the_pods_that_name_it() -> None:
         for turn in range(3):
             await cluster.add_pods(f"s{turn}", cpu="500m", owner="rs")
             await cluster.add_pods(f"p{turn}", cpu="500m", schedulerName="packing")
-            await until(lambda count=2 * turn + 2: len(cluster.placed()) == count)
+            await eventually(lambda count=2 * turn + 2: len(cluster.placed()) == count)
         await cluster.add_pods("x", schedulerName="other")
         await cluster.add_pods("last")
-        await until(lambda: "last" in cluster.placed())
+        await eventually(lambda: "last" in cluster.placed())
         placed = cluster.placed()
         assert len({placed[f"p{turn}"] for turn in range(3)}) == 1
         assert len({placed[f"s{turn}"] for turn in range(3)}) == 2
@@ -476,7 +481,7 @@ def test_each_profile_schedules_the_pods_that_name_it() -> None:
 
 def test_the_leader_tells_its_configuration_in_its_lease() -> None:
     async def story(cluster: Cluster) -> None:
-        await until(lambda: bool(cluster.api.objects(kinds.LEASE)))
+        await eventually(lambda: bool(cluster.api.objects(kinds.LEASE)))
         (lease,) = cluster.api.objects(kinds.LEASE)
         assert lease["metadata"]["annotations"] == {PUBLISHED: "{}"}
 
@@ -500,7 +505,7 @@ async def waits_for(cluster: Cluster, change: Awaitable[object]) -> None:
 def test_a_pod_that_lacked_a_node_first_still_hears_of_its_partner() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_pods("p", affinity=by_zone("podAffinity"))
-        await until(lambda: bool(cluster.events("FailedScheduling")))
+        await eventually(lambda: bool(cluster.events("FailedScheduling")))
         await cluster.add_nodes("n1", labels={"zone": "a"})
         await waits_for(cluster, cluster.add_pods("q", labels={"app": "x"}))
 
@@ -530,7 +535,7 @@ def test_the_room_of_a_deleted_nominee_is_offered_to_others() -> None:
         await cluster.add_nodes("n1", cpu="2")
         await cluster.add_pods("victim", cpu="1", nodeName="n1")
         await cluster.add_pods("high", cpu="2", priority=9)
-        await until(lambda: "nominatedNodeName" in cluster.pod("high").get("status", {}))
+        await eventually(lambda: "nominatedNodeName" in cluster.pod("high").get("status", {}))
         await cluster.add_pods("p", cpu="1")
         await waits_for(cluster, cluster.api.delete(POD, "high", "default"))
 
@@ -542,7 +547,7 @@ def test_the_room_of_a_nominee_that_moves_is_offered_to_others() -> None:
         await cluster.add_nodes("n1", cpu="2")
         await cluster.add_pods("victim", cpu="1", nodeName="n1")
         await cluster.add_pods("high", cpu="2", priority=9)
-        await until(lambda: "nominatedNodeName" in cluster.pod("high").get("status", {}))
+        await eventually(lambda: "nominatedNodeName" in cluster.pod("high").get("status", {}))
         await cluster.add_pods("p", cpu="1")
         moved = b'{"status": {"nominatedNodeName": "n2"}}'
         await waits_for(

@@ -22,7 +22,8 @@ from support.store.members import (
     settled,
 )
 from support.store.sim import SimDisk
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.store.members import membership
 from wherry.store.members.membership import (
     NOT_IN_SYNC,
@@ -50,7 +51,7 @@ async def other_leader(world: Cluster, *old: Member) -> Member:
     def found() -> list[Member]:
         return [one for one in world.leaders() if one not in old and node(one).ready]
 
-    await until(lambda: bool(found()))
+    await eventually(lambda: bool(found()))
     return found()[0]
 
 
@@ -60,7 +61,7 @@ def test_a_learner_is_given_everything_and_counts_for_nothing() -> None:
         leader = await settled(world)
         await propose(leader, 1, 2)
         learner = await learn(world, "d")
-        await until(lambda: learner.machine.log == [1, 2])
+        await eventually(lambda: learner.machine.log == [1, 2])
         asked = [*others(world, leader, learner)]
         taps = {one.name: world.network.tap(one.name) for one in world.members.values()}
         split(world, leader, learner)
@@ -68,7 +69,7 @@ def test_a_learner_is_given_everything_and_counts_for_nothing() -> None:
         read: list[int | Lost] = []
         node(leader).propose(b"00000003", write.append)
         node(leader).read_index(read.append)
-        await until(lambda: bool(write and read), within_s=2)
+        await eventually(lambda: bool(write and read), within_s=2)
         assert (write, read) == ([Lost.UNKNOWN], [Lost.NOT_LEADER])
         await other_leader(world, leader)
         assert not any(isinstance(one, msg.PreVote | msg.RequestVote) for one in taps["d"])
@@ -97,9 +98,9 @@ def test_one_grows_to_three_under_load() -> None:
             if value == 250:
                 assert isinstance(await promote(world, "c"), tuple)
             await asyncio.sleep(0.001)
-        await until(lambda: given == list(range(300)))
-        await until(lambda: all(len(one.machine.log) == 300 for one in world.alive()))
-        await until(lambda: not any(node(one).fresh for one in world.alive()))
+        await eventually(lambda: given == list(range(300)))
+        await eventually(lambda: all(len(one.machine.log) == 300 for one in world.alive()))
+        await eventually(lambda: not any(node(one).fresh for one in world.alive()))
         await world.kill("a")
         assert await propose(await world.leader(), 301) == [300]
         await world.stop()
@@ -115,7 +116,7 @@ def test_a_removed_member_stops_and_disturbs_nobody() -> None:
         gone = others(world, leader)[0]
         own = node(gone).member_id
         assert isinstance(await change(world, RemoveMember(own)), tuple)
-        await until(lambda: gone.node is None)
+        await eventually(lambda: gone.node is None)
         assert any(
             isinstance(one, RemovedError)
             for group in world.failures
@@ -125,7 +126,7 @@ def test_a_removed_member_stops_and_disturbs_nobody() -> None:
         await asyncio.sleep(3)
         assert (node(leader).term, node(leader).is_leader) == (term, True)
         world.start(gone.name)  # it does not know better, and is told again
-        await until(lambda: gone.node is None)
+        await eventually(lambda: gone.node is None)
         assert (node(leader).term, node(leader).is_leader) == (term, True)
         await world.stop()
 
@@ -140,7 +141,7 @@ def test_no_leader_removes_itself() -> None:
         assert node(leader).hand_over()
         await other_leader(world, leader)
         await change(world, RemoveMember(node(leader).member_id))
-        await until(lambda: leader.node is None)
+        await eventually(lambda: leader.node is None)
         assert await propose(await world.leader(), 1) == [0]
         await world.stop()
 
@@ -159,7 +160,7 @@ def test_the_leader_is_moved_to_whom_one_says_while_writes_go_on() -> None:
             if value == 100:
                 assert node(leader).hand_over(target.name)
             await asyncio.sleep(0.001)
-        await until(lambda: world.leaders() == [target], within_s=0.3)
+        await eventually(lambda: world.leaders() == [target], within_s=0.3)
         assert Lost.UNKNOWN not in answers, "what is not appended may be asked of the next leader"
         await world.stop()
 
@@ -176,7 +177,7 @@ def test_a_learner_that_is_behind_is_not_promoted() -> None:
         own = number(node(leader).configuration, "d")
         assert await change(world, PromoteMember(own)) == NOT_IN_SYNC
         learner = arrive(world, "d", node(leader).configuration)
-        await until(lambda: len(learner.machine.log) == 100)
+        await eventually(lambda: len(learner.machine.log) == 100)
         assert isinstance(await promote(world, "d"), tuple)
         await world.stop()
 
@@ -190,7 +191,7 @@ def test_two_changes_at_once_are_refused() -> None:
         first = ask(leader, AddMember("d", "d:1", learner=True))
         second = ask(leader, AddMember("e", "e:1"))
         assert second == [Lost.BUSY]
-        await until(lambda: bool(first))
+        await eventually(lambda: bool(first))
         assert isinstance(first[0], tuple)
         await world.stop()
 
@@ -225,7 +226,7 @@ def test_a_change_that_another_leader_cuts_off_is_reverted() -> None:
         new = await other_leader(world, old)
         await propose(new, 1)
         world.network.heal()
-        await until(lambda: old.machine.log == [1])
+        await eventually(lambda: old.machine.log == [1])
         assert node(old).configuration == before
         assert asked == [Lost.UNKNOWN]
         assert "d" not in core(old)._peers
@@ -249,10 +250,10 @@ def test_members_crash_at_any_sync_while_members_change(at: int) -> None:
             member.disk.crash_after = None
         world.start_all()
         now = await world.leader()
-        await until(lambda: not any(node(one).fresh for one in world.alive()))
+        await eventually(lambda: not any(node(one).fresh for one in world.alive()))
         got = await propose(now, 3)
         assert isinstance(got[0], int)
-        await until(lambda: len({node(one).members for one in world.alive()}) == 1)
+        await eventually(lambda: len({node(one).members for one in world.alive()}) == 1)
         wanted = {"a", "b", "c", "d"} if node(now).members.learners else {"a", "b", "c"}
         assert {one.key for one in node(now).members.members} == wanted
         await world.stop()
@@ -279,8 +280,8 @@ def test_a_snapshot_says_who_the_members_are() -> None:
         leader = await world.leader()
         assert node(leader).members == members
         late = await learn(world, "e")
-        await until(lambda: len(late.machine.log) == 400)
-        await until(lambda: node(late).members == node(leader).members)
+        await eventually(lambda: len(late.machine.log) == 400)
+        await eventually(lambda: node(late).members == node(leader).members)
         await world.stop()
 
     run(main())
@@ -304,10 +305,10 @@ def test_a_wiped_member_returns_as_a_learner_under_a_new_id_and_is_promoted() ->
             seen.add((now.id == before, now.learner))
             return not now.learner and now.id != before
 
-        await until(voter)
+        await eventually(voter)
         assert seen == {(True, False), (False, True), (False, False)}
         assert before in node(leader).members.removed
-        await until(lambda: not node(wiped).fresh)
+        await eventually(lambda: not node(wiped).fresh)
         assert wiped.machine.log == list(range(1, 51))
         split(world, leader)  # it may vote now
         await other_leader(world, leader)
@@ -336,8 +337,8 @@ def test_nothing_acknowledged_is_lost_with_a_disk_while_another_is_behind() -> N
         assert not world.leaders()
         world.start(leader.name)
         now = await world.leader()
-        await until(lambda: all(len(one.machine.log) == 30 for one in world.alive()))
-        await until(lambda: not node(now).members.learners and bool(node(now).members.removed))
+        await eventually(lambda: all(len(one.machine.log) == 30 for one in world.alive()))
+        await eventually(lambda: not node(now).members.learners and bool(node(now).members.removed))
         await world.stop()
 
     run(main())
@@ -352,12 +353,12 @@ def test_an_old_disk_of_a_replaced_member_returns_under_another_id() -> None:
         old = lost.disk
         lost.disk = SimDisk(world.rng)
         world.start(lost.name)
-        await until(lambda: bool(node(leader).members.removed) and not node(lost).fresh)
+        await eventually(lambda: bool(node(leader).members.removed) and not node(lost).fresh)
         await world.kill(lost.name)
         lost.disk = old
         world.start(lost.name)
-        await until(lambda: len(node(leader).members.removed) == 2 and not node(lost).fresh)
-        await until(lambda: not node(leader).members.learners)
+        await eventually(lambda: len(node(leader).members.removed) == 2 and not node(lost).fresh)
+        await eventually(lambda: not node(leader).members.learners)
         assert node(lost).member_id == number(node(leader).members, lost.name)
         await world.stop()
 

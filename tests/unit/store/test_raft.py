@@ -8,7 +8,8 @@ import pytest
 from pysyncobj.syncobj import SyncObj
 
 from support.store.members import Cluster, Member, cluster, node, others, propose
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.api.errors import ConfigError
 from wherry.store.raft import core, syncobj
 from wherry.store.raft import message as msg
@@ -39,14 +40,14 @@ def test_a_deposed_leader_refuses_reads_and_writes_within_its_lease() -> None:
         node(old).read_index(read.append)
         write: list[int | Lost] = []
         node(old).propose(b"00000002", write.append)
-        await until(lambda: bool(read and write), within_s=1.5)
+        await eventually(lambda: bool(read and write), within_s=1.5)
         assert read == [Lost.NOT_LEADER]
         assert write == [Lost.UNKNOWN], "it may yet be applied, or not"
         new = await world.leader()
         assert new is not old
         await propose(new, 3)
         world.network.heal()
-        await until(lambda: old.machine.log == [1, 3])
+        await eventually(lambda: old.machine.log == [1, 3])
         await world.stop()
 
     run(main())
@@ -75,7 +76,7 @@ def test_what_is_sent_again_in_a_shorter_message_takes_nothing_back() -> None:
         leader = await world.leader()
         follower = others(world, leader)[0]
         await propose(leader, *range(1, 9))
-        await until(lambda: follower.machine.log == list(range(1, 9)))
+        await eventually(lambda: follower.machine.log == list(range(1, 9)))
         wal: Any = node(follower)._wal
         held = list(wal.entries)
         first, shorter = held[0], held[1:4]
@@ -95,7 +96,7 @@ def test_a_heartbeat_commits_nothing_that_was_not_compared() -> None:
         world = cluster()
         old = await world.leader()
         await propose(old, 1)
-        await until(lambda: all(m.machine.log == [1] for m in world.alive()))
+        await eventually(lambda: all(m.machine.log == [1] for m in world.alive()))
         world.network.partition({old.name}, {m.name for m in others(world, old)})
         for value in range(100, 120):
             node(old).propose(b"%08d" % value, lambda _: None)
@@ -106,7 +107,7 @@ def test_a_heartbeat_commits_nothing_that_was_not_compared() -> None:
         node(old).receive(new.name, msg.Heartbeat(node(new).term, 0))
         assert node(old).commit == commit
         world.network.heal()
-        await until(lambda: old.machine.log == list(range(1, 40)))
+        await eventually(lambda: old.machine.log == list(range(1, 40)))
         await world.stop()
 
     run(main())
@@ -116,7 +117,7 @@ async def until_other_leads(world: Cluster, old: Member) -> Member:
     def found() -> list[Member]:
         return [m for m in world.leaders() if m is not old and node(m).ready]
 
-    await until(lambda: bool(found()))
+    await eventually(lambda: bool(found()))
     return found()[0]
 
 
@@ -126,7 +127,7 @@ def test_a_vote_survives_a_crash() -> None:
         leader = await world.leader()
         await propose(leader, 1)
         voter = others(world, leader)[0]
-        await until(lambda: not node(voter)._wal.fresh)  # type: ignore[union-attr]
+        await eventually(lambda: not node(voter)._wal.fresh)  # type: ignore[union-attr]
         sent = world.network.tap(voter.name)
         rival_a, rival_b = (m.name for m in others(world, voter))
         term = node(leader).term + 5
@@ -183,8 +184,8 @@ def test_a_wiped_member_is_given_everything_before_it_may_vote() -> None:
         await asyncio.sleep(20)
         assert not world.leaders(), "who forgot and who was behind must not decide alone"
         world.start(leader.name)
-        await until(lambda: wiped.machine.log == list(range(1, 131)))
-        await until(lambda: not node(wiped)._wal.fresh)  # type: ignore[union-attr]
+        await eventually(lambda: wiped.machine.log == list(range(1, 131)))
+        await eventually(lambda: not node(wiped)._wal.fresh)  # type: ignore[union-attr]
         await world.stop()
 
     run(main())
@@ -207,7 +208,7 @@ def test_an_empty_member_gets_a_snapshot_and_the_log_behind_it() -> None:
         world, leader, late = await one_is_late()
         assert node(leader).log_length < 150, "snapshots shorten the log"
         world.start(late.name)
-        await until(lambda: late.machine.log == list(range(1, 201)))
+        await eventually(lambda: late.machine.log == list(range(1, 201)))
         assert world.network.sent["SnapshotChunk"] >= 1
         await world.stop()
 
@@ -224,7 +225,7 @@ def test_a_damaged_newest_snapshot_costs_nothing() -> None:
         newest = [name for name in leader.disk.names() if name.endswith(".snap")][-1]
         leader.disk.corrupt(newest, 40)
         world.start("a")
-        await until(lambda: leader.machine.log == list(range(1, 60)))
+        await eventually(lambda: leader.machine.log == list(range(1, 60)))
         await world.stop()
 
     run(main())
@@ -236,7 +237,7 @@ def test_nobody_is_sent_a_damaged_snapshot_for_ever() -> None:
         damaged = snapshots(leader.disk)[-1]
         leader.disk.corrupt(damaged.name, 40)
         world.start(late.name)
-        await until(lambda: late.machine.log == list(range(1, 201)), within_s=10)
+        await eventually(lambda: late.machine.log == list(range(1, 201)), within_s=10)
         for kept in snapshots(leader.disk):
             verify(leader.disk, kept.name)
         await world.stop()
@@ -250,12 +251,12 @@ def test_a_snapshot_damaged_on_its_way_is_sent_again() -> None:
         newest = snapshots(leader.disk)[-1]
         whole = leader.disk.read(newest.name)
         world.start(late.name)
-        await until(lambda: late.node is not None and late.node.leader == leader.name)
+        await eventually(lambda: late.node is not None and late.node.leader == leader.name)
         node(late).receive(
             leader.name,
             msg.SnapshotChunk(node(leader).term, 0, newest.index, newest.term, 0, 100, bytes(100)),
         )
-        await until(lambda: late.machine.log == list(range(1, 201)), within_s=10)
+        await eventually(lambda: late.machine.log == list(range(1, 201)), within_s=10)
         assert leader.disk.read(newest.name) == whole, "what is good here is kept"
         await world.stop()
 
@@ -282,7 +283,7 @@ def test_a_new_leader_is_there_within_two_seconds() -> None:
     async def main() -> None:
         world = cluster()
         await world.leader()
-        await until(lambda: not any(node(m).fresh for m in world.alive()))
+        await eventually(lambda: not any(node(m).fresh for m in world.alive()))
         for _ in range(10):
             leader = await world.leader()
             world.network.partition({leader.name}, {m.name for m in others(world, leader)})
@@ -306,7 +307,7 @@ def test_commands_that_pysyncobj_would_unpickle_stop_the_process(kind: bytes) ->
         wal: Any = node(leader)._wal
         wal.append(kind + b"cos\nsystem\n", wal.entries[-1][1] + 1, node(leader).term)
         node(leader).wake()
-        await until(lambda: bool(world.failures))
+        await eventually(lambda: bool(world.failures))
         assert "has a command of type" in str(world.failures[0].exceptions[0])  # type: ignore[attr-defined]
 
     run(main())
@@ -317,7 +318,7 @@ def test_an_exception_in_apply_stops_the_member() -> None:
         world = cluster("a")
         leader = await world.leader()
         node(leader).propose(b"not a number", lambda _: None)
-        await until(lambda: bool(world.failures))
+        await eventually(lambda: bool(world.failures))
         assert leader.node is None
 
     run(main())

@@ -19,7 +19,8 @@ from support.store.members import (
     propose,
     settled,
 )
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm
 from wherry.store.raft.machine import Lost
@@ -30,7 +31,7 @@ async def three(names: str = "abc") -> tuple[Cluster, Member, Member]:
     world = cluster(names)
     leader = await settled(world)
     assert not isinstance((await propose(leader, 1))[0], Lost)
-    await until(lambda: all(member.machine.log == [1] for member in world.alive()))
+    await eventually(lambda: all(member.machine.log == [1] for member in world.alive()))
     return world, leader, others(world, leader)[0]
 
 
@@ -72,7 +73,7 @@ def test_what_does_not_vouch_for_this_term_needs_a_round(
         world, leader, follower = await three()
         got = read(leader, vouch(leader, follower))
         assert got == []
-        await until(lambda: got == [node(leader).commit])
+        await eventually(lambda: got == [node(leader).commit])
         await world.stop()
 
     run(main())
@@ -82,7 +83,7 @@ def test_a_learner_vouches_for_nothing() -> None:
     async def main() -> None:
         world, leader, _ = await three()
         learner = await learn(world, "d")
-        await until(lambda: learner.machine.log == [1] and not node(learner).fresh)
+        await eventually(lambda: learner.machine.log == [1] and not node(learner).fresh)
         assert read(leader, vouch_of(learner)) == []
         await world.stop()
 
@@ -143,7 +144,7 @@ def test_a_single_member_reads_by_itself() -> None:
         world = cluster("a")
         leader = await world.leader()
         got = read(leader, None)
-        await until(lambda: got == [node(leader).commit])
+        await eventually(lambda: got == [node(leader).commit])
         await world.stop()
 
     run(main())

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from support.virtual_loop import until
+from support.waiting import eventually
 from wherry.store.raft.node import Rounds
 
 pytestmark = pytest.mark.usefixtures("real_loop")
@@ -18,12 +18,12 @@ def test_rounds_come_when_they_are_due_and_may_be_arranged_at_any_time() -> None
         rounds = Rounds(0.0001, lambda: due, lambda: had.append(loop.time()))
         rounds.arrange()
         rounds.arrange()  # the first timer is due at once, for uvloop in 0 ms
-        await until(lambda: len(had) == 1)
+        await eventually(lambda: len(had) == 1)
         due = loop.time() + 3600
         rounds.arrange()
         due = loop.time() + 0.01
         rounds.arrange()
-        await until(lambda: len(had) == 2)
+        await eventually(lambda: len(had) == 2)
         assert had[1] >= due
         rounds.end()
 

@@ -9,7 +9,8 @@ from random import Random
 import pytest
 
 from support.store.world import StoreWorld
-from support.virtual_loop import EPOCH_S, run, until
+from support.virtual_loop import EPOCH_S, run
+from support.waiting import eventually
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.store.backup.saver import ScheduledSnapshots
 from wherry.store.backup.schedule import Saved, Schedule, format_name, parse_name
@@ -91,7 +92,7 @@ def test_a_failure_is_reported_tried_again_and_deletes_nothing(
     async def main() -> None:
         world = StoreWorld(NAMES, Random(1))
         world.start_all()
-        await until(lambda: all(one.ready for one in world.replicas.values()))
+        await eventually(lambda: all(one.ready for one in world.replicas.values()))
         directory = tmp_path / "snapshots"
         directory.mkdir()
         old = [Saved("m1", int(EPOCH_S) - days * 24 * HOUR, 1) for days in range(1, 9)]
@@ -104,10 +105,10 @@ def test_a_failure_is_reported_tried_again_and_deletes_nothing(
         with pytest.raises(UnavailableError):
             await keeper.save()
         task = asyncio.ensure_future(keeper.run())
-        await until(lambda: "cannot save a snapshot" in caplog.text, within_s=HOUR, step_s=1)
+        await eventually(lambda: "cannot save a snapshot" in caplog.text, within_s=HOUR, step_s=1)
         assert len(list(directory.glob("m1-*.snap"))) == len(old)
         world.streams.heal()
-        await until(lambda: len(list(directory.iterdir())) == 3, within_s=HOUR, step_s=1)
+        await eventually(lambda: len(list(directory.iterdir())) == 3, within_s=HOUR, step_s=1)
         assert [one.at_s for one in saved(directory)][:2] == [old[1].at_s, old[0].at_s]
         task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
@@ -121,7 +122,7 @@ def test_a_disk_that_would_be_too_full_is_spared(tmp_path: Path) -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))
         world.start_all()
-        await until(lambda: world.replicas["m1"].ready)
+        await eventually(lambda: world.replicas["m1"].ready)
         replica = world.replicas["m1"]
         replica.config = replace(replica.config, segment_bytes=1 << 60)
         with pytest.raises(ConfigError, match=r"bytes left, \d+ are needed"):
@@ -135,7 +136,7 @@ def test_what_another_member_is_writing_stays(tmp_path: Path) -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))
         world.start_all()
-        await until(lambda: world.replicas["m1"].ready)
+        await eventually(lambda: world.replicas["m1"].ready)
         await snapshots(world, "m1", tmp_path).save()
         await world.stop()
 
@@ -151,9 +152,11 @@ def test_a_directory_that_cannot_be_written_is_a_problem_until_it_can(tmp_path: 
         world.start_all()
         keeper = snapshots(world, "m1", in_the_way)
         task = asyncio.ensure_future(keeper.run())
-        await until(lambda: "--snapshot-dir" in (keeper.problem() or ""), within_s=HOUR, step_s=1)
+        await eventually(
+            lambda: "--snapshot-dir" in (keeper.problem() or ""), within_s=HOUR, step_s=1
+        )
         in_the_way.unlink()
-        await until(lambda: keeper.problem() is None, within_s=HOUR, step_s=1)
+        await eventually(lambda: keeper.problem() is None, within_s=HOUR, step_s=1)
         task.cancel()
         await world.stop()
 

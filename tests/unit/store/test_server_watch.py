@@ -4,7 +4,8 @@ import asyncio
 from random import Random
 
 from support.store.sim import SimDisk
-from support.virtual_loop import VirtualClock, run, until
+from support.virtual_loop import VirtualClock, run
+from support.waiting import eventually
 from wherry.store.kv import Put
 from wherry.store.members.membership import Configuration
 from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
@@ -90,7 +91,7 @@ async def serving() -> tuple[StoreServer, "asyncio.Task[None]"]:
     replica.hub.max_lag = 2000
     server = StoreServer(replica, Nowhere(), [])  # type: ignore[arg-type]  # it listens nowhere
     task = asyncio.ensure_future(server.run())
-    await until(lambda: replica.ready)
+    await eventually(lambda: replica.ready)
     return server, task
 
 
@@ -104,7 +105,7 @@ def test_a_slow_watcher_is_cancelled_with_a_revision_and_keeps_little_memory() -
             put(server, number)
             await asyncio.sleep(0.001)
         state = server.replica.state
-        await until(lambda: state.revision == 4001)
+        await eventually(lambda: state.revision == 4001)
         await asyncio.sleep(1)
         assert slow.most_bytes < HIGH_WATER_BYTES + (2 << 20), "one batch beyond its bound"
         slow.reads.set()
@@ -132,7 +133,7 @@ def test_watchers_of_the_same_range_are_sent_the_same_frame() -> None:
         for wire in wires:
             watch(server, wire)
         put(server, 0)
-        await until(lambda: all(wire.frames for wire in wires))
+        await eventually(lambda: all(wire.frames for wire in wires))
         assert wires[0].frames[0] is wires[1].frames[0] is wires[2].frames[0]
         task.cancel()
         await asyncio.wait([task])

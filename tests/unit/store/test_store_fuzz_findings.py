@@ -18,7 +18,8 @@ from support.store.members import (
     tell,
 )
 from support.store.sim import SimDisk
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.store.members.membership import MemberInfo, decode
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import COMMAND
@@ -66,9 +67,9 @@ def test_a_member_that_loses_its_disk_again_while_it_returns_still_returns() -> 
             await world.kill(name)
             world.members[name].disk.wipe()
             world.start(name)
-            await until(lambda: place().learner, within_s=20)
+            await eventually(lambda: place().learner, within_s=20)
         twice = world.members[name]
-        await until(lambda: not place().learner and not node(twice).fresh, within_s=20)
+        await eventually(lambda: not place().learner and not node(twice).fresh, within_s=20)
         assert place().id == node(twice).member_id
         await world.stop()
 
@@ -93,7 +94,7 @@ def test_who_began_alone_and_lost_its_disk_does_not_lead_by_its_old_log() -> Non
         tell(world, "a", configuration)
         world.network.partition({"a"}, {"b", "c"})
         world.start("a")
-        await until(lambda: core(first) is not None)
+        await eventually(lambda: core(first) is not None)
         begin, *_ = entries = core(leader)._wal.entries
         two = next(i for i, (command, _, _) in enumerate(entries) if len(_voters(command)) == 2)
         assert any(len(_voters(command)) == 1 for command, _, _ in entries[:two])
@@ -107,7 +108,7 @@ def test_who_began_alone_and_lost_its_disk_does_not_lead_by_its_old_log() -> Non
         assert core(first).last == entries[two - 1][1]
         assert not node(first).is_leader
         world.network.heal()
-        await until(lambda: not node(first).fresh)
+        await eventually(lambda: not node(first).fresh)
         assert first.machine.log == list(range(1, 40))
         assert await world.leader() is not first
         await world.stop()
@@ -126,7 +127,7 @@ def test_everybody_in_a_configuration_of_the_past_is_not_everybody() -> None:
         await promote(world, "b")
         await learn(world, "c")
         behind, other = world.members["b"], world.members["c"]
-        await until(lambda: len(node(behind).configuration.voters) == 2)
+        await eventually(lambda: len(node(behind).configuration.voters) == 2)
         world.network.partition({"b"}, {"a", "c"})
         got = await promote(world, "c")
         assert isinstance(got, tuple), got
@@ -142,7 +143,7 @@ def test_everybody_in_a_configuration_of_the_past_is_not_everybody() -> None:
         await asyncio.sleep(10)
         assert not world.leaders(), "b knows nothing of what c has"
         world.start("c")
-        await until(lambda: len(first.machine.log) == 39, within_s=20)
+        await eventually(lambda: len(first.machine.log) == 39, within_s=20)
         assert other.machine.log == behind.machine.log == list(range(1, 40))
         await world.stop()
 

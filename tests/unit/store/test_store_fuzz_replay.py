@@ -8,12 +8,12 @@ import json
 import os
 import subprocess
 import sys
-from pathlib import Path
 
+from support import ROOT
 from support.search import sized
 from support.store.fuzz import Plan, fuzz
 
-_TESTS = Path(__file__).parents[2]
+_TESTS = ROOT / "tests"
 _SEEDS = sized((1153, 11), release=(7, 1153, 11))
 _PROGRAM = """
 import gc, json, sys

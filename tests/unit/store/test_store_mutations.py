@@ -3,15 +3,15 @@
 import inspect
 import re
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
+from support import ROOT
 from support.store import scenarios, scenarios_disks, scenarios_rollback
 from support.store.mutations import MUTATIONS, SEEDS, Mutation
 
 SCENARIOS = list(dict.fromkeys(one.scenario for one in MUTATIONS if one.scenario is not None))
-README = Path(__file__).parents[2] / "README.md"
+README = ROOT / "tests" / "README.md"
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda one: one.__name__)

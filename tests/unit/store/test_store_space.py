@@ -8,7 +8,8 @@ from random import Random
 import pytest
 
 from support.store.world import StoreWorld
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.store.kv import DeleteRange, Nested, NoSpaceError, Op, Put, Range
 from wherry.store.mvcc.compaction import Compaction
 from wherry.store.mvcc.entry import (
@@ -127,7 +128,7 @@ async def started(names: tuple[str, ...]) -> tuple[StoreWorld, str]:
     """Return a world and its leader."""
     world = StoreWorld(names, Random(1))
     world.start_all()
-    await until(lambda: all(replica.ready for replica in world.replicas.values()))
+    await eventually(lambda: all(replica.ready for replica in world.replicas.values()))
     return world, world.leader() or ""
 
 
@@ -164,7 +165,7 @@ def test_above_the_quota_writes_are_refused_until_the_data_has_shrunk(
         await asyncio.sleep(10)
         assert await fill(client, "quota") == 0
         await client.txn([], [DeleteRange(b"/big/1", b"/big/2")])
-        await until(lambda: not bounded.alarms())
+        await eventually(lambda: not bounded.alarms())
         await client.txn([], [Put(b"/a", b"1")])
         await asyncio.sleep(20)
         assert len({replica.state.digest() for replica in world.replicas.values()}) == 1
@@ -195,14 +196,14 @@ def test_a_member_alone_refuses_writes_and_snapshots_while_its_disk_is_full() ->
         world, leader = await started(ONE)
         replica, client = world.replicas[leader], world.client(leader)
         replica.free_bytes = lambda: 0
-        await until(lambda: replica.shortage.refusing)
+        await eventually(lambda: replica.shortage.refusing)
         assert await fill(client, "disk") == 0
         for _ in range(100):
             await client.txn([ESSENTIAL], [Put(b"/lease", b"1")])
         assert snapshots(world) == []
         replica.free_bytes = lambda: 1000 * MB
         await client.txn([], [Put(b"/a", b"1")])
-        await until(lambda: bool(snapshots(world)))
+        await eventually(lambda: bool(snapshots(world)))
         await world.stop()
 
     run(main())
@@ -222,7 +223,7 @@ def test_the_last_two_of_three_cannot_be_spared() -> None:
         assert {world.replicas[name].shortage for name in (down, last)} == {Shortage(low_disk=True)}
         assert world.replicas[leader].shortage == replace(DISK, needed=THREE)
         await world.kill(down)
-        await until(lambda: world.replicas[last].shortage == DISK)
+        await eventually(lambda: world.replicas[last].shortage == DISK)
         await world.stop()
 
     run(main())
@@ -250,7 +251,7 @@ def test_the_leader_refuses_writes_for_a_full_follower_that_it_needs(other_is: s
             world.start(other)
         else:
             world.replicas[full].free_bytes = lambda: 1000 * MB
-        await until(lambda: not world.replicas[leader].shortage.refusing)
+        await eventually(lambda: not world.replicas[leader].shortage.refusing)
         await client.txn([], [Put(b"/a", b"1")])
         await world.stop()
 
@@ -261,7 +262,7 @@ def test_essential_puts_end_before_the_log_of_a_needed_follower_does() -> None:
     async def main() -> None:
         world = StoreWorld(THREE, Random(1), segment_bytes=64_000, snapshot_count=10_000)
         world.start_all()
-        await until(lambda: all(one.ready for one in world.replicas.values()))
+        await eventually(lambda: all(one.ready for one in world.replicas.values()))
         leader = world.leader() or ""
         full, down = (name for name in world.names if name != leader)
         await world.kill(down)

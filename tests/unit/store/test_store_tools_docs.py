@@ -1,11 +1,11 @@
 """docs/store.md names places and tests: they are there."""
 
 import re
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[3]
+from support import ROOT
+
 TEXT = (ROOT / "docs" / "store.md").read_text()
 RAFT = ROOT / "master" / "wherry" / "store" / "raft"
 

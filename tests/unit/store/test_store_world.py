@@ -7,7 +7,8 @@ import pytest
 
 from support.search import sized
 from support.store.world import StoreWorld
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import CompactedError, Compare, Put, Range, RangeResult, Target
 from wherry.store.mvcc.compaction import Compaction
@@ -17,7 +18,9 @@ NAMES = ("m1", "m2", "m3")
 
 
 async def ready(world: StoreWorld) -> str:
-    await until(lambda: any(one.ready and one.node.is_leader for one in world.replicas.values()))
+    await eventually(
+        lambda: any(one.ready and one.node.is_leader for one in world.replicas.values())
+    )
     leader = world.leader()
     assert leader is not None
     return leader
@@ -85,7 +88,7 @@ class Load:
             work = [tasks.create_task(self.put(host)) for host in NAMES]
             await tasks.create_task(self.trouble())
             await asyncio.gather(*work)
-            await until(lambda: set(self.watched) >= set(self.acknowledged))
+            await eventually(lambda: set(self.watched) >= set(self.acknowledged))
             watching.cancel()
 
     async def check(self) -> None:
@@ -100,7 +103,7 @@ class Load:
             assert self.counted[host] <= int(kv.value) <= self.counted[host] + self.uncertain
             assert kv.version == int(kv.value), "every increment is one write"
         replicas = self.world.replicas.values()
-        await until(lambda: len({replica.state.digest() for replica in replicas}) == 1)
+        await eventually(lambda: len({replica.state.digest() for replica in replicas}) == 1)
 
 
 @pytest.mark.parametrize("seed", range(sized(3, release=8)))
@@ -256,7 +259,7 @@ def test_a_rolled_back_member_is_reported_until_it_has_caught_up(replaced_since:
         def whole() -> bool:
             return all(r.ready and not r.catching_up_problem() for r in world.replicas.values())
 
-        await until(whole)
+        await eventually(whole)
         leader = world.leader() or ""
         name = next(one for one in world.names if one != leader)
         client, copy = world.client(leader), world.disks[name].copy()
@@ -264,15 +267,17 @@ def test_a_rolled_back_member_is_reported_until_it_has_caught_up(replaced_since:
             await world.kill(name)
             world.disks[name].wipe()
             world.start(name)
-            await until(lambda: bool(world.members().removed) and whole())
+            await eventually(lambda: bool(world.members().removed) and whole())
         for number in range(100):
             await client.txn([], [Put(b"/%d" % number, b"v")])
         await world.kill(name)
         world.disks[name].take_files(copy)
         member = world.start(name)
         for one in (member, world.replicas[leader]):
-            await until(lambda one=one: name in (one.catching_up_problem() or ""), step_s=0.0001)  # type: ignore[misc]
-        await until(whole)
+            await eventually(
+                lambda one=one: name in (one.catching_up_problem() or ""), step_s=0.0001
+            )  # type: ignore[misc]
+        await eventually(whole)
         assert member.state.digest() == world.replicas[leader].state.digest()
         assert not world.failures
         await world.stop()

@@ -6,7 +6,8 @@ import pytest
 
 from support.store.sim import SimDisk
 from support.store.world import StoreWorld
-from support.virtual_loop import run, until
+from support.virtual_loop import run
+from support.waiting import eventually
 from wherry.store.kv import Put
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.message import SnapshotAck, SnapshotChunk
@@ -85,7 +86,7 @@ def test_a_member_that_was_away_gets_a_snapshot_of_several_pieces() -> None:
     async def main() -> None:
         world = StoreWorld(("m1", "m2", "m3"), Random(1), snapshot_count=5, segment_bytes=1 << 16)
         world.start_all()
-        await until(lambda: all(each.ready for each in world.replicas.values()))
+        await eventually(lambda: all(each.ready for each in world.replicas.values()))
         leader = world.leader() or ""
         away = next(name for name in world.names if name != leader)
         await world.kill(away)
@@ -93,7 +94,9 @@ def test_a_member_that_was_away_gets_a_snapshot_of_several_pieces() -> None:
         for number in range(40):
             await client.txn([], [Put(b"/%d" % number, rng.randbytes(PIECE_BYTES // 16))])
         member, state = world.start(away), world.replicas[leader].state
-        await until(lambda: member.ready and member.state.revision == state.revision, within_s=3)
+        await eventually(
+            lambda: member.ready and member.state.revision == state.revision, within_s=3
+        )
         assert member.state.digest() == state.digest()
         assert not world.failures
         await world.stop()

@@ -5,7 +5,7 @@
     heartbeats, garbage, log rotation, the HTTPS server
 
 `Agent` starts tasks and passes events to workers; it decides nothing. The agent may be killed at
-any time (tests/integration/test_agent_*.py do that).
+any time (tests/integration/agent does that).
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """`Runtime`, the interface to the container runtime, and its values. Pure.
 
-Two implementations, one contract suite (tests/contract/test_runtime.py): `CriRuntime`
+Two implementations, one contract suite (tests/contract/agent/test_runtime.py): `CriRuntime`
 (containerd) and `HollowRuntime` (memory). Times are seconds since the epoch, 0.0
 for an event that has not happened. Stopping or removing a container that is gone succeeds.
 

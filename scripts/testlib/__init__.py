@@ -1,0 +1,1 @@
+"""`scripts/test`: which tests to run, in which stages, and what they cost."""

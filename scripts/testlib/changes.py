@@ -1,0 +1,95 @@
+"""Which test files a change touches.
+
+Nearly every test that starts a cluster runs nearly every module, so the import graph alone would
+choose them all. For a changed module of the product or of `scripts`, the choice is therefore:
+
+    in `unit` and `contract`   the files that import it, also through other modules
+    in every tier              its package's folder, and the files that import it themselves
+
+A changed file of `tests` touches all that import it. A file that is no module stands for the
+modules that name it, and in a package also for the modules beside it. `arch` reads everything.
+"""
+
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from testlib.imports import Graph
+from testlib.layout import SOURCE_ROOTS, UsageError, package_of, tier_of
+
+_BY_IMPORTS: Final = ("unit", "contract")
+_EVERYTHING: Final = ("pyproject.toml", "requirements/")
+
+
+def touched(changed: Sequence[str], files: Sequence[str], texts: Mapping[str, str]) -> list[str]:
+    """Return those of the test `files` that the `changed` paths touch; `texts` are all modules."""
+    if any(path.startswith(_EVERYTHING) for path in changed):
+        return list(files)
+    graph = Graph(texts)
+    modules = {module for path in changed for module in _modules_for(path, texts)}
+    of_tests = {path for path in modules if path.startswith("tests/")}
+    of_product = modules - of_tests
+    folders = {package_of(path) for path in changed if not path.startswith("tests/")} - {None}
+    in_any_tier = graph.reaching(of_tests) | graph.importers(of_product)
+    indirectly = graph.reaching(of_product, through_conftest=False)
+    return [
+        file
+        for file in files
+        if file in in_any_tier
+        or package_of(file) in folders
+        or (tier_of(file) in _BY_IMPORTS and file in indirectly)
+        or (tier_of(file) == "arch" and changed)
+    ]
+
+
+def _modules_for(path: str, texts: Mapping[str, str]) -> list[str]:
+    """Return the modules that count as changed when this file is."""
+    file = PurePosixPath(path)
+    if file.suffix == ".py" and file.parts[0] != "examples":
+        return [path]
+    if file.parts[0] in SOURCE_ROOTS or (file.parts[0] == "tests" and package_of(path)):
+        for folder in file.parents:
+            if beside := [each for each in texts if PurePosixPath(each).parent == folder]:
+                return beside
+    names = [file.name if file.suffix else path]
+    if file.parts[0] == "examples" and len(file.parts) > 2:  # tests copy the whole folder
+        names += [f"examples/{file.parts[1]}", f'"examples" / "{file.parts[1]}"']
+    return [
+        module
+        for module, text in texts.items()
+        if module.startswith("tests/") and any(name in text for name in names)
+    ]
+
+
+def snapshot(root: Path) -> str:
+    """Return the id of a git tree that holds the checkout as it is, with its uncommitted files."""
+    with tempfile.TemporaryDirectory() as folder:
+        index = Path(folder, "index")
+        shutil.copy2(root / git(root, "rev-parse", "--git-path", "index"), index)
+        git(root, "add", "--all", GIT_INDEX_FILE=str(index))
+        return git(root, "write-tree", GIT_INDEX_FILE=str(index))
+
+
+def between(root: Path, old: str, new: str) -> list[str]:
+    """Return the paths that differ between two revisions or trees; a rename gives both."""
+    listed = git(
+        root, "diff", "--name-only", "--no-renames", "-z", "--end-of-options", old, new, "--"
+    )
+    return listed.split("\0")[:-1]
+
+
+def git(root: Path, *arguments: str, **variables: str) -> str:
+    """Run git, also as root in a user's checkout, and return what it prints.
+
+    Raises:
+        UsageError: git has failed.
+    """
+    command = ["git", "-c", f"safe.directory={root}", "-C", str(root), *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, env=os.environ | variables)
+    if done.returncode:
+        raise UsageError(f"git {arguments[0]}: {done.stderr.strip()}")
+    return done.stdout.removesuffix("\n")

@@ -1,0 +1,85 @@
+"""A pytest plugin: records each test's CPU time, with that of the processes that it starts.
+
+Every process that runs tests is the child of a `reaper.py` of its own. What that reaper's
+descendants use during a test is the test's cost. A shared cluster therefore costs its start to the
+first test that asks for it, and its idling to the tests that follow.
+"""
+
+import os
+import shlex
+import sys
+from collections import defaultdict
+from collections.abc import Generator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from time import perf_counter, process_time
+from typing import Any, Final
+
+import pytest
+
+from testlib import reaper
+
+_TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
+_QUICK_S: Final = 0.1
+"""After a test that was quicker, only this process is counted: to read `/proc` would cost more."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--costs", type=Path, help="append CPU and wall seconds of each test to a file"
+    )
+    parser.addoption("--nice", default="0", help="the weight of the workers' sessions")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if hasattr(config, "workerinput") or not config.option.numprocesses:
+        config.pluginmanager.register(_Meter(config.option.costs))
+
+
+def pytest_xdist_setupnodes(config: pytest.Config, specs: Sequence[Any]) -> None:
+    python = sys.executable
+    for spec in specs:
+        spec.python = shlex.join([python, "-IS", reaper.__file__, config.option.nice, python])
+
+
+class _Meter:
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._reaper = os.getppid()
+        self._began_s = perf_counter()
+        self._counted_s = 0.0
+
+    def pytest_collection_finish(self) -> None:
+        self._record(
+            "(start and collection)", _used_s(self._reaper), perf_counter() - self._began_s
+        )
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
+        began_s, own_s = perf_counter(), process_time()
+        result = yield
+        wall_s, cpu_s = perf_counter() - began_s, process_time() - own_s
+        if wall_s > _QUICK_S:
+            cpu_s = max(cpu_s, _used_s(self._reaper) - self._counted_s)
+        self._record(item.nodeid, cpu_s, wall_s)
+        return result
+
+    def _record(self, name: str, cpu_s: float, wall_s: float) -> None:
+        self._counted_s += cpu_s
+        with self._file.open("a") as file:
+            file.write(f"{cpu_s:.3f}\t{wall_s:.3f}\t{name}\n")
+
+
+def _used_s(ancestor: int) -> float:
+    """Return the CPU time of a process and of its descendants, the ended ones included."""
+    ticks: dict[int, int] = {}
+    children: dict[int, list[int]] = defaultdict(list)
+    for path in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it has ended
+            fields = (path / "stat").read_bytes().rpartition(b")")[2].split()  # `man 5 proc`
+            ticks[int(path.name)] = sum(map(int, fields[11:15]))  # utime, stime, cutime, cstime
+            children[int(fields[1])].append(int(path.name))
+    family = [ancestor]
+    for pid in family:
+        family += children[pid]
+    return sum(ticks.get(pid, 0) for pid in family) / _TICKS_PER_S

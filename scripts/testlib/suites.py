@@ -1,0 +1,98 @@
+"""The suites of `scripts/test --release`, in the order in which they run.
+
+A test file belongs to the suite with the longest prefix of its path. A suite must end within 30
+minutes on two cores, unless its name begins with `vm` or `soak`. Suites run one after the other.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+LIMIT_S: Final = 30 * 60
+
+
+@dataclass(frozen=True, slots=True)
+class Suite:
+    """The test files below `tests/` that begin with one of `prefixes`, or a soak's `command`.
+
+    A soak is repeated after a change of its module in `tests/support/soak`, of a module that this
+    imports, or of its `packages`.
+    """
+
+    name: str
+    prefixes: tuple[str, ...] = ()
+    command: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ()
+
+    @property
+    def may_be_long(self) -> bool:
+        return self.name.startswith(("vm", "soak"))
+
+
+def _tests(name: str, *prefixes: str) -> Suite:
+    return Suite(name, prefixes=prefixes)
+
+
+def _soak(name: str, *flags: str, packages: tuple[str, ...] = ()) -> Suite:
+    return Suite(f"soak-{name}", command=("scripts/soak", name, *flags), packages=packages)
+
+
+_MACHINE: Final = "netns/machine/test_"
+_MASTER: Final = ("store", "apiserver", "controllers", "machine")
+SUITES: Final = (
+    _tests("one-process", "unit/", "arch/"),
+    _tests("store-simulated", "unit/store/"),
+    _tests("contracts", "contract/"),
+    _tests("kubectl-and-libraries", "clients/"),
+    _tests("loopback", "integration/"),
+    _tests("loopback-addons", "integration/addons/"),
+    _tests("loopback-agent", "integration/agent/"),
+    _tests("loopback-apiserver", "integration/apiserver/"),
+    _tests("loopback-store", "integration/store/"),
+    _tests("loopback-testing", "integration/testing/"),
+    _tests("hosts", "netns/"),
+    _tests("hosts-store", "netns/store/"),
+    _tests("hosts-masters", "netns/machine/"),
+    _tests("hosts-rotation", f"{_MACHINE}rotation"),
+    _tests("hosts-status", f"{_MACHINE}status"),
+    _tests("hosts-aged", f"{_MACHINE}aged"),  # alone, or its leaders lose their Leases
+    _tests("installed-upgrade", f"{_MACHINE}upgrade_installed", f"{_MACHINE}installed_reboot"),
+    _tests("installed-settings", f"{_MACHINE}installed_"),
+    _tests("installed-pages", f"{_MACHINE}owner_pages"),
+    _tests("installed-recovery", f"{_MACHINE}recovery_drill"),
+    _tests("lab-tasks", "cluster/"),
+    _tests("lab-itself", "cluster/lab/"),
+    _tests("lab-chaos", "cluster/lab/test_cluster_chaos"),
+    _tests("lab-agent", "cluster/agent/"),
+    _tests("lab-machine", "cluster/machine/"),
+    _tests("lab-rotation", "cluster/machine/test_cluster_rotation"),
+    _tests("lab-volumes", "cluster/cli/test_cluster_volume"),
+    _tests("lab-addons", "cluster/addons/"),
+    _tests("lab-backup", "cluster/addons/backup/"),
+    _tests("lab-backup-kills", "cluster/addons/backup/test_cluster_backup_kills"),
+    _tests("lab-helm", "cluster/addons/helm/"),
+    _tests("lab-helm-kills", "cluster/addons/helm/test_cluster_helm_kills"),
+    _tests("lab-mesh", "cluster/addons/mesh/"),
+    _tests("lab-multicluster", "cluster/addons/multicluster/"),
+    _tests("soak-alerts", "cluster/addons/alerts/"),
+    _soak("world"),
+    _soak("store", "--seeds", "1000"),
+    _soak("aged", packages=_MASTER),
+    _soak("churn", packages=_MASTER),
+    _tests("vm-node", "vm/"),
+    _tests("vm-install", "vm/machine/"),
+)
+
+
+def suite_of(file: str) -> Suite | None:
+    matches = [
+        (len(prefix), suite)
+        for suite in SUITES
+        for prefix in suite.prefixes
+        if file.startswith(f"tests/{prefix}")
+    ]
+    return max(matches, key=lambda match: match[0])[1] if matches else None
+
+
+def files_of(suite: Suite, files: Sequence[str]) -> list[str]:
+    return [file for file in files if suite_of(file) is suite]

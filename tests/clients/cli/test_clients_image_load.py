@@ -1,0 +1,28 @@
+"""`wherry image load` through a real API server; hollow nodes take the whole archive and refuse it."""
+
+import gzip
+from pathlib import Path
+
+from click.testing import CliRunner
+
+from support.agent import oci_image
+from wherry.cli.image import command
+
+
+def test_every_node_answers(hollow, tmp_path: Path) -> None:
+    def load(*more: str):
+        return CliRunner().invoke(
+            command, ["load", str(archive), f"--kubeconfig={hollow.kubeconfig}", *more]
+        )
+
+    archive = tmp_path / "image.tar"
+    oci_image.write_image(archive, "app:1", [], {"Labels": {"large": "x" * (5 << 20)}})
+    archive.write_bytes(gzip.compress(archive.read_bytes(), 1))
+    assert load().output.count("a hollow node keeps no images") == 3
+    done = load("--node", "nobody")
+    assert done.output == 'nobody: nodes "nobody" not found\n'
+    assert "1 of 1 nodes did not load" in str(done.exception)
+    archive.write_bytes(archive.read_bytes()[:100])
+    assert "cannot unpack" in str(load().exception)
+    archive.write_text("FROM scratch")
+    assert "is no image archive" in str(load().exception)

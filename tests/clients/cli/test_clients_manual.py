@@ -1,0 +1,70 @@
+"""The README's first screen and the tutorial's first half, and the openings of pages, print what the pages show."""
+
+import signal
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from lablib.kubectl import debian_build
+from support import ROOT
+from support.clients.manual import Shell, Step, steps
+from support.clusters.hollow import DOWN_S, first_port
+
+
+@contextmanager
+def running(shell, step, flags):
+    """Type a command that runs until Ctrl-C."""
+    step = shell.localize(step)
+    argv = ["bash", "-c", f"exec {step.command} {flags}"]
+    with subprocess.Popen(argv, cwd=ROOT, env=shell.env, stdout=subprocess.PIPE, text=True) as run:
+        try:
+            assert step.fits("".join(run.stdout.readline() for _ in step.lines))
+            yield
+        finally:
+            run.send_signal(signal.SIGINT)
+            run.wait(DOWN_S)
+    assert run.returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("page", "end"), [("README.md", "## Test an operator"), ("docs/tutorial.md", "## Real")]
+)
+def test_a_hollow_cluster(page, end, tmp_path):
+    install, start, *rest = steps((ROOT / page).read_text().partition(end)[0])
+    assert install.command == "./scripts/env lab"  # this test runs in what it makes
+    removal = [step for step in rest if step.command.startswith("rm ")]
+    *typed, dashboard = rest[: len(rest) - len(removal)]
+    shell = Shell(tmp_path, debian_build(), {})
+    with running(shell, start, f"--ports-from {first_port()}"):
+        for step in typed:
+            shell.type(step)
+        with running(shell, dashboard, "--no-browser"):
+            pass
+    for step in removal:
+        shell.type(step)
+
+
+def test_the_openings_of_pages_about_the_api(tmp_path):
+    pages = "admission apiserver claims controllers dns load-balancer networking resources security storage"
+    _, start, export, *_ = steps((ROOT / "docs/tutorial.md").read_text())
+    shell = Shell(tmp_path, debian_build(), {r"^wherry ": ".venv/bin/wherry "})
+    with running(shell, start, f"--ports-from {first_port()}"):
+        shell.type(export)
+        for page in pages.split():
+            opening = list(steps((ROOT / f"docs/{page}.md").read_text().partition("\n## ")[0]))
+            assert opening, page
+            for step in opening:
+                shell.type(step)
+
+
+@pytest.mark.parametrize(
+    ("printed", "fits"),
+    [
+        ("web-56b99c6fdc-sl929  1/1  3m2s\nmore\nend\n", True),
+        ("web-56b99c6fdc-sl929  0/1  3m2s\nend\n", False),
+        ("web-56b99c6fdc-sl929  1/1  3m2s\nend\nmore\n", False),
+    ],
+)
+def test_only_names_and_times_may_differ(printed, fits):
+    assert Step("", ("web-759cd8858f-9w5mf 1/1 6s", "...", "end")).fits(printed) is fits

@@ -1,0 +1,49 @@
+"""A short run of `scripts/compare`, with a real kube-apiserver as the oracle."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from comparelib import servers
+from support import ROOT, released
+from support.programs import missing
+from support.search import sized
+
+pytestmark = pytest.mark.needs("etcd")
+
+
+def compare(*flags):
+    if servers.find("kube-apiserver") is None:
+        missing("kube-apiserver", "run scripts/programs")
+    path = os.pathsep.join(str(ROOT / folder) for folder in ("scripts", "tests"))
+    argv = [sys.executable, "-P", "-m", "comparelib", *flags]
+    env = os.environ | {"PYTHONPATH": path}
+    return subprocess.run(argv, env=env, capture_output=True, text=True, check=False)
+
+
+def test_every_difference_is_in_the_manual():
+    done = compare(f"--requests={sized(700, release=10_000)}", "--seed=1")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.release
+def test_it_finds_the_faults_of_the_second_release(tmp_path):
+    subprocess.run(
+        ["tar", "-xf", released.archive(released.SECOND, tmp_path / "old.tar"), "-C", tmp_path],
+        check=True,
+    )
+    done = compare(
+        "--requests=600",
+        "--only=write-back",
+        "--only=managers",
+        "--only=pairs",
+        "--shrink=0",
+        f"--source={tmp_path}",
+    )
+    assert done.returncode == 1
+    assert ": nothing <> false" in done.stdout, "a zero value is stored"
+    assert "Deployment apply: status 200 <> 422" in done.stdout, "a struct cannot be removed"
+    assert "final newline: yes <> no" in done.stdout
+    assert " scale: status 200 <> 400" in done.stdout, "a patch names the workload's kind"

@@ -1,0 +1,272 @@
+"""The gRPC client when a server drains, hangs, dies or has lost its store: told in time, and moved on."""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+import textwrap
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing, suppress
+from pathlib import Path
+
+import orjson
+import pytest
+
+from support.apiserver.grpc_listener import Door, client, config_map, doors, in_loop
+from support.apiserver.verbs_stub import event
+from support.pki.certificates import TestPki
+from support.ports import claim
+from wherry.api.errors import ServiceUnavailableError, UnavailableError
+from wherry.api.kinds import CONFIG_MAP
+from wherry.client.api import EventType
+from wherry.client.endpoints import format_endpoints
+from wherry.client.grpc_api import GrpcApi
+from wherry.client.grpc_channel import CONNECT_S, PONG_S
+
+PROMPT_S = 30.0
+"""A machine may pause; without a deadline of its own gRPC waits for ever, TCP for a quarter of an hour."""
+
+
+@pytest.fixture
+def pki(tmp_path: Path) -> TestPki:
+    return TestPki(tmp_path)
+
+
+def test_draining_ends_watches_and_calls_go_to_the_other_server(pki: TestPki) -> None:
+    async def main() -> None:
+        async with doors(pki, 2) as pair, client(pki, [d.address for d in pair]) as api:
+            [first] = [d for d in pair if d.address == api.server]
+            [other] = [d for d in pair if d is not first]
+            watch = aiter(api.watch(CONFIG_MAP, revision=1))
+            first.verbs.events.put_nowait([event(EventType.ADDED, "a", 6)])
+            await anext(watch)
+            await first.stop()
+            with pytest.raises(StopAsyncIteration):
+                await anext(watch)
+            await api.create(CONFIG_MAP, config_map("b"), "default")
+            assert api.server == other.address
+            assert other.verbs.calls[-1][0] == "create"
+
+    in_loop(main)
+
+
+def test_a_server_whose_store_is_away_is_left(pki: TestPki) -> None:
+    async def main() -> None:
+        async with doors(pki, 2) as pair, client(pki, [d.address for d in pair]) as api:
+            [first] = [d for d in pair if d.address == api.server]
+            [other] = [d for d in pair if d is not first]
+            first.verbs.fail = ServiceUnavailableError("no quorum")
+            await other_has(other, "a")
+            assert await api.get(CONFIG_MAP, "a", "default")
+            first_calls = len(first.verbs.calls)
+            assert await api.get(CONFIG_MAP, "a", "default")  # and it stays with the other
+            assert (first_calls, len(first.verbs.calls)) == (1, 1)
+
+    in_loop(main)
+
+
+async def other_has(door: Door, name: str) -> None:
+    door.verbs.objects["configmaps", "default", name] = orjson.loads(config_map(name))
+
+
+def test_a_write_that_may_have_happened_is_not_sent_again(pki: TestPki) -> None:
+    async def main() -> None:
+        async with doors(pki, 2) as pair, client(pki, [d.address for d in pair]) as api:
+            [first] = [d for d in pair if d.address == api.server]
+            [other] = [d for d in pair if d is not first]
+            first.verbs.fail = ServiceUnavailableError("no quorum")
+            with pytest.raises(UnavailableError, match="no quorum"):
+                await api.create(CONFIG_MAP, config_map("a"), "default")
+            assert (len(first.verbs.calls), len(other.verbs.calls)) == (1, 0)
+            await api.create(CONFIG_MAP, config_map("a"), "default")
+            assert len(other.verbs.calls) == 1
+
+    in_loop(main)
+
+
+def test_nobody_there_is_told_in_time_and_a_restart_is_noticed(pki: TestPki) -> None:
+    async def main() -> None:
+        (port,) = claim(1)  # for the one that comes back
+        door = await Door(pki, port).start()
+        async with client(pki, [door.address], timeout_s=1.0) as api:
+            await other_has(door, "a")
+            await until_served(api)
+            await door.stop()
+            loop = asyncio.get_running_loop()
+            began = loop.time()
+            with pytest.raises(UnavailableError):
+                await api.get(CONFIG_MAP, "a", "default")
+            assert 0.3 < loop.time() - began < PROMPT_S
+            again = await Door(pki, port).start()
+            await other_has(again, "a")
+            await until_served(api)
+            await again.stop()
+
+    in_loop(main)
+
+
+async def until_served(api: GrpcApi) -> None:
+    """Ask until there is an answer; the loop has a deadline."""
+    while True:
+        with suppress(UnavailableError):
+            await api.get(CONFIG_MAP, "a", "default")
+            return
+
+
+def test_a_hanging_handler_meets_the_deadline(pki: TestPki) -> None:
+    async def main() -> None:
+        async with doors(pki) as [door], client(pki, [door.address], timeout_s=0.4) as api:
+            door.verbs.hold.clear()
+            with pytest.raises(UnavailableError):
+                await api.create(CONFIG_MAP, config_map("a"), "default")
+            with pytest.raises(UnavailableError):
+                await api.get(CONFIG_MAP, "a", "default")
+            door.verbs.hold.set()
+
+    in_loop(main)
+
+
+CHILD = """
+import asyncio, sys
+sys.path[:0] = {path!r}
+import uvloop
+from pathlib import Path
+from support.pki.certificates import TestPki
+from wherry.apiserver.grpc import ClusterService, GrpcServer
+from wherry.apiserver.metrics import Metrics
+from wherry.pki.tls import TlsFiles
+from wherry.client.clock import SystemClock
+from support.apiserver.open_gate import OpenGate
+from prometheus_client import CollectorRegistry
+from support.apiserver.verbs_stub import StubVerbs, event
+from wherry.client.api import EventType
+from wherry.kinds.catalogue import Catalogue
+
+async def main():
+    verbs = StubVerbs()
+    service = ClusterService(verbs, OpenGate(), catalogue=Catalogue(), clock=SystemClock(), metrics=Metrics(CollectorRegistry()))
+    d = Path({directory!r})
+    tls = TlsFiles(d / "child.crt", d / "child.key", d / "ca.crt")
+    server = GrpcServer(service, host="127.0.0.1", port=0, tls=tls)
+    verbs.events.put_nowait([event(EventType.ADDED, "a", 6)])
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(server.run())
+        await server.listening.wait()
+        print(server.port, flush=True)
+
+uvloop.run(main())
+"""
+
+
+@asynccontextmanager
+async def child(
+    pki: TestPki, directory: Path
+) -> AsyncIterator[tuple["subprocess.Popen[str]", str]]:
+    """Run a server in a process of its own, which can be stopped and killed."""
+    pki.files("kube-apiserver", server=True, name="child")
+    code = textwrap.dedent(CHILD.format(path=sys.path, directory=str(directory)))
+    process = subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, text=True)
+    try:
+        assert process.stdout is not None
+        port = await asyncio.to_thread(process.stdout.readline)
+        yield process, f"127.0.0.1:{port.strip()}"
+    finally:
+        process.kill()
+        process.wait()
+        if process.stdout is not None:
+            process.stdout.close()
+
+
+@pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP])
+def test_a_dead_master_is_noticed_within_seconds(
+    pki: TestPki, tmp_path: Path, how: signal.Signals
+) -> None:
+    async def main() -> None:
+        async with child(pki, tmp_path) as (process, address), client(pki, [address]) as api:
+            watch = aiter(api.watch(CONFIG_MAP, revision=1))
+            await anext(watch)
+            loop = asyncio.get_running_loop()
+            os.kill(process.pid, how)
+            began = loop.time()
+            with pytest.raises(UnavailableError):
+                await anext(watch)
+            assert loop.time() - began < PROMPT_S
+
+    in_loop(main)
+
+
+def test_the_only_server_may_pause_after_it_has_missed_a_ping(pki: TestPki, tmp_path: Path) -> None:
+    async def main() -> None:
+        async with child(pki, tmp_path) as (process, address), client(pki, [address]) as api:
+            first = aiter(api.watch(CONFIG_MAP, revision=1))
+            await anext(first)
+            process.send_signal(signal.SIGSTOP)
+            with pytest.raises(UnavailableError):
+                await anext(first)
+            process.send_signal(signal.SIGCONT)
+            second = asyncio.ensure_future(anext(aiter(api.watch(CONFIG_MAP, revision=1))))
+            await api.list(CONFIG_MAP)
+            await api.list(CONFIG_MAP)  # sent after the watch, on its connection
+            process.send_signal(signal.SIGSTOP)
+            await asyncio.wait([second], timeout=3 * PONG_S)
+            assert second.cancel(), second.exception()
+
+    in_loop(main)
+
+
+def test_a_client_learns_from_its_file_of_a_server_that_came_later(
+    pki: TestPki, tmp_path: Path
+) -> None:
+    async def main() -> None:
+        async with doors(pki, 3) as (first, second, third):
+            file = tmp_path / "apiservers"
+            file.write_bytes(format_endpoints([first.address]))
+            async with client(pki, [f"file://{file}"]) as api:
+                await api.create(CONFIG_MAP, config_map("a"), "default")
+                file.write_bytes(format_endpoints([first.address, second.address]))
+                await first.stop()
+                await api.create(CONFIG_MAP, config_map("b"), "default")
+                assert api.server == second.address
+                file.write_bytes(format_endpoints([third.address]))  # the others were removed
+                await second.stop()
+                await api.create(CONFIG_MAP, config_map("c"), "default")
+                assert api.server == third.address
+                file.unlink()
+                await third.stop()
+                with pytest.raises(UnavailableError):
+                    await api.create(CONFIG_MAP, config_map("d"), "default")
+                assert api.server == third.address, "no list is no reason to forget the last one"
+
+    in_loop(main)
+
+
+def test_a_server_that_is_slow_at_handshakes_gets_the_time_it_needs(pki: TestPki) -> None:
+    """Were it left after the same two seconds each time, it would only ever begin handshakes."""
+
+    async def main() -> None:
+        async with doors(pki, 1) as [door]:
+            port = int(door.address.rpartition(":")[2])
+
+            async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+                await asyncio.sleep(1.5 * CONNECT_S)
+                inner = await asyncio.open_connection("127.0.0.1", port)
+                await asyncio.gather(pump(reader, inner[1]), pump(inner[0], writer))
+
+            async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+                with closing(writer), suppress(OSError):
+                    while (data := await reader.read(65536)) and not writer.is_closing():
+                        writer.write(data)
+
+            async with (
+                asyncio.TaskGroup() as relays
+            ):  # each closes its sockets before the loop ends
+                slow = await asyncio.start_server(
+                    lambda *streams: relays.create_task(relay(*streams)), "127.0.0.1", 0
+                )
+                address = f"127.0.0.1:{slow.sockets[0].getsockname()[1]}"
+                async with slow, client(pki, [address]) as api:
+                    await api.create(CONFIG_MAP, config_map("a"), "default")
+            assert [call[0] for call in door.verbs.calls] == ["create"]
+
+    in_loop(main)

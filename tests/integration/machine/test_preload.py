@@ -1,0 +1,26 @@
+"""What `wherry up` has imported when it forks: what its processes share, and nothing else."""
+
+import subprocess
+import sys
+
+import pytest
+
+PROGRAM = """
+import pathlib, sys
+import wherry.cli.up
+from wherry.machine.layout import Host
+from wherry.machine.plan import PORTS, Machine
+from wherry.machine.up.preload import preload
+preload(Machine(Host("a", "127.0.0.1"), pathlib.Path(), PORTS, frozenset(sys.argv[1:]), "cri"))
+assert len(list(pathlib.Path("/proc/self/task").iterdir())) == 1  # or there are no spares
+print(*sorted({"pyroute2", "wherry.kinds.catalogue"} & sys.modules.keys()))
+"""
+
+
+@pytest.mark.parametrize(
+    ("role", "loaded"), [("node", "pyroute2"), ("master", "wherry.kinds.catalogue")]
+)
+def test_each_role_shares_its_own_large_modules(role: str, loaded: str) -> None:
+    argv = [sys.executable, "-c", PROGRAM, role]
+    done = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.stdout.strip(), done.stderr) == (loaded, "")

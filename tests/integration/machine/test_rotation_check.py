@@ -1,0 +1,70 @@
+"""A master does not report the last step of a rotation while its API server accepts the old credential."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from wherry.client.clock import SystemClock
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.layout import Host
+from wherry.machine.plan import PORTS, Machine
+from wherry.machine.rotation.files import create_credential
+from wherry.machine.rotation.master import MasterRotation
+from wherry.machine.rotation.records import Records
+from wherry.machine.rotation.sealing import seal
+from wherry.machine.rotation.steps import STEPS, Credential, State
+from wherry.pki.tls import TlsFiles, server_context
+from wherry.store.memory import MemoryStore
+
+HOST = Host("m1", "127.0.0.1")
+BODY = b'{"keys": [{}, {}]}'
+
+
+async def accept_everybody(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    await reader.readuntil(b"\r\n\r\n")
+    writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(BODY), BODY))
+    await writer.drain()
+    writer.transport.abort()
+
+
+@pytest.mark.parametrize("credential", Credential)
+def test_a_server_that_has_not_forgotten_holds_the_rotation_up(
+    tmp_path: Path, credential: Credential
+) -> None:
+    clock, pairs = SystemClock(), Pairs(tmp_path / "pki")
+    initialise(Cluster(tmp_path, (HOST,), (HOST,)), now_s=clock.now())
+    files = TlsFiles(*(pairs.path("apiserver", e) for e in ("crt", "key")), pairs.path("ca", "crt"))
+    tls = server_context(files, require_client=False)
+
+    async def reload_instead_of_restart(_name: str) -> None:
+        tls.load_cert_chain(files.cert, files.key)
+        tls.load_verify_locations(files.ca)
+
+    async def main() -> None:
+        async with await asyncio.start_server(accept_everybody, HOST.address, 0, ssl=tls) as server:
+            ports = {**PORTS, "secure": server.sockets[0].getsockname()[1]}
+            machine = Machine(HOST, tmp_path, ports, frozenset({"master"}), masters=(HOST,))
+            store, new = MemoryStore(clock), create_credential(credential, clock.now())
+            master = MasterRotation(machine, store, reload_instead_of_restart, clock)
+            records, sealed, problems = Records(store, pairs), {}, []
+            for step in STEPS[credential]:
+                state = State(
+                    id="1",
+                    credential=credential,
+                    step=step,
+                    turn="m1",
+                    authority=new.certificate,
+                    sealed=sealed,
+                )
+                assert await records.write(state, (await records.read()).revision)
+                await master.look()
+                report = (await records.read()).reports["m1"]
+                sealed = {"m1": seal(new.key, report.recipient)}
+                problems.append(report.problem)
+        assert not any(problems[:-1])
+        assert "still accepts the old credential" in problems[-1]
+        assert report.done != state.mark
+
+    asyncio.run(main())

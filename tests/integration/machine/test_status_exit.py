@@ -1,0 +1,24 @@
+"""`wherry status` after a start that `wherry up` has refused."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+
+def run(*words: object) -> "subprocess.CompletedProcess[str]":
+    argv = [sys.executable, "-m", "wherry.cli", *map(str, words)]
+    return subprocess.run(argv, capture_output=True, text=True, timeout=180, check=False)
+
+
+def test_the_refusal_is_in_the_report(tmp_path: Path) -> None:
+    assert run("up", "--data-dir", tmp_path, "--role", "node").returncode == 2
+    text = run("status", "--data-dir", tmp_path)
+    assert (text.returncode, "is no node of a cluster yet" in text.stdout) == (2, True), text.stdout
+    report = json.loads(run("status", "--data-dir", tmp_path, "-o", "json").stdout)
+    assert (report["status"], report["lastExit"]["reason"]) == ("CRITICAL", "refused")
+
+
+def test_a_directory_that_cannot_be_examined_is_json_too(tmp_path: Path) -> None:
+    done = run("status", "--data-dir", tmp_path / "none", "-o", "json")
+    assert (done.returncode, json.loads(done.stdout)["status"]) == (3, "UNKNOWN")

@@ -1,0 +1,188 @@
+"""`wherry up` with real processes: a second start, a kill, a new name and address, a taken port."""
+
+import asyncio
+import contextlib
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+
+import pytest
+import uvloop
+
+from support.clusters.hollow import DOWN_S, READY, HollowCluster, first_port
+from support.ports import claim_row
+from support.waiting import until
+from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
+from wherry.machine.certificates.watch import Peers
+from wherry.machine.layout import Host
+from wherry.machine.lock import holder, locked
+from wherry.machine.masters.lists import write_lists
+from wherry.machine.plan import Machine, plan, ports_from
+from wherry.machine.problems import Problems
+from wherry.machine.up.supervise import child_of
+from wherry.pki.tls import TlsFiles
+from wherry.process.health import Health
+from wherry.process.supervisor import Supervisor
+
+DEADLINE_S = 120.0
+
+
+def argv(directory: Path, port: int, *more: str) -> list[str]:
+    where = ["--data-dir", str(directory), "--ports-from", str(port)]
+    return [sys.executable, "-m", "wherry.cli", "up", *where, *more]
+
+
+@contextlib.contextmanager
+def started(directory: Path, port: int, *more: str) -> Iterator["subprocess.Popen[bytes]"]:
+    log = directory.with_suffix(".log")
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(argv(directory, port, *more), stdout=output, stderr=output) as process,
+    ):
+        try:
+            until(lambda: READY in log.read_text() or process.poll() is not None, "the start")
+            assert process.poll() is None, log.read_text()
+            yield process
+        finally:
+            process.terminate()
+            process.wait(DOWN_S)
+
+
+def refusal(directory: Path, port: int, *more: str) -> str:
+    done = subprocess.run(
+        argv(directory, port, *more),
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_S,
+        check=False,
+    )
+    assert done.returncode == 2, done.stderr
+    return done.stderr
+
+
+def settings(directory: Path) -> dict[Path, bytes]:
+    paths = [*directory.iterdir(), *directory.glob("pki/*")]
+    return {p: p.read_bytes() for p in paths if p.is_file() and p.suffix != ".revision"}
+
+
+def test_a_directory_has_one_wherry_up_and_one_name(tmp_path: Path) -> None:
+    directory, port = tmp_path / "d", first_port()
+    with started(directory, port, "--name", "first") as process:
+        before = settings(directory)
+        said = refusal(directory, first_port(), "--name", "first")
+        assert settings(directory) == before
+        assert f"is in use by 'wherry up' (pid {process.pid})" in said
+        running = holder(directory)
+        assert running is not None
+        assert running.health_ports["store"] == ports_from(port)["store-health"]
+        process.kill()
+    # At once: the children of the killed one are still stopping.
+    assert "start it with --name first" in refusal(directory, port, "--name", "second")
+    assert settings(directory)[directory / "cluster.yaml"] == before[directory / "cluster.yaml"]
+    with started(directory, port, "--address", "127.0.0.2"):  # and the host name is not "first"
+        words = ["store", "member", "list", "--socket", str(directory / "store.sock")]
+        peer = f"first, 127.0.0.2:{ports_from(port)['peer']}".encode()
+        members = [sys.executable, "-m", "wherry.cli", *words]
+        until(lambda: peer in subprocess.check_output(members), "the member's new address")
+        assert (directory / "apiservers").read_text() == f"127.0.0.2:{port + 1}\n"
+        assert [path.name for path in directory.glob("pki/agent-*.crt")] == ["agent-first.crt"]
+
+
+@pytest.fixture
+def node(hollow: HollowCluster, tmp_path: Path) -> Machine:
+    shutil.copytree(hollow.directory / "pki", tmp_path / "pki")
+    ports, roles = ports_from(first_port()), frozenset({"node"})
+    host = Host("n1", "127.0.0.1")
+    machine = Machine(host, tmp_path, ports, roles, "cri", apiservers=(hollow.grpc,))
+    write_lists(machine)
+    return machine
+
+
+def test_a_wrong_flag_for_dns_is_not_tried_again(tmp_path: Path) -> None:
+    host, ports = Host("n1", "127.0.0.1"), ports_from(first_port())
+    node = Machine(host, tmp_path, ports, frozenset({"node"}), "cri")
+    dns = plan(replace(node, dns_flags=("--upstrem=127.0.0.1",)))[-1]
+    with locked(node.directory, "test") as lock:
+        supervisor = Supervisor([child_of(node, dns, lock)], rng=Random(1))
+        with pytest.RaisesGroup(pytest.RaisesExc(ConfigError, match=r"No such option.*--upstrem")):
+            uvloop.run(asyncio.wait_for(supervisor.run(), DEADLINE_S))
+
+
+def test_dns_waits_for_its_port_and_says_so_once(
+    node: Machine, caplog: pytest.LogCaptureFixture
+) -> None:
+    port, dns = claim_row(1), plan(node)[-1]
+    # On loopback it needs no root, and adds no address and no firewall rule to the machine.
+    loopback = (f"--listen=127.0.0.1:{port}", "--upstream=127.0.0.1:1")
+    dns = replace(dns, arguments=(*dns.arguments, *loopback))
+
+    async def main(other: socket.socket) -> None:
+        with locked(node.directory, "test") as lock:
+            supervisor = Supervisor([child_of(node, dns, lock)], rng=Random(1), healthy_s=0)
+            problems = Problems({}, supervisor.failures)
+            task = asyncio.ensure_future(supervisor.run())
+            try:
+                async with asyncio.timeout(DEADLINE_S):
+                    await supervisor.ready(unless_failing=["dns"])
+                    while supervisor.states()["dns"][2] < 2:
+                        await problems.look()
+                        await asyncio.sleep(0.05)
+                    other.close()
+                    while supervisor.failures():
+                        await asyncio.sleep(0.05)
+                    await problems.look()
+            finally:
+                task.cancel()
+                await asyncio.wait([task])
+
+    with socket.socket(type=socket.SOCK_DGRAM) as other:
+        other.bind(("127.0.0.1", port))
+        uvloop.run(main(other))
+    problem, end = caplog.messages
+    assert problem.startswith(f"dns keeps failing: cannot listen on 127.0.0.1:{port}: Address ")
+    assert "bind-interfaces" in problem
+    assert end.startswith("resolved: dns keeps failing")
+
+
+@pytest.mark.usefixtures("real_loop")
+def test_the_problem_of_a_process_outlasts_its_silence(caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        health, port, why = Health(), claim_row(1), ["the disk is full; free space"]
+        health.add_problem("space", lambda: next(iter(why), None))
+        problems = Problems({"store": port}, dict)
+        for _ in range(2):
+            async with await health.serve(port):
+                await problems.look()
+            await problems.look()
+        assert caplog.messages == why
+        why.clear()
+        async with await health.serve(port):
+            await problems.look()
+        assert caplog.messages[1:] == ["resolved: the disk is full"]
+
+    asyncio.run(main())
+
+
+class Ahead(SystemClock):
+    def now(self) -> float:
+        return super().now() + 400 * 86_400
+
+
+def test_a_machine_compares_its_clock_with_the_masters(node: Machine) -> None:
+    def problem(clock: SystemClock) -> str | None:
+        peers = Peers(
+            node, TlsFiles(*(node.pki / n for n in ("dns.crt", "dns.key", "ca.crt"))), clock
+        )
+        uvloop.run(peers.look())
+        return peers.problem
+
+    assert problem(SystemClock()) is None
+    assert f"of the API server at {node.doors[0]} ended at" in str(problem(Ahead()))
+    node.api_servers.write_text(f"127.0.0.1:{claim_row(1)}\n")
+    assert "no API server answers at" in str(problem(SystemClock()))

@@ -1,0 +1,50 @@
+"""`EtcdStore` on three members that are killed and frozen under load, judged as our own store is."""
+
+import asyncio
+import contextlib
+import signal
+from random import Random
+
+import pytest
+
+from support.ports import claim
+from support.store.real.etcd_process import EtcdProcesses
+from support.store.real.recorder import recording
+from wherry.api.errors import UnavailableError
+from wherry.store.etcd.client import EtcdStore
+from wherry.store.kv import Put
+
+pytestmark = [
+    pytest.mark.needs("etcd"),
+]
+
+
+def test_the_history_is_linearizable_and_watches_are_whole() -> None:
+    async def main() -> None:
+        etcd = EtcdProcesses(3)
+        with contextlib.closing(etcd):
+            etcd.start_all()
+            await etcd.ready()
+            async with recording(etcd) as record:
+                for name in etcd.names:
+                    etcd.send(name, signal.SIGSTOP)
+                    await record.served(*(other for other in etcd.names if other != name))
+                    etcd.send(name, signal.SIGCONT)
+                    await record.progress()
+                    etcd.kill(name)
+                    await record.served(*(other for other in etcd.names if other != name))
+                    etcd.start(name)
+                    await record.progress()
+
+    asyncio.run(main())
+
+
+def test_a_write_that_reaches_no_member_names_the_last_one_asked() -> None:
+    async def main() -> None:
+        address = f"127.0.0.1:{claim(1)[0]}"
+        store = EtcdStore([address], Random(), timeout_s=1)
+        with pytest.raises(UnavailableError, match=f"etcd does not answer: {address}: "):
+            await store.txn([], [Put(b"/key", b"value")])
+        await store.close()
+
+    asyncio.run(main())

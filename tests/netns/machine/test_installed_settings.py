@@ -1,0 +1,157 @@
+"""Settings, address, trial and purge of `wherry install`, on Debian systems with a real systemd."""
+
+import json
+import re
+
+import yaml
+
+from lablib.waiting import until
+from support.systems.installed import MARKS, NODE, Machines
+from support.systems.installed import machines as machines
+from support.systems.system import System
+from vmlib.layout import MASTER, OUTSIDE
+
+pytestmark = MARKS
+
+DISK = "/var/lib/disk"
+CONFIG = "/etc/wherry/config.yaml"
+CTR = "ctr -a /run/wherry-containerd/containerd.sock -n k8s.io"
+ENCRYPTION = """\
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+  - resources: [secrets]
+    providers: [{aesgcm: {keys: [{name: a, secret: c2VjcmV0IGlzIHNlY3VyZQ==}]}}, {identity: {}}]
+"""
+
+
+def sh(system: System, script: str) -> str:
+    return system.run("bash", "-ec", script.replace("sudo ", ""))
+
+
+def refused(system: System, script: str) -> str:
+    done = system.attempt("bash", "-ec", script)
+    print(f"$ {script}\n{done.stdout}{done.stderr}")
+    assert done.returncode != 0
+    assert "is ready" not in done.stdout
+    return done.stdout + done.stderr
+
+
+def wait_well(system: System) -> None:
+    until(
+        lambda: system.attempt("wherry", "status").returncode == 0,
+        f"status OK on {system.guest.name}",
+        timeout_s=240,
+        interval_s=3,
+        details=lambda: system.attempt("bash", "-c", "wherry status; journalctl -u wherry").stdout,
+    )
+
+
+def move(system: System, old: object, new: str) -> None:
+    """Do what a DHCP client does with a new lease."""
+    sh(system, f"ip address del {old}/24 dev eth0; ip address add {new}/24 dev eth0")
+    sh(system, f"ip route replace default via {OUTSIDE}")
+
+
+def test_every_command_knows_the_installation_and_a_purge_leaves_the_owners_files(
+    machines: Machines,
+) -> None:
+    master = machines.site.boot(MASTER)
+    sh(master, f"mkdir -p {DISK}/logs {DISK}/archive; touch {DISK}/archive/wherry.tar")
+    assert "[data-dir]" in refused(master, f"{machines.installer()} install --data-dir {DISK}")
+    sh(master, f"rmdir {DISK}/logs")
+    master.run("tee", "/srv/encryption.yaml", stdin=ENCRYPTION)
+    encrypt = "--kube-apiserver-arg=encryption-provider-config=/srv/encryption.yaml"
+    machines.install(master, f"--data-dir={DISK}", encrypt)
+    kubectl = f"kubectl --kubeconfig {DISK}/admin.kubeconfig"
+    sh(master, f"{kubectl} create secret generic kept --from-literal=a=b")
+
+    for command in ("status", "token create", "backup /srv/m.tar", "why", "history", "stack ls"):
+        sh(master, f"wherry {command}")
+    for command in ("status", "why", "backup /tmp/m.tar"):
+        assert "with sudo" in refused(master, f"runuser -u nobody -- wherry {command}")
+    assert "no current context" in refused(master, "KUBECONFIG=/missing wherry why")
+
+    sh(master, f"echo 'kubelet-arg: [max-pods=50]' > {DISK}/machine.yaml; systemctl stop wherry")
+    for flags in ("", "--runtime hollow", f"--data-dir {DISK}/../disk --runtime cri"):
+        assert "belongs to the installed service" in refused(master, f"wherry up {flags}")
+    (advice,) = re.findall(r"run '(.*?)'", refused(master, "wherry status | grep processes; false"))
+    sh(master, advice)
+    wait_well(master)
+    pods = f"{kubectl} get node master -o jsonpath={{.status.capacity.pods}}"
+    until(lambda: sh(master, pods) == "50", "the flag of machine.yaml", timeout_s=120)
+    assert "move kubelet-arg" in sh(master, "wherry install")
+    assert "max-pods=50" in sh(master, f"cat {CONFIG}; test ! -e {DISK}/machine.yaml")
+
+    # The key is lost with its file, so the flag of config.yaml must give way to the restored one.
+    sh(master, "systemctl stop wherry; rm /srv/encryption.yaml")
+    sh(master, sh(master, "wherry restore /srv/m.tar").rpartition("saved flags: ")[2])
+    assert sh(master, f"{kubectl} get secret kept -o jsonpath={{.data.a}}") == "Yg=="
+
+    owners = [f"{DISK}/{name}" for name in ("files/cv.pdf", "logs/nginx.log", "snapshots/my.snap")]
+    owners.append("/etc/wherry/certs.d/mine/ca.crt")
+    sh(master, "".join(f"install -D /dev/null {path}\n" for path in owners))
+    said = sh(master, "wherry uninstall --purge")
+    left = sh(master, f"find {DISK} /etc/wherry ! -type d -o -empty").split()
+    assert sorted(left) == sorted([*owners, f"{DISK}/archive/wherry.tar"])
+    named = said.partition("these stay: ")[2].partition("\n")[0].split()
+    assert f"{DISK}/files/cv.pdf" in named
+    sh(master, f"ls -d {' '.join(named)}")
+
+
+def test_ready_is_said_only_after_a_pod_and_a_lookup(machines: Machines) -> None:
+    master = machines.site.boot(MASTER)
+    said = master.install(installer=machines.installer(), mirror=False)
+    assert "warning: no pod was tried" in said
+
+    assert "no pod was tried" not in machines.install(master)
+    traces = (
+        f"{CTR} containers ls -q; find /var/lib/cni /var/log/pods -name '10.*' -o -name '*trial*'"
+    )
+    assert sh(master, traces) == ""
+    assert "trial" not in master.kubectl("get", "pods,events", "-A")
+
+    before = sh(master, f"cat {CONFIG}")
+    assert "not_an_address" in refused(master, "wherry install --dns-arg upstream=not_an_address")
+    assert sh(master, f"cat {CONFIG}") == before
+
+    rule = "add rule ip mine input iifname cni0 udp dport 53 drop"
+    chain = "add chain ip mine input { type filter hook input priority -10; }"
+    master.run("nft", "-f", "-", stdin=f"add table ip mine\n{chain}\n{rule}\n")
+    assert "a pod cannot resolve kubernetes.default" in refused(master, "wherry install")
+    assert sh(master, traces) == ""
+    assert "is ready" in sh(master, "wherry install --no-trial")
+
+
+def test_a_file_system_that_overlayfs_refuses_is_named(machines: Machines) -> None:
+    master = machines.site.boot(MASTER)  # its root is an overlay
+    said = refused(master, f"{machines.installer()} install --timeout 600 --data-dir /srv/data")
+    assert "overlayfs refuses the file system (overlayfs) of /srv/data/containerd" in said
+
+
+def test_a_detected_address_is_detected_again_and_a_chosen_one_is_kept(machines: Machines) -> None:
+    master = machines.found()
+    node = machines.join(master, NODE)
+
+    def address_of(name: str) -> str:
+        found = json.loads(master.kubectl("get", "node", name, "-o=json"))
+        return str(found["status"]["addresses"][0]["address"])
+
+    move(node, NODE.address, "192.168.56.32")
+    until(lambda: address_of("node") == "192.168.56.32", "the node's address", timeout_s=240)
+    wait_well(node)
+    master.kubectl("get", "--raw", "/api/v1/nodes/node/proxy/pods")  # checks its certificate
+
+    move(master, MASTER.address, "192.168.56.31")
+    until(lambda: address_of("master") == "192.168.56.31", "the master's address", timeout_s=240)
+    wait_well(master)
+    sh(node, "wherry install --apiserver 192.168.56.31:6444")
+    wait_well(node)
+
+    sh(master, "wherry install --address 192.168.56.31")
+    assert yaml.safe_load(sh(master, f"cat {CONFIG}"))["address"] == "192.168.56.31"
+    move(master, "192.168.56.31", "192.168.56.41")
+    sh(master, "systemctl restart wherry")
+    advice = "run 'sudo wherry install' with the new --address"
+    until(lambda: advice in master.attempt("wherry", "status").stdout, "the advice", timeout_s=120)
+    assert "ready at https://192.168.56.41" in sh(master, "wherry install --address 192.168.56.41")
