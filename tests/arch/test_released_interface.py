@@ -106,7 +106,7 @@ def decorated(node: Function | ast.ClassDef, pattern: str) -> bool:
 def constructor(node: ast.ClassDef) -> ast.arguments | None:
     """Return the fields of a dataclass, Struct or NamedTuple as the parameters that they make."""
     head = ast.unparse([*node.decorator_list, *node.bases, *node.keywords])
-    if not re.search("dataclass|Struct|NamedTuple", head):
+    if not re.search("dataclass|Struct|NamedTuple", head) or "init=False" in head:
         return None
     parameters, keyword_only = [], "kw_only=True" in head
     for field in node.body:
