@@ -10,6 +10,7 @@ selectors read are decoded once for each write into an `Entry.index`; everything
 """
 
 from collections.abc import Callable
+from functools import lru_cache
 from operator import attrgetter
 from typing import Any, cast
 
@@ -141,8 +142,7 @@ class Codec:
         if resource.kind == EVENT:  # those of events.k8s.io have no source
             source, reporter = self._readers["source"], self._readers["reportingComponent"]
             self._readers["source"] = lambda index: source(index) or reporter(index)
-        index = _index_struct(_FIELD_AT.get(path, path) for path in own)
-        self._decode = msgspec.json.Decoder(index).decode
+        self._decode = _index_decoder(tuple(_FIELD_AT.get(path, path) for path in own))
 
     def entry(self, key: bytes, value: bytes, revision: int) -> Entry:
         """Return the cache entry for a stored value, with its indexed fields decoded.
@@ -185,8 +185,9 @@ def _reader(path: str) -> Callable[[Index], str]:
     return read
 
 
-def _index_struct(paths: Any) -> type[Index]:
-    """Build the struct type that holds just these dotted paths, absent ones as None."""
+@lru_cache(maxsize=64)  # most kinds have no selectable field, and share one decoder
+def _index_decoder(paths: tuple[str, ...]) -> Callable[[bytes], Index]:
+    """Return a decoder of just these dotted paths, which gives absent ones as None."""
     tree: dict[str, Any] = {}
     for path in paths:
         node = tree
@@ -197,7 +198,7 @@ def _index_struct(paths: Any) -> type[Index]:
     struct = msgspec.defstruct(
         "ResourceIndex", _struct_fields(tree), bases=(Index,), frozen=True, gc=False
     )
-    return cast("type[Index]", struct)
+    return msgspec.json.Decoder(cast("type[Index]", struct)).decode
 
 
 def _struct_fields(tree: dict[str, Any]) -> list[tuple[str, Any, Any]]:
