@@ -63,11 +63,12 @@ def plan(files: Sequence[str], cores: int) -> list[Stage]:
             containerd.append(file)
         else:
             processes.append(file)
+    free_cores = max(cores // 2, 1) if lab or len(processes) > cores else cores
     stages = [
         Stage("the lab", 1, 0, tuple(lab)),
         Stage("processes and hosts", 2 * cores, -3, tuple(processes)),
         Stage("one agent on containerd", 1, -3, tuple(containerd)),
-        Stage("tests in one process", cores, 5, tuple(alone)),
+        Stage("tests in one process", free_cores, 2, tuple(alone)),
     ]
     return [stage for stage in stages if stage.files]
 

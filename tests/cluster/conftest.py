@@ -19,6 +19,13 @@ class Cluster:
     printed: str
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Run the files with labs of their own first, so that the shared lab does not idle beside them."""
+    ours = [item for item in items if item.get_closest_marker("cluster")]
+    sharing = {item.path for item in ours if "cluster" in item.fixturenames}
+    items.sort(key=lambda item: item.path in sharing)
+
+
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[Cluster]:
     with running_lab("--masters", "3", "--nodes", "2", GRACE) as (lab, printed):

@@ -1,6 +1,6 @@
 """`wherry dashboard` as a process, and Chromium in front of it.
 
-    pytestmark = pytest.mark.needs("chromium")
+    pytestmark = pytest.mark.needs("chromium-headless-shell")
 
     with dashboard(kubeconfig) as served, chromium() as browser, tab(browser, served) as page:
         go(page, "/pods?ns=default")
@@ -22,6 +22,8 @@ from typing import Any
 
 from playwright.sync_api import Browser, Page, ViewportSize, expect, sync_playwright
 
+BROWSER = "chromium-headless-shell"
+"""Chromium without its own user interface, which Playwright takes for headless runs too."""
 PATIENCE_MS = 90_000
 QUIET = (
     "--disable-background-networking",
@@ -76,7 +78,7 @@ def chromium() -> Iterator[Browser]:
     expect.set_options(timeout=PATIENCE_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
-            executable_path=shutil.which("chromium"), args=QUIET, timeout=PATIENCE_MS
+            executable_path=shutil.which(BROWSER), args=QUIET, timeout=PATIENCE_MS
         )
         try:
             yield browser

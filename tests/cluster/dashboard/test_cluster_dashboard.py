@@ -14,7 +14,7 @@ from support.clusters.lab import Kubectl, Lab
 from support.dashboard import chromium, dashboard, tab
 from support.waiting import until
 
-pytestmark = pytest.mark.needs("chromium")
+pytestmark = pytest.mark.needs("chromium-headless-shell")
 
 MARKUP = "<img src=x onerror=console.error(1)>{{7*7}}"
 PROGRAM = (

@@ -10,7 +10,7 @@ from support import ROOT
 from support.clusters.lab import Kubectl, Lab, running_lab
 from support.dashboard import chromium, dashboard, tab
 
-pytestmark = [pytest.mark.release, pytest.mark.needs("chromium")]
+pytestmark = [pytest.mark.release, pytest.mark.needs("chromium-headless-shell")]
 
 VISITS = """
 import contextlib, time, urllib.request

@@ -2,7 +2,6 @@
 
 import json
 import ssl
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -12,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from support import forks
 from support.pki.certificates import TestPki
 from support.pki.renewed_files import renew
 from support.ports import claim
@@ -76,7 +76,7 @@ def running(tmp_path: Path, *flags: str, store: str = "memory://") -> Iterator[P
         *("--tls-cert-file", str(serving.cert), "--tls-private-key-file", str(serving.key)),
         *("--client-ca-file", str(pki.ca), *flags),
     ]
-    with log.open("wb") as stderr, subprocess.Popen(argv, stderr=stderr) as process:
+    with log.open("wb") as stderr, forks.popen(argv, stdout=stderr, stderr=stderr) as process:
         try:
             server = Process(port, pki.ca, client_context(pki.admin()), log)
             until(server.listens, "the API server to listen")

@@ -5,13 +5,14 @@ The table is read as: what is sent, what comes back. After each refusal nothing 
 
 import json
 import urllib.error
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
 
 from support.clusters.hollow import HollowCluster
+from support.clusters.hollow_fixtures import new_namespace
 from support.pauses import attempts
 
 YAML = "application/yaml"
@@ -195,12 +196,23 @@ READS = [
 ]  # fmt: skip
 
 
-@pytest.fixture
-def there(hollow: HollowCluster, namespace: str) -> str:
-    """The path of a namespace with one ConfigMap in it."""
+def with_a_config_map(hollow: HollowCluster, namespace: str) -> str:
+    """Put one ConfigMap into a namespace, and return the namespace's path."""
     path = f"/api/v1/namespaces/{namespace}"
     assert hollow.ask(f"{path}/configmaps", method="POST", body=settings("there"))[0] == 201
     return path
+
+
+@pytest.fixture
+def there(hollow: HollowCluster, namespace: str) -> str:
+    return with_a_config_map(hollow, namespace)
+
+
+@pytest.fixture(scope="module")
+def unchanged(hollow: HollowCluster) -> Iterator[str]:
+    """One namespace for all refusals."""
+    with new_namespace(hollow) as namespace:
+        yield with_a_config_map(hollow, namespace)
 
 
 def everything(hollow: HollowCluster, namespace: str) -> Any:
@@ -232,9 +244,9 @@ def refused(
 
 
 @pytest.mark.parametrize("row", [*CREATES, *CHANGES, *READS], ids=lambda row: row.name)
-def test_refusals(hollow: HollowCluster, there: str, row: Refusal) -> None:
-    before = everything(hollow, there)
-    path = row.path.replace("{ns}", there)
+def test_refusals(hollow: HollowCluster, unchanged: str, row: Refusal) -> None:
+    before = everything(hollow, unchanged)
+    path = row.path.replace("{ns}", unchanged)
     headers = {"Content-Type": row.content_type, "Accept": row.accept}
     code, status = refused(hollow, path, row, headers)
     assert code == row.code, status
@@ -244,7 +256,7 @@ def test_refusals(hollow: HollowCluster, there: str, row: Refusal) -> None:
     assert "Traceback" not in json.dumps(status)
     if row.field:
         assert row.field in [cause["field"] for cause in status["details"]["causes"]]
-    assert everything(hollow, there) == before
+    assert everything(hollow, unchanged) == before
 
 
 def test_every_mistake_is_told_at_once(hollow: HollowCluster, namespace: str) -> None:

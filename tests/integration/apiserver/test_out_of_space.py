@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import os
 import signal
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +14,7 @@ import grpc
 import orjson
 import pytest
 
-from support import virtual_loop
+from support import forks, virtual_loop
 from support.apiserver.world import running_apiserver
 from support.clusters.hollow import READY, HollowCluster, first_port
 from support.pki.certificates import TestPki
@@ -50,7 +49,7 @@ MAPS = "/api/v1/namespaces/default/configmaps"
 def master(directory: Path, log: Path, port: int) -> Iterator[HollowCluster]:
     argv = [sys.executable, "-m", "wherry.cli", "up", "--runtime", "hollow", "--nodes", "1"]
     argv += ["--data-dir", str(directory), "--ports-from", str(port)]
-    with log.open("wb") as output, subprocess.Popen(argv, stdout=output, stderr=output) as process:
+    with log.open("wb") as output, forks.popen(argv, stdout=output, stderr=output) as process:
         try:
             until(lambda: process.poll() is not None or READY in log.read_text(), "wherry up")
             assert process.poll() is None, log.read_text()

@@ -3,13 +3,13 @@
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
+from support import forks
 from support.clusters.hollow import HollowCluster, first_port
-from support.fork_server import DEADLINE_S, fork_server
 from support.pki.certificates import TestPki
 from support.waiting import until
 from wherry.cli.about.commands import SUBCOMMANDS
@@ -34,14 +34,9 @@ CLIENTS = {
 }
 
 
-Said = Callable[..., str]
-
-
-@pytest.fixture(scope="module")
-def said(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Said]:
-    """Runs `wherry`, which must refuse, and returns its last line."""
-    with fork_server(tmp_path_factory.mktemp("output")) as run:
-        yield lambda *arguments: refusal(run([*map(str, arguments)]))
+def said(*arguments: object) -> str:
+    """Run `wherry`, which must refuse, and return its last line."""
+    return refusal(forks.run([*forks.WHERRY, *arguments]))
 
 
 def refusal(done: subprocess.CompletedProcess[str]) -> str:
@@ -91,10 +86,7 @@ def apiserver(directory: Path, **changed: str) -> list[str]:
 
 @pytest.mark.parametrize("command", sorted(SUBCOMMANDS))
 def test_flags_that_nobody_knows(command: str) -> None:
-    """In a new interpreter, so that each command's imports are tried alone."""
-    argv = [sys.executable, "-m", "wherry.cli", command, "--nonsense"]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
-    assert "No such option '--nonsense'" in refusal(done)
+    assert "No such option '--nonsense'" in said(command, "--nonsense")
 
 
 @pytest.mark.parametrize(
@@ -107,19 +99,17 @@ def test_flags_that_nobody_knows(command: str) -> None:
     ],
 )
 def test_a_rotation_that_cannot_begin(
-    said: Said, directory: Path, words: tuple[str, ...], message: str
+    directory: Path, words: tuple[str, ...], message: str
 ) -> None:
     assert message in said("rotate", *words, "--data-dir", directory)
 
 
-def test_commands_that_nobody_knows(said: Said) -> None:
+def test_commands_that_nobody_knows() -> None:
     assert said("fly") == "Error: No such command 'fly'."
 
 
 @pytest.mark.parametrize("command", WITH_CONFIG)
-def test_a_configuration_with_a_flag_that_nobody_knows(
-    said: Said, command: str, tmp_path: Path
-) -> None:
+def test_a_configuration_with_a_flag_that_nobody_knows(command: str, tmp_path: Path) -> None:
     file = tmp_path / "config.yaml"
     file.write_text("nonsense: 1\nlog-level: info\n")
     assert f"{file}: no such flag: nonsense" in said(command, "--config", file)
@@ -136,20 +126,18 @@ def test_a_configuration_with_a_flag_that_nobody_knows(
         ("\x00", "control characters are not allowed"),
     ],
 )
-def test_configurations_that_cannot_be_read(
-    said: Said, text: str, words: str, tmp_path: Path
-) -> None:
+def test_configurations_that_cannot_be_read(text: str, words: str, tmp_path: Path) -> None:
     file = tmp_path / "config.yaml"
     file.write_text(text)
     assert words in said("up", "--config", file)
 
 
-def test_a_configuration_that_is_not_there(said: Said, tmp_path: Path) -> None:
+def test_a_configuration_that_is_not_there(tmp_path: Path) -> None:
     assert "does not exist" in said("up", "--config", tmp_path / "none.yaml")
 
 
 @pytest.mark.parametrize("command", CLIENTS)
-def test_certificates_that_are_not_there(said: Said, command: str, tmp_path: Path) -> None:
+def test_certificates_that_are_not_there(command: str, tmp_path: Path) -> None:
     words = said(command, *CLIENTS[command], *identity(tmp_path))
     assert words == (
         f"wherry: cannot read {tmp_path}/pki/admin.crt: No such file or directory; run 'wherry "
@@ -158,13 +146,13 @@ def test_certificates_that_are_not_there(said: Said, command: str, tmp_path: Pat
 
 
 @pytest.mark.parametrize("command", CLIENTS)
-def test_a_key_of_another_certificate(said: Said, command: str, directory: Path) -> None:
+def test_a_key_of_another_certificate(command: str, directory: Path) -> None:
     words = said(command, *CLIENTS[command], *identity(directory, key="scheduler"))
     assert "do not belong together" in words
 
 
 @pytest.mark.parametrize("endpoint", ["nonsense", "host:", ":6444", "host:port", "host:99999"])
-def test_addresses_of_api_servers(said: Said, endpoint: str, directory: Path) -> None:
+def test_addresses_of_api_servers(endpoint: str, directory: Path) -> None:
     words = said("scheduler", *identity(directory), "--apiserver", endpoint)
     assert f"'{endpoint}' is not of the form HOST:PORT" in words
 
@@ -179,7 +167,7 @@ def test_addresses_of_api_servers(said: Said, endpoint: str, directory: Path) ->
         (["--runtime", "docker"], "'docker' is not one of 'cri', 'hollow'"),
     ],
 )
-def test_flags_of_the_agent(said: Said, flags: list[str], words: str, directory: Path) -> None:
+def test_flags_of_the_agent(flags: list[str], words: str, directory: Path) -> None:
     assert words in said("agent", "--runtime", "hollow", *flags, *identity(directory))
 
 
@@ -198,20 +186,18 @@ def test_flags_of_the_agent(said: Said, flags: list[str], words: str, directory:
         ({"min_request_timeout": "1m"}, "'1m' is not a valid integer range"),
     ],
 )
-def test_flags_of_the_api_server(
-    said: Said, changed: dict[str, str], words: str, directory: Path
-) -> None:
+def test_flags_of_the_api_server(changed: dict[str, str], words: str, directory: Path) -> None:
     assert words in said(*apiserver(directory, **changed))
 
 
-def test_a_certificate_where_a_key_should_be(said: Said, directory: Path) -> None:
+def test_a_certificate_where_a_key_should_be(directory: Path) -> None:
     wrong = str(directory / "pki" / "ca.crt")
     words = said(*apiserver(directory, service_account_signing_key_file=wrong))
     assert "the key for ServiceAccount tokens is no unencrypted private key in PEM" in words
 
 
 @pytest.mark.parametrize("flag", ["secure_port", "grpc_port", "health_port"])
-def test_ports_of_the_api_server_that_are_taken(said: Said, flag: str, directory: Path) -> None:
+def test_ports_of_the_api_server_that_are_taken(flag: str, directory: Path) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -231,9 +217,7 @@ def test_ports_of_the_api_server_that_are_taken(said: Said, flag: str, directory
         ),
     ],
 )
-def test_flags_of_the_store(
-    said: Said, flags: list[str], words: str, directory: Path, tmp_path: Path
-) -> None:
+def test_flags_of_the_store(flags: list[str], words: str, directory: Path, tmp_path: Path) -> None:
     where: list[str | Path] = [] if "--data-dir" in flags else ["--data-dir", tmp_path]
     assert words in said("store", *where, *flags, *identity(directory))
 
@@ -248,7 +232,7 @@ def test_flags_of_the_store(
         (["--service-cidr", "10.0.0.1/8"], "10.0.0.1/8 has host bits set"),
     ],
 )
-def test_flags_of_init(said: Said, flags: list[str], words: str, tmp_path: Path) -> None:
+def test_flags_of_init(flags: list[str], words: str, tmp_path: Path) -> None:
     where: list[str | Path] = [] if "--dir" in flags else ["--dir", tmp_path]
     assert words in said("init", *where, *flags)
 
@@ -268,15 +252,13 @@ def test_flags_of_init(said: Said, flags: list[str], words: str, tmp_path: Path)
         (["--master", "a=10.0.0.1", "--master", "b=10.0.0.2"], "it cannot have several masters"),
     ],
 )
-def test_flags_of_up(said: Said, flags: list[str], words: str, tmp_path: Path) -> None:
+def test_flags_of_up(flags: list[str], words: str, tmp_path: Path) -> None:
     ports = first_port()
     where: list[str | Path] = [] if "--data-dir" in flags else ["--data-dir", tmp_path / "data"]
     assert words in said("up", "--ephemeral", "--ports-from", str(ports), *where, *flags)
 
 
-def test_a_second_cluster_on_the_same_ports(
-    said: Said, hollow: HollowCluster, tmp_path: Path
-) -> None:
+def test_a_second_cluster_on_the_same_ports(hollow: HollowCluster, tmp_path: Path) -> None:
     """The port, what wants it, and the way out; and the first cluster goes on."""
     data = tmp_path / "data"
     words = said("up", "--ephemeral", "--data-dir", data, "--ports-from", str(hollow.first_port))
@@ -288,7 +270,7 @@ def test_a_second_cluster_on_the_same_ports(
     assert hollow.ask("/readyz") == (200, "ok")
 
 
-def test_a_token_to_join_with_that_is_none(said: Said, tmp_path: Path) -> None:
+def test_a_token_to_join_with_that_is_none(tmp_path: Path) -> None:
     server = ["--server", "https://127.0.0.1:1"]
     assert "token" in said("join", "nonsense", *server, "--dir", tmp_path).lower()
     assert not any(tmp_path.iterdir())

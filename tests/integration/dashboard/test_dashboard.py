@@ -28,7 +28,7 @@ from support.dashboard import Served, chromium, dashboard, go, tab
 from wherry.api.times import format_micro_time
 from wherry.testing import Cluster
 
-pytestmark = pytest.mark.needs("chromium")
+pytestmark = pytest.mark.needs("chromium-headless-shell")
 
 MARKUP = "<img src=x onerror=alert(1)>{{7*7}}\"'`${1}"
 """Without a slash or a percent sign, so that it can be the name of a Role."""

@@ -19,7 +19,7 @@ from wherry.dashboard.actions import plans, writes
 from wherry.dashboard.actions.manifests import from_yaml
 from wherry.testing import Cluster
 
-pytestmark = pytest.mark.needs("chromium")
+pytestmark = pytest.mark.needs("chromium-headless-shell")
 
 MARKUP = "<img src=x onerror=console.error(1)>{{7*7}}\"'`$(x)"
 RBAC = "rbac.authorization.k8s.io"

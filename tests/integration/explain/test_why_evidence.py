@@ -28,10 +28,16 @@ APART = {
 RBAC = "rbac.authorization.k8s.io"
 
 
-@pytest.fixture
-def cluster() -> Iterator[Cluster]:
+@pytest.fixture(scope="module")
+def template() -> Iterator[Cluster]:
     with Cluster(nodes=2, history=True) as made_one:
         yield made_one
+
+
+@pytest.fixture
+def cluster(template: Cluster) -> Iterator[Cluster]:
+    with template.fork() as fork:
+        yield fork
 
 
 def run(kubeconfig: Path, words: str) -> Result:

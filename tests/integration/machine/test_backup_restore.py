@@ -3,7 +3,6 @@
 import base64
 import json
 import ssl
-import subprocess
 import sys
 import urllib.error
 import urllib.request
@@ -16,6 +15,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
+from support import forks
 from support.apiserver.encryption_files import IDENTITY, key, write_config
 from support.clusters.hollow import DOWN_S, READY, first_port
 from support.waiting import until
@@ -35,7 +35,7 @@ def run(*words: object) -> tuple[int, str]:
 def up(directory: Path, *flags: str) -> Iterator[None]:
     log = directory.with_suffix(".log")
     argv = [sys.executable, "-m", "wherry.cli", "up", f"--data-dir={directory}", *flags]
-    with log.open("wb") as output, subprocess.Popen(argv, stdout=output, stderr=output) as process:
+    with log.open("wb") as output, forks.popen(argv, stdout=output, stderr=output) as process:
         try:
             until(lambda: process.poll() is not None or READY in log.read_text(), "wherry up")
             assert process.poll() is None, log.read_text()

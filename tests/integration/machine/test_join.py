@@ -14,6 +14,7 @@ from typing import Any
 import orjson
 import pytest
 
+from support import forks
 from support.clients.kubectl_session import both_ends, program
 from support.clients.kubectl_transcript import Version
 from support.clusters.hollow import HollowCluster, first_port, hollow_cluster
@@ -57,7 +58,7 @@ def arguments(
 
 
 def join(argv: list[str]) -> "subprocess.CompletedProcess[str]":
-    return subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False)
+    return forks.run(argv, timeout=120)
 
 
 def check_joined(cluster: HollowCluster, directory: Path) -> None:
@@ -127,7 +128,7 @@ def test_the_node_runs_with_what_it_got(cluster: HollowCluster, tmp_path: Path) 
     argv = [sys.executable, "-m", "wherry.cli", "up", *flags, *ports]
     with (
         (tmp_path / "up.log").open("wb") as log,
-        subprocess.Popen(argv, stdout=log, stderr=log) as process,
+        forks.popen(argv, stdout=log, stderr=log) as process,
     ):
         try:
             until(lambda: ready(cluster, "n2"), f"node n2: {(tmp_path / 'up.log')}")

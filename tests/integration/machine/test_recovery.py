@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from lablib.images import restic
+from support import forks
 from support.clusters.hollow import hollow_cluster
 from support.ports import claim
 from support.waiting import until
@@ -42,7 +43,7 @@ def wherry(cluster, tmp_path, monkeypatch):
     def run(*arguments, code=0, **more):
         env = {"PATH": os.environ["PATH"], "KUBECONFIG": str(cluster.kubeconfig), **more}
         command = [sys.executable, "-m", "wherry.cli", "recovery", *map(str, arguments)]
-        done = subprocess.run(command, env=env, cwd=tmp_path, capture_output=True, text=True)
+        done = forks.run(command, env=env, cwd=tmp_path)
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
 

@@ -5,10 +5,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+from support import forks
+
 
 def run(*words: object) -> "subprocess.CompletedProcess[str]":
     argv = [sys.executable, "-m", "wherry.cli", *map(str, words)]
-    return subprocess.run(argv, capture_output=True, text=True, timeout=180, check=False)
+    return forks.run(argv, timeout=180)
 
 
 def test_the_refusal_is_in_the_report(tmp_path: Path) -> None:

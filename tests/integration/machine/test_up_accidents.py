@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import shutil
 import socket
-import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
@@ -14,6 +13,7 @@ from random import Random
 import pytest
 import uvloop
 
+from support import forks
 from support.clusters.hollow import DOWN_S, READY, HollowCluster, first_port
 from support.ports import claim_row
 from support.waiting import until
@@ -39,11 +39,11 @@ def argv(directory: Path, port: int, *more: str) -> list[str]:
 
 
 @contextlib.contextmanager
-def started(directory: Path, port: int, *more: str) -> Iterator["subprocess.Popen[bytes]"]:
+def started(directory: Path, port: int, *more: str) -> Iterator[forks.Process]:
     log = directory.with_suffix(".log")
     with (
         log.open("wb") as output,
-        subprocess.Popen(argv(directory, port, *more), stdout=output, stderr=output) as process,
+        forks.popen(argv(directory, port, *more), stdout=output, stderr=output) as process,
     ):
         try:
             until(lambda: READY in log.read_text() or process.poll() is not None, "the start")
@@ -55,13 +55,7 @@ def started(directory: Path, port: int, *more: str) -> Iterator["subprocess.Pope
 
 
 def refusal(directory: Path, port: int, *more: str) -> str:
-    done = subprocess.run(
-        argv(directory, port, *more),
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
+    done = forks.run(argv(directory, port, *more))
     assert done.returncode == 2, done.stderr
     return done.stderr
 
@@ -87,9 +81,9 @@ def test_a_directory_has_one_wherry_up_and_one_name(tmp_path: Path) -> None:
     assert settings(directory)[directory / "cluster.yaml"] == before[directory / "cluster.yaml"]
     with started(directory, port, "--address", "127.0.0.2"):  # and the host name is not "first"
         words = ["store", "member", "list", "--socket", str(directory / "store.sock")]
-        peer = f"first, 127.0.0.2:{ports_from(port)['peer']}".encode()
+        peer = f"first, 127.0.0.2:{ports_from(port)['peer']}"
         members = [sys.executable, "-m", "wherry.cli", *words]
-        until(lambda: peer in subprocess.check_output(members), "the member's new address")
+        until(lambda: peer in forks.run(members).stdout, "the member's new address")
         assert (directory / "apiservers").read_text() == f"127.0.0.2:{port + 1}\n"
         assert [path.name for path in directory.glob("pki/agent-*.crt")] == ["agent-first.crt"]
 

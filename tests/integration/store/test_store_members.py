@@ -5,19 +5,18 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
+from support import forks
 from support.store.real.process import ETCDCTL_PATIENT, PATIENT, Processes
-from wherry.client.clock import SystemClock
+from support.waiting import until
 from wherry.store.kv import Put, Range
 
 pytestmark = pytest.mark.needs("etcdctl")
 WITHIN_S = 90.0
-CLOCK = SystemClock()
 KEYS = Range(b"/n/", b"/n0", count_only=True)
 
 
@@ -41,13 +40,7 @@ class Growing(Processes):
 
     def member(self, *words: str, through: str = "m1") -> subprocess.CompletedProcess[str]:
         socket = self.socket(through).removeprefix("unix://")
-        return subprocess.run(
-            [sys.executable, "-m", "wherry.cli", "store", "member", *words, "--socket", socket],
-            capture_output=True,
-            text=True,
-            timeout=120,
-            check=False,
-        )
+        return forks.run([*forks.WHERRY, "store", "member", *words, "--socket", socket])
 
     def list(self, through: str = "m1") -> dict[str, Any]:
         done = self.member("list", "-w", "json", through=through)
@@ -56,12 +49,23 @@ class Growing(Processes):
 
     def until_done(self, *words: str, through: str = "m1") -> str:
         """Repeat what is refused because the newcomer is behind, or a leader just changed."""
-        deadline = CLOCK.monotonic() + WITHIN_S
-        while True:
+        refusals: list[str] = []
+
+        def printed() -> str:
             done = self.member(*words, through=through)
-            if done.returncode == 0:
-                return done.stdout
-            assert CLOCK.monotonic() < deadline, done.stderr
+            refusals[:] = [done.stderr]
+            return done.stdout if done.returncode == 0 else ""
+
+        return until(printed, refusals)
+
+    def voter(self, name: str, *, through: str, but_not: int) -> dict[str, Any]:
+        """Wait until a machine votes under another id; for a moment it is no member at all."""
+
+        def found() -> dict[str, Any] | None:
+            now = self.list(through).get(name)
+            return now if now and now["ID"] != but_not and not now.get("isLearner") else None
+
+        return until(found, f"{name} as a voter with a new id")
 
 
 @pytest.fixture
@@ -175,13 +179,8 @@ def test_a_machine_with_a_new_disk_comes_back_under_a_new_id(processes: Growing)
         file.unlink()
     asyncio.run(put(processes, 50, 50))
     processes.start(lost)
-    deadline = CLOCK.monotonic() + WITHIN_S
-    while True:
-        through = next(name for name in processes.names if name != lost)
-        now = processes.list(through).get(lost)  # for a moment it is no member at all
-        if now and now["ID"] != before[lost]["ID"] and "isLearner" not in now:
-            break
-        assert CLOCK.monotonic() < deadline, now
+    through = next(name for name in processes.names if name != lost)
+    now = processes.voter(lost, through=through, but_not=before[lost]["ID"])
     asyncio.run(holds(processes, lost, 100))
     assert processes.list(lost)[lost]["ID"] == now["ID"]
 
@@ -213,19 +212,11 @@ def test_a_voter_keeps_the_id_that_was_printed_until_its_disk_is_lost(
     printed = int(said.split()[1], 16)
     assert processes.list()[""]["ID"] == printed, "not started yet"
     processes.start_newcomer()
-    deadline = CLOCK.monotonic() + WITHIN_S
-    while newcomer not in (members := processes.list("m2")):
-        assert CLOCK.monotonic() < deadline, processes.log(newcomer)
+    found = until(lambda: processes.list("m2").get(newcomer), "the newcomer's name")
     asyncio.run(processes.ready())
-    found = members[newcomer]
     assert found["ID"] == printed
     assert not found.get("isLearner")
     processes.kill(newcomer)
     shutil.rmtree(processes.data(newcomer))
     processes.start_newcomer_again()
-    deadline = CLOCK.monotonic() + WITHIN_S
-    while True:
-        again = processes.list("m2").get(newcomer)
-        if again and again["ID"] != printed and not again.get("isLearner"):
-            break
-        assert CLOCK.monotonic() < deadline, again
+    processes.voter(newcomer, through="m2", but_not=printed)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from support import forks
 from support.ports import claim
 from support.store.real.process import Processes, cluster
 from wherry.api.errors import UnavailableError
@@ -21,14 +22,9 @@ from wherry.store.rpc.client import StoreClient
 
 async def wherry(*arguments: str | Path, code: int = 0) -> str:
     """Run `wherry store ...`; return what it says."""
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "wherry.cli", "store", *map(str, arguments)),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-    )
-    said, _ = await process.communicate()
-    assert process.returncode == code, said.decode()
-    return said.decode()
+    done = await asyncio.to_thread(forks.run, [*forks.WHERRY, "store", *arguments])
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
 
 
 class Load:

@@ -2,11 +2,11 @@
 
 import asyncio
 import contextlib
-import subprocess
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from support import forks
 from support.ports import claim
 from support.store.real.etcd_process import EtcdProcesses
 from support.store.real.process import Processes, write_pair
@@ -24,7 +24,7 @@ class Masters:
 
     def __init__(self, stores: Processes) -> None:
         self.stores = stores
-        self.servers: dict[str, subprocess.Popen[bytes]] = {}
+        self.servers: dict[str, forks.Process] = {}
         self.ports = {name: claim(2) for name in stores.names}
         subject = Subject("system:apiserver", ("system:masters",), ("127.0.0.1",), server=True)
         pair = issue(stores.ca, subject, now_s=SystemClock().now())
@@ -46,7 +46,7 @@ class Masters:
             endpoints = [f"etcd://{stores.etcd(n)}" for n in stores.names]
         secure, grpc = map(str, self.ports[name])
         with (stores.directory / f"{name}-apiserver.log").open("ab") as log:
-            self.servers[name] = subprocess.Popen(
+            self.servers[name] = forks.popen(
                 [
                     *(python, "-m", "wherry.cli", "apiserver", "--store", ",".join(endpoints)),
                     *("--advertise-address", "127.0.0.1", "--bind-address", "127.0.0.1"),

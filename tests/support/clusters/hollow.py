@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from support import forks
 from support.ports import claim_row
 from support.waiting import until
 from wherry.machine.plan import PORTS, ports_from
@@ -152,7 +153,7 @@ def hollow_cluster(
         argv = [*python, "-m", "wherry.cli", *command(directory, first, *more)]
         with (
             log.open("wb") as output,
-            subprocess.Popen(
+            forks.popen(
                 argv, stdout=output, stderr=output, env=environment, cwd=directory
             ) as process,
         ):
@@ -182,7 +183,7 @@ def lasting_cluster(
             process.terminate()
 
 
-def _started(process: "subprocess.Popen[bytes]", log: Path) -> bool:
+def _started(process: forks.Process, log: Path) -> bool:
     """Wait until the cluster is ready; False if somebody else took a port meanwhile."""
 
     def settled() -> bool:
@@ -196,7 +197,7 @@ def _started(process: "subprocess.Popen[bytes]", log: Path) -> bool:
     return False
 
 
-def _stop(process: "subprocess.Popen[bytes]", log: Path) -> None:
+def _stop(process: forks.Process, log: Path) -> None:
     process.send_signal(signal.SIGTERM)
     code = process.wait(DOWN_S)
     assert code == 0, f"wherry up ended with {code}:\n{log.read_text()}"

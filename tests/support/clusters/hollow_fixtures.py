@@ -1,5 +1,6 @@
 """Fixtures of the tests that share one hollow cluster: a conftest imports them by name."""
 
+import contextlib
 import secrets
 from collections.abc import Generator, Iterator
 
@@ -26,6 +27,12 @@ def hollow(
 @pytest.fixture
 def namespace(hollow: HollowCluster) -> Iterator[str]:
     """The name of a namespace of the test's own, which goes in the end."""
+    with new_namespace(hollow) as name:
+        yield name
+
+
+@contextlib.contextmanager
+def new_namespace(hollow: HollowCluster) -> Iterator[str]:
     name = f"t-{secrets.token_hex(3)}"
     body = {"metadata": {"name": name}}
     status, answer = hollow.ask("/api/v1/namespaces", method="POST", body=body)

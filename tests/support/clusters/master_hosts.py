@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from random import Random
 
+from support import forks
 from support.search import sized
 from support.store.real.hosts import Hosts
 from support.waiting import until
@@ -35,7 +36,7 @@ class Machines:
     def __init__(self, directory: Path, hosts: Hosts) -> None:
         self._directory = directory
         self.hosts = hosts
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.running: dict[str, forks.Process] = {}
         self._loads: list[Load] = []
         self.patience_s = UP_S
 
@@ -57,10 +58,7 @@ class Machines:
         return [*prefix, str(python), "-m", "wherry.cli", *words]
 
     def run(self, name: str, *words: str) -> "subprocess.CompletedProcess[str]":
-        argv = self.argv(name, *words)
-        return subprocess.run(
-            argv, capture_output=True, text=True, timeout=self.patience_s, check=False
-        )
+        return forks.run(self.argv(name, *words), timeout=self.patience_s)
 
     def done(self, name: str, *words: str) -> str:
         """Run a command of Wherry on a machine that must succeed."""
@@ -98,7 +96,7 @@ class Machines:
         """Like `up`, with the whole command line after `wherry`."""
         log, argv = self._directory / f"{name}.log", self.argv(name, *words, python=python)
         with log.open("wb") as output:
-            self.running[name] = process = subprocess.Popen(argv, stdout=output, stderr=output)
+            self.running[name] = process = forks.popen(argv, stdout=output, stderr=output)
         if ready:
             until(
                 lambda: "logs are in" in self.log(name) or process.poll() is not None,

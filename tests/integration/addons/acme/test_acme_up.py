@@ -2,16 +2,15 @@
 
 import json
 import re
-import sys
 from dataclasses import replace
 
 import pytest
 import yaml
 
-from support import ROOT
+from support import ROOT, forks
 from support.clusters import helm
 from support.clusters.hollow import hollow_cluster
-from support.clusters.lab import Kubectl, call
+from support.clusters.lab import Kubectl
 from support.network.pebble import TSIG_SECRET, pebble
 from support.waiting import until
 from wherry.machine.addons import write_manifests
@@ -22,7 +21,7 @@ REASON = "-ojsonpath={.status.conditions[0].reason}"
 
 
 def wherry(*arguments):
-    return call([sys.executable, "-m", "wherry.cli", *arguments]).stdout
+    return forks.run([*forks.WHERRY, *arguments]).stdout
 
 
 def check_the_definition(kubectl, issuer):

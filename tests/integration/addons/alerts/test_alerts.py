@@ -10,6 +10,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from support import forks
 from support.alert_receivers import http_receiver, smtp_receiver
 from support.clusters.hollow import hollow_cluster
 from support.clusters.kit import deployment, named
@@ -49,7 +50,7 @@ def configure(client, *urls, **more):
 
 def wherry(*arguments):
     command = [sys.executable, "-m", "wherry.cli", *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
+    done = forks.run(command, timeout=240)
     return done.returncode, done.stdout + done.stderr
 
 

@@ -5,7 +5,6 @@ import json
 import os
 import random
 import subprocess
-import sys
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -13,12 +12,12 @@ import pytest
 import yaml
 
 from lablib.images import restic as image
+from support import forks
 from support.clusters.hollow import READY, HollowCluster, command, first_port
 from support.waiting import until
 from wherry.addons.backup.restic import Restic, ResticError
 from wherry.addons.backup.views import TaskError
 
-WHERRY = [sys.executable, "-m", "wherry.cli"]
 STATE = "/api/v1/namespaces/kube-system/configmaps/wherry-backup-state"
 BINDINGS = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings"
 EDIT = {"kind": "ClusterRole", "name": "edit"}
@@ -53,7 +52,7 @@ def test_restic_saves_nothing_of_an_input_that_fails(tmp_path: Path) -> None:
 def cluster(tmp_path: Path) -> Iterator[HollowCluster]:
     port, log = first_port(random.Random()), tmp_path / "up.log"
     argv = [w for w in command(tmp_path / "data", port, "--enable", "backup") if w != "--ephemeral"]
-    with log.open("wb") as out, subprocess.Popen([*WHERRY, *argv], stdout=out, stderr=out) as run:
+    with log.open("wb") as out, forks.popen([*forks.WHERRY, *argv], stdout=out, stderr=out) as run:
         try:
             until(lambda: run.poll() is not None or READY in log.read_text(), "the start")
             assert run.poll() is None, log.read_text()
@@ -63,7 +62,7 @@ def cluster(tmp_path: Path) -> Iterator[HollowCluster]:
 
 
 def wherry(*words: str | Path) -> str:
-    done = subprocess.run([*WHERRY, *words], capture_output=True, text=True, check=False)
+    done = forks.run([*forks.WHERRY, *words])
     return " ".join((done.stdout + done.stderr).split())
 
 

@@ -7,12 +7,11 @@ import re
 import secrets
 import ssl
 import subprocess
-import sys
 from dataclasses import replace
 
 import pytest
 
-from support import ROOT
+from support import ROOT, forks
 from support.clusters import helm
 from support.clusters.helm import apply, inline, wait_for
 from support.clusters.hollow import hollow_cluster
@@ -73,7 +72,7 @@ def values(kubectl, name):
 
 def why(kubectl, name):
     flags = ["--kubeconfig", kubectl.kubeconfig, "-n", kubectl.namespace]
-    return call([sys.executable, "-m", "wherry.cli", "why", f"helmchart/{name}", *flags]).stdout
+    return forks.run([*forks.WHERRY, "why", f"helmchart/{name}", *flags]).stdout
 
 
 def test_a_release_is_installed_fails_is_rolled_back_and_uninstalled(system):

@@ -6,7 +6,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -14,6 +13,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from support import forks
 from support.ports import claim
 from wherry.api.errors import UnavailableError
 from wherry.client.clock import SystemClock
@@ -102,11 +102,11 @@ class Processes:
         self.directory = Path(tempfile.mkdtemp(prefix="wherry-store-"))
         self.names = tuple(f"m{number + 1}" for number in range(count))
         self.hosts = hosts or dict.fromkeys(self.names, LOOPBACK)
-        self.wrapper: tuple[str, ...] = (sys.executable, "-m", "wherry.cli")
+        self.wrapper: tuple[str, ...] = forks.WHERRY
         ports = claim(4 * count)
         self.ports = {n: ports[4 * i : 4 * i + 4] for i, n in enumerate(self.names)}
         self.places: dict[str, Path] = {}  # data directories that are elsewhere
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, forks.Process] = {}
         self._flags = tuple(flags)
         self.ca = ca = create_ca("test", now_s=SystemClock().now())
         write_pair(self.directory, "ca", ca)
@@ -148,7 +148,7 @@ class Processes:
     def start(self, name: str) -> None:
         cluster = ",".join(f"{n}={self.peer(n)}" for n in self.names)
         with (self.directory / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(
+            self.processes[name] = forks.popen(
                 [
                     *(*self.hosts[name].enter, *self.wrapper, "store", "--name", name),
                     *("--data-dir", str(self.data(name))),
