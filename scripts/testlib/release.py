@@ -51,7 +51,7 @@ def _run(suite: Suite, files: Sequence[str]) -> Run:
     if suite.name.startswith("vm"):
         subprocess.run([ROOT / "scripts" / "packages", "vm"], check=False)  # or the tests fail
     if suite.command:
-        results = stages.run([(suite.name, 0, suite.command)], exit_first=False)
+        results = stages.run([stages.Stage(suite.name, suite.command)], exit_first=False)
     else:
         results = stages.run_files(files, release=True, exit_first=False)
     print(stages.summary(results), flush=True)

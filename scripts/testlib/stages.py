@@ -1,8 +1,13 @@
-"""Runs test files in stages. A stage is one pytest, and all stages run side by side.
+"""Runs test files in stages. A stage is one pytest, and three of them run side by side:
 
-Tests with processes wait much and have deadlines. Too few at once leave the cores idle, and too
-many starve each other, so their number is bounded by the cores. The tests in one process never
-wait. They have the lowest weight, and use what the others leave.
+    the lab ---------> processes and hosts -------------------->
+    one agent on containerd -->
+    tests in one process ----->
+
+The lab needs a core, and its load and heartbeats go on while it waits for one. Beside other
+clusters it took three times as long and a third more CPU time, so those start when it has ended.
+They wait for timers much of the time, and three of them fit on a core. The tests in one process
+never wait: they have the lowest weight, and use what the others leave.
 """
 
 import os
@@ -24,18 +29,25 @@ _MAX_CORES: Final = 8
 _NO_TESTS: Final = 5
 """pytest's exit code if every test of the files is marked `release`."""
 _NOTABLE: Final = re.compile(r"^(?:FAILED|ERROR|REPEATED|SKIPPED|MISSING) .*", re.MULTILINE)
-_FIRST: Final = ("netns/machine/", "netns/", "clients/", "integration/testing/")
-"""Folders with long files start first, or one worker would end long after the others."""
+_LAB: Final = "the lab"
+_LONG: Final = re.compile(
+    r"test_(masters|clients_kubectl_table|testing_(sweep|faults)|rotation|acme|grpc_failover"
+    r"|testkit_any_language|dashboard\w*|clients_(stack|manual)|agent_containerd_\w*faults)\.py"
+)
+"""Files that take a minute start first, or one worker would end long after the others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """At a `nice` of -3, a worker weighs twice as much as one process of its cluster."""
+    """A command that starts when the stage `after` has ended, if there is one.
+
+    At a `nice` of -3, a worker weighs twice as much as one process of its cluster.
+    """
 
     name: str
-    workers: int
-    nice: int
-    files: tuple[str, ...]
+    command: Sequence[str]
+    nice: int = 0
+    after: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,11 +62,11 @@ class Result:
     cpu_s: float
 
 
-def plan(files: Sequence[str], cores: int) -> list[Stage]:
-    """Give each file to exactly one stage."""
+def plan(files: Sequence[str], cores: int, flags: Sequence[str]) -> list[Stage]:
+    """Give each file to exactly one stage; `flags` are for pytest."""
     cores = min(cores, _MAX_CORES)
     lab, containerd, processes, alone = [], [], [], []
-    for file in sorted(files, key=_turn):
+    for file in sorted(files, key=lambda each: (not _LONG.search(each), Path(each).name)):
         if tier_of(file) in ("cluster", "vm"):
             lab.append(file)
         elif tier_of(file) in ("unit", "arch"):
@@ -63,80 +75,93 @@ def plan(files: Sequence[str], cores: int) -> list[Stage]:
             containerd.append(file)
         else:
             processes.append(file)
-    free_cores = max(cores // 2, 1) if lab or len(processes) > cores else cores
-    stages = [
-        Stage("the lab", 1, 0, tuple(lab)),
-        Stage("processes and hosts", 2 * cores, -3, tuple(processes)),
-        Stage("one agent on containerd", 1, -3, tuple(containerd)),
-        Stage("tests in one process", free_cores, 2, tuple(alone)),
+    free_cores = max(cores - 1, 1) if lab or len(processes) > cores else cores
+    rows = [
+        (_LAB, lab, 1, 0, ""),
+        ("one agent on containerd", containerd, cores, -3, ""),
+        ("tests in one process", alone, free_cores, 8, ""),
+        ("processes and hosts", processes, 3 * cores, -3, _LAB if lab else ""),
     ]
-    return [stage for stage in stages if stage.files]
+    return [
+        Stage(name, [*_pytest(min(workers, len(its_files)), nice), *flags, *its_files], nice, after)
+        for name, its_files, workers, nice, after in rows
+        if its_files
+    ]
 
 
-def _turn(file: str) -> tuple[int, str]:
-    ranks = [rank for rank, folder in enumerate(_FIRST) if file.startswith(f"tests/{folder}")]
-    return min(ranks, default=len(_FIRST)), Path(file).name
-
-
-def _command(stage: Stage, *, release: bool, exit_first: bool) -> list[str]:
-    command = [sys.executable, "-m", "pytest", "-q", "-m", "" if release else "not release"]
-    command += ["-p", "testlib.costs", f"--costs={COSTS}", f"--nice={stage.nice}"]
-    if exit_first:
-        command.append("-x")
-    if (workers := min(stage.workers, len(stage.files))) > 1:
-        # A file stays on one worker, so that its fixtures are made once.
+def _pytest(workers: int, nice: int) -> list[str]:
+    command = [sys.executable, "-m", "pytest", "-q"]
+    command += ["-p", "testlib.costs", f"--costs={COSTS}", f"--nice={nice}"]
+    if workers > 1:  # a file stays on one worker, so that its fixtures are made once
         command += ["-n", str(workers), "--dist=loadfile", "--no-loadscope-reorder"]
-    return [*command, *stage.files]
+    return command
 
 
 def run_files(files: Sequence[str], *, release: bool, exit_first: bool) -> list[Result]:
-    """Run the tests of these files, and print each stage's output when the stage has ended."""
-    stages = plan(files, len(os.sched_getaffinity(0)))
-    jobs = [
-        (stage.name, stage.nice, _command(stage, release=release, exit_first=exit_first))
-        for stage in stages
-    ]
-    return run(jobs, exit_first=exit_first)
+    flags = ["-m", "" if release else "not release"]
+    if exit_first:
+        flags.append("-x")
+    return run(plan(files, len(os.sched_getaffinity(0)), flags), exit_first=exit_first)
 
 
-def run(jobs: Sequence[tuple[str, int, Sequence[str]]], *, exit_first: bool) -> list[Result]:
-    """Run commands, each with its name and nice value. Ctrl-C lets them clean up."""
-    began_s, results = time.perf_counter(), []
-    with tempfile.TemporaryDirectory() as scratch:
-        running = {}
-        try:
-            for name, nice, command in jobs:
-                with Path(scratch, name).open("wb") as log:
-                    argv = [sys.executable, "-IS", reaper.__file__, str(nice), *command]
-                    process = subprocess.Popen(
-                        argv, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-                    )
-                running[process.pid] = name, process
-            while running:
-                pid, status, used = os.wait4(-1, 0)
-                name, process = running.pop(pid)
-                process.returncode = os.waitstatus_to_exitcode(status)
-                output = Path(scratch, name).read_text(errors="replace").rstrip()
-                print(f"\n== {name}\n{output}", flush=True)
-                result = Result(
-                    name=name,
-                    passed=process.returncode in (0, _NO_TESTS),
-                    verdict=output.rpartition("\n")[2],
-                    notable=_NOTABLE.findall(output),
-                    wall_s=time.perf_counter() - began_s,
-                    cpu_s=used.ru_utime + used.ru_stime,
-                )
-                results.append(result)
-                if exit_first and not result.passed:
-                    break
-        finally:
-            for _, process in running.values():
-                process.terminate()
-            for name, process in running.values():
-                process.wait()
-                lines = Path(scratch, name).read_text(errors="replace").splitlines()
-                print(f"\n== {name}: stopped", *lines[-30:], sep="\n", flush=True)
+def run(stages: Sequence[Stage], *, exit_first: bool) -> list[Result]:
+    """Run the stages, and print the output of each when it has ended. Ctrl-C lets them clean up."""
+    results: list[Result] = []
+    running: dict[int, _Running] = {}
+
+    def start(after: str) -> None:
+        for stage in stages:
+            if stage.after == after:
+                started = _Running(stage)
+                running[started.process.pid] = started
+
+    try:
+        start(after="")
+        while running:
+            pid, status, used = os.wait4(-1, 0)
+            ended = running.pop(pid)
+            ended.process.returncode = os.waitstatus_to_exitcode(status)
+            output = ended.output()
+            print(f"\n== {ended.stage.name}\n{output}", flush=True)
+            result = Result(
+                name=ended.stage.name,
+                passed=ended.process.returncode in (0, _NO_TESTS),
+                verdict=output.rpartition("\n")[2],
+                notable=_NOTABLE.findall(output),
+                wall_s=time.perf_counter() - ended.began_s,
+                cpu_s=used.ru_utime + used.ru_stime,
+            )
+            results.append(result)
+            if exit_first and not result.passed:
+                break
+            start(after=result.name)
+    finally:
+        for each in running.values():
+            each.process.terminate()
+        for each in running.values():
+            lines = each.output().splitlines()
+            print(f"\n== {each.stage.name}: stopped", *lines[-30:], sep="\n", flush=True)
     return results
+
+
+class _Running:
+    """A stage's process, below a reaper."""
+
+    def __init__(self, stage: Stage) -> None:
+        self.stage = stage
+        self.began_s = time.perf_counter()
+        self._log = tempfile.TemporaryFile("a+", errors="replace")  # noqa: SIM115  # see `output`
+        argv = [sys.executable, "-IS", reaper.__file__, str(stage.nice), *stage.command]
+        self.process = subprocess.Popen(
+            argv, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=self._log, stderr=self._log
+        )
+
+    def output(self) -> str:
+        """Wait for the process, and return what it has printed."""
+        self.process.wait()
+        with self._log:
+            self._log.seek(0)
+            return self._log.read().rstrip()
 
 
 def summary(results: Sequence[Result]) -> str:

@@ -4,6 +4,7 @@ A test file belongs to the suite with the longest prefix of its path. A suite mu
 minutes on two cores, unless its name begins with `vm` or `soak`. Suites run one after the other.
 """
 
+import functools
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -84,6 +85,7 @@ SUITES: Final = (
 )
 
 
+@functools.cache
 def suite_of(file: str) -> Suite | None:
     matches = [
         (len(prefix), suite)

@@ -28,6 +28,7 @@ TEXTS = {
     "tests/netns/dns/test_hosts.py": "",
 }
 FILES = sorted(path for path in TEXTS if "/test_" in path)
+CHECKOUT = layout.collectable(ROOT)
 
 
 def short(files):
@@ -97,8 +98,9 @@ def test_a_file_outside_the_tiers_and_packages_is_a_stray(file):
 
 
 def test_each_file_of_the_checkout_has_one_stage_and_one_suite():
-    files = layout.collectable(ROOT)
-    assert sorted(file for stage in stages.plan(files, 2) for file in stage.files) == files
+    files = CHECKOUT
+    words = [word for stage in stages.plan(files, 2, []) for word in stage.command]
+    assert sorted(word for word in words if word.startswith("tests/")) == files
     assert (
         sorted(file for suite in suites.SUITES for file in suites.files_of(suite, files)) == files
     )
@@ -106,8 +108,7 @@ def test_each_file_of_the_checkout_has_one_stage_and_one_suite():
 
 @pytest.mark.parametrize("suite", suites.SUITES, ids=lambda suite: suite.name)
 def test_a_suite_names_what_exists_and_hides_no_other_name(suite):
-    files = layout.collectable(ROOT)
     for prefix in suite.prefixes:
-        assert any(file.startswith(f"tests/{prefix}") for file in suites.files_of(suite, files))
+        assert any(file.startswith(f"tests/{prefix}") for file in suites.files_of(suite, CHECKOUT))
     assert suite.prefixes or (ROOT / f"tests/support/soak/{suite.command[1]}.py").exists()
     assert suite.name not in {*layout.TIERS, *layout.packages(ROOT)}
