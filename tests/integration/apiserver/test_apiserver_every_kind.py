@@ -15,6 +15,7 @@ from support.clients.kubectl_session import NEWEST, OLDEST, program, with_builds
 from support.clients.kubectl_transcript import Version
 from support.objects.every_kind import row_of, samples
 from support.pki.certificates import TestPki
+from support.programs import QUICK_GO
 
 EXPECTED = ROOT / "tests/support/objects/api_resources.txt"
 EXPLAINED_AT_ONCE = 2
@@ -44,7 +45,7 @@ def runner(kubectl: Path, running: Running, home: Path) -> Run:
             *arguments,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
-            env={"HOME": str(home), "PATH": "/usr/bin:/bin"},
+            env={"HOME": str(home), "PATH": "/usr/bin:/bin", **QUICK_GO},
         )
         try:
             async with asyncio.timeout(120):

@@ -19,7 +19,7 @@ from lablib.kubectl import builds
 from lablib.layout import CACHE
 from support.clients.kubectl_transcript import Output, Step, Version, parse
 from support.clusters.hollow import HollowCluster
-from support.programs import CONDA_FORGE, missing
+from support.programs import CONDA_FORGE, QUICK_GO, missing
 from support.waiting import poll_interval_s
 
 VERSIONS: Final = tuple((1, minor) for minor in (20, *range(27, 35)))
@@ -120,8 +120,7 @@ class Session:
     def environment(self) -> dict[str, str]:
         """Return the environment: a home of its own (caches), an editor that edits, and no zone."""
         return {
-            "GOGC": "off",  # with the next, a fifth less CPU time for a program that ends at once
-            "GOMAXPROCS": "1",
+            **QUICK_GO,
             "HOME": str(self.home),
             "PATH": os.environ["PATH"],
             "KUBE_EDITOR": _EDITOR,

@@ -11,7 +11,7 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -19,6 +19,7 @@ from typing import Any
 
 from support import ROOT
 from support.pauses import Attempt
+from support.programs import QUICK_GO
 
 LAB = ROOT / "scripts" / "lab"
 UP_S = 900
@@ -28,11 +29,16 @@ CONTRACT_PAUSE_S = 0.1
 
 
 def call(
-    command: Sequence[str | Path], *, timeout_s: float = CALL_S, stdin: str | None = None
+    command: Sequence[str | Path],
+    *,
+    timeout_s: float = CALL_S,
+    stdin: str | None = None,
+    env: Mapping[str, str] | None = None,
 ) -> subprocess.CompletedProcess[str]:
     """Run a command to its end, whatever that is."""
     return subprocess.run(
         [str(part) for part in command],
+        env=os.environ | env if env else None,
         input=stdin,
         stdin=subprocess.DEVNULL if stdin is None else None,
         capture_output=True,
@@ -119,13 +125,13 @@ class Kubectl:
 
     def __call__(self, *arguments: str, stdin: str | None = None, timeout_s: float = CALL_S) -> str:
         """Run it; it must succeed. Returns what it printed."""
-        done = call(self.command(*arguments), stdin=stdin, timeout_s=timeout_s)
+        done = call(self.command(*arguments), stdin=stdin, timeout_s=timeout_s, env=QUICK_GO)
         assert done.returncode == 0, f"kubectl {arguments}:\n{done.stdout}\n{done.stderr}"
         return done.stdout
 
     def printed(self, *arguments: str) -> str:
         """Run it, whatever comes of it; returns what it printed: for what may fail at first."""
-        return call(self.command(*arguments)).stdout
+        return call(self.command(*arguments), env=QUICK_GO).stdout
 
     def fails(self, *arguments: str, stdin: str | None = None) -> str:
         """Run it; it must fail. Returns what it said."""

@@ -18,6 +18,7 @@ from pathlib import Path
 from random import Random
 
 from support import forks
+from support.programs import QUICK_GO
 from support.search import sized
 from support.store.real.hosts import Hosts
 from support.waiting import until
@@ -154,7 +155,14 @@ class Machines:
         config = f"--kubeconfig={self.data(name) / 'admin.kubeconfig'}"
         cache = f"--cache-dir={self._directory / 'cache'}"
         argv = [*self.hosts.hosts[name].enter, "kubectl", config, cache, *words]
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=180, check=False)
+        done = subprocess.run(
+            argv,
+            capture_output=True,
+            text=True,
+            timeout=180,
+            check=False,
+            env=os.environ | QUICK_GO,
+        )
         return done.stdout.strip() if done.returncode == 0 else ""
 
     def not_ready(self, name: str) -> list[str]:
