@@ -3,6 +3,7 @@
 import argparse
 import signal
 import sys
+import time
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -46,7 +47,7 @@ def placed_files() -> list[str]:
 
 def touched_since(revision: str, files: Sequence[str]) -> list[str]:
     """Choose among `files`, and say what was left out."""
-    changed = changes.between(ROOT, revision, changes.snapshot(ROOT))
+    changed = changes.since(ROOT, revision)
     if not changed:
         raise UsageError(f"nothing has changed since {revision}. Try --since {revision}~1")
     chosen = changes.touched(changed, files, imports.sources(ROOT))
@@ -88,8 +89,11 @@ def main() -> bool:
         print(*files, sep="\n")
         return True
     sys.stdout.flush()
+    began_s = time.perf_counter()
     results = stages.run_files(files, release=False, exit_first=options.exitfirst)
     print(stages.most_expensive(10), stages.summary(results), sep="\n")
+    wall_s, cpu_s = time.perf_counter() - began_s, sum(result.cpu_s for result in results)
+    print(f"{wall_s:5.0f} s {cpu_s:5.0f} s  in all")
     return all(result.passed for result in results)
 
 

@@ -10,10 +10,8 @@ A changed file of `tests` touches all that import it. A file that is no module s
 modules that name it, and in a package also for the modules beside it. `arch` reads everything.
 """
 
-import os
-import shutil
+import hashlib
 import subprocess
-import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -65,31 +63,38 @@ def _modules_for(path: str, texts: Mapping[str, str]) -> list[str]:
     ]
 
 
-def snapshot(root: Path) -> str:
-    """Return the id of a git tree that holds the checkout as it is, with its uncommitted files."""
-    with tempfile.TemporaryDirectory() as folder:
-        index = Path(folder, "index")
-        shutil.copy2(root / git(root, "rev-parse", "--git-path", "index"), index)
-        git(root, "add", "--all", GIT_INDEX_FILE=str(index))
-        return git(root, "write-tree", GIT_INDEX_FILE=str(index))
-
-
-def between(root: Path, old: str, new: str) -> list[str]:
-    """Return the paths that differ between two revisions or trees; a rename gives both."""
-    listed = git(
-        root, "diff", "--name-only", "--no-renames", "-z", "--end-of-options", old, new, "--"
+def since(root: Path, revision: str) -> list[str]:
+    """Return the paths that differ from a revision, new files included; a rename gives both."""
+    tracked = git(
+        root, "diff", "--name-only", "--no-renames", "-z", "--end-of-options", revision, "--"
     )
-    return listed.split("\0")[:-1]
+    new = git(root, "ls-files", "-z", "--others", "--exclude-standard")
+    return sorted((tracked + new).split("\0")[:-1])
 
 
-def git(root: Path, *arguments: str, **variables: str) -> str:
+def snapshot(root: Path) -> dict[str, str]:
+    """Return a digest of each file of the checkout, committed or not."""
+    paths = git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
+    return {
+        path: hashlib.sha256((root / path).read_bytes()).hexdigest()[:16]
+        for path in paths
+        if (root / path).is_file()
+    }
+
+
+def between(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
+    """Return the paths that differ between two snapshots."""
+    return sorted({path for path, _ in old.items() ^ new.items()})
+
+
+def git(root: Path, *arguments: str) -> str:
     """Run git, also as root in a user's checkout, and return what it prints.
 
     Raises:
         UsageError: git has failed.
     """
     command = ["git", "-c", f"safe.directory={root}", "-C", str(root), *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, env=os.environ | variables)
+    done = subprocess.run(command, capture_output=True, text=True, errors="surrogateescape")
     if done.returncode:
         raise UsageError(f"git {arguments[0]}: {done.stderr.strip()}")
     return done.stdout.removesuffix("\n")

@@ -76,7 +76,8 @@ def named(words: Sequence[str], files: Sequence[str]) -> list[str]:
     """
     chosen: set[str] = set()
     for word in words:
-        name = word.removeprefix("./").removeprefix("tests/").removeprefix("wherry.").rstrip("/")
+        path = word.removeprefix(f"{ROOT}/").removeprefix("./").rstrip("/")
+        name = path.removeprefix("tests/")
         found = [file for file in files if name and _is_named(file, name)]
         if not found:
             have = sorted({package for file in files if (package := package_of(file))})
@@ -89,12 +90,11 @@ def named(words: Sequence[str], files: Sequence[str]) -> list[str]:
 
 
 def _is_named(file: str, name: str) -> bool:
-    """`helm` names `addons/helm` too, and a file may be named without its package."""
+    """Folders may be left out: `helm` names `addons/helm`, and `unit/helm` its unit tests."""
+    if name.partition("/")[0] in SOURCE_ROOTS and "/" in name:
+        return package_of(f"{name}/" if not name.endswith(".py") else name) == package_of(file)
     tier, _, rest = name.partition("/")
-    if tier in TIERS:
-        if tier_of(file) != tier:
-            return False
-        name = rest
     below = file.split("/", 2)[2]
-    paths = (below, below.removeprefix("addons/"), Path(file).name)
-    return not name or any(f"{path}/".startswith(f"{name}/") for path in paths)
+    if tier in TIERS:
+        return tier_of(file) == tier and (not rest or f"/{rest}/" in f"/{below}/")
+    return f"/{name}/" in f"/{below}/"

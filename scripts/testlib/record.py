@@ -4,6 +4,7 @@ Each suite has a file of its own, which is replaced in one step, so a run may be
 """
 
 import enum
+import functools
 import json
 import os
 from collections.abc import Mapping, Sequence
@@ -12,16 +13,16 @@ from pathlib import Path
 
 from testlib import changes
 from testlib.imports import Graph
-from testlib.layout import UsageError, package_of
-from testlib.suites import Suite, suite_of
+from testlib.layout import package_of
+from testlib.suites import SUITES, Suite, suite_of
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A suite's last run. `tree` is git's id of the files, the uncommitted ones included."""
+    """A suite's last run. `snapshot` has the digest of each file when the run began."""
 
     revision: str
-    tree: str
+    snapshot: dict[str, str]
     passed: bool
     wall_s: float
     verdict: str
@@ -56,35 +57,33 @@ def load(suite: Suite) -> Run | None:
 
 
 class Judge:
-    """Compares recorded runs with the code of the checkout, which is `tree`."""
+    """Compares recorded runs with the checkout: its `snapshot`, test `files` and modules' `texts`."""
 
     def __init__(
-        self, root: Path, tree: str, files: Sequence[str], texts: Mapping[str, str]
+        self, snapshot: Mapping[str, str], files: Sequence[str], texts: Mapping[str, str]
     ) -> None:
-        self._root, self._tree, self._files, self._texts = root, tree, files, texts
-        self._since: dict[str, tuple[list[str], set[Suite | None]]] = {}
+        self._snapshot, self._files, self._texts = snapshot, files, texts
+        self._touched = functools.cache(self._suites_touched)  # most runs share their changes
 
     def state(self, suite: Suite, run: Run | None) -> State:
         if run is None:
             return State.MISSING
         if not run.passed:
             return State.FAILED
-        if run.tree == self._tree:
+        changed = tuple(changes.between(run.snapshot, self._snapshot))
+        if not changed:
             return State.PASSED
-        if run.tree not in self._since:
-            try:
-                changed = changes.between(self._root, run.tree, self._tree)
-            except UsageError:  # the run was of code that this clone does not have
-                return State.MISSING
-            touched = changes.touched(changed, self._files, self._texts)
-            self._since[run.tree] = changed, {suite_of(file) for file in touched}
-        changed, suites = self._since[run.tree]
-        if suite in suites or (suite.command and self._touches_soak(suite, changed)):
-            return State.TOUCHED
-        return State.OLDER
+        return State.TOUCHED if suite in self._touched(changed) else State.OLDER
 
-    def _touches_soak(self, suite: Suite, changed: Sequence[str]) -> bool:
-        source = [path for path in changed if not path.startswith("tests/")]
-        if any(package_of(path) in suite.packages for path in source):
-            return True
-        return f"tests/support/soak/{suite.command[1]}.py" in Graph(self._texts).reaching(changed)
+    def _suites_touched(self, changed: Sequence[str]) -> set[Suite | None]:
+        soaks = {
+            f"tests/support/soak/{suite.command[1]}.py": suite for suite in SUITES if suite.command
+        }
+        files = changes.touched(changed, [*self._files, *soaks], self._texts)
+        touched = {soaks.get(file) or suite_of(file) for file in files}
+        reached = Graph(self._texts).reaching(changed)
+        packages = {package_of(path) for path in changed if not path.startswith("tests/")}
+        for module, soak in soaks.items():
+            if module in reached or not packages.isdisjoint(soak.packages):
+                touched.add(soak)
+        return touched

@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import time
 from collections.abc import Sequence
 
 from testlib import changes, imports, record, stages
@@ -40,16 +41,17 @@ def main(words: Sequence[str], files: Sequence[str], *, again: bool, only_list: 
 
 
 def _states(suites: Sequence[Suite], files: Sequence[str]) -> dict[Suite, State]:
-    judge = Judge(ROOT, changes.snapshot(ROOT), files, imports.sources(ROOT))
+    judge = Judge(changes.snapshot(ROOT), files, imports.sources(ROOT))
     return {suite: judge.state(suite, record.load(suite)) for suite in suites}
 
 
 def _run(suite: Suite, files: Sequence[str]) -> Run:
-    revision, tree = changes.git(ROOT, "rev-parse", "--short=8", "HEAD"), changes.snapshot(ROOT)
-    if tree != changes.git(ROOT, "rev-parse", "HEAD^{tree}"):
+    revision, snapshot = changes.git(ROOT, "rev-parse", "--short=8", "HEAD"), changes.snapshot(ROOT)
+    if changes.since(ROOT, "HEAD"):
         revision += "-dirty"
     if suite.name.startswith("vm"):
         subprocess.run([ROOT / "scripts" / "packages", "vm"], check=False)  # or the tests fail
+    began_s = time.perf_counter()
     if suite.command:
         results = stages.run([stages.Stage(suite.name, suite.command)], exit_first=False)
     else:
@@ -58,9 +60,9 @@ def _run(suite: Suite, files: Sequence[str]) -> Run:
     lacking = any(line.startswith("MISSING") for each in results for line in each.notable)
     return Run(
         revision=revision,
-        tree=tree,
+        snapshot=snapshot,
         passed=all(each.passed for each in results) and not lacking,
-        wall_s=max(each.wall_s for each in results),
+        wall_s=time.perf_counter() - began_s,
         verdict="; ".join(each.verdict.split(" in ")[0] for each in results),
     )
 

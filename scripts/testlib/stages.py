@@ -1,4 +1,4 @@
-"""Runs test files in stages. A stage is one pytest, and three of them run side by side:
+"""Runs test files in stages. A stage is one pytest, and they run side by side:
 
     the lab ---------> processes and hosts -------------------->
     one agent on containerd -->
@@ -32,9 +32,10 @@ _NOTABLE: Final = re.compile(r"^(?:FAILED|ERROR|REPEATED|SKIPPED|MISSING) .*", r
 _LAB: Final = "the lab"
 _LONG: Final = re.compile(
     r"test_(masters|clients_kubectl_table|testing_(sweep|faults)|rotation|acme|grpc_failover"
-    r"|testkit_any_language|dashboard\w*|clients_(stack|manual)|agent_containerd_\w*faults)\.py"
+    r"|testkit_any_language|dashboard\w*|clients_(stack|manual)|agent_containerd_\w*faults"
+    r"|why_questions|world|without_linux|up_accidents|testkit_program)\.py"
 )
-"""Files that take a minute start first, or one worker would end long after the others."""
+"""Files that take long start first, or one worker would end long after the others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +63,13 @@ class Result:
     cpu_s: float
 
 
-def plan(files: Sequence[str], cores: int, flags: Sequence[str]) -> list[Stage]:
-    """Give each file to exactly one stage; `flags` are for pytest."""
+def plan(files: Sequence[str], cores: int, *, release: bool, exit_first: bool) -> list[Stage]:
+    """Give each file to exactly one stage."""
     cores = min(cores, _MAX_CORES)
+    clusters = cores + 1 if release else 3 * cores  # at full size, tests wait less
+    flags = ["-m", "" if release else "not release"]
+    if exit_first:
+        flags.append("-x")
     lab, containerd, processes, alone = [], [], [], []
     for file in sorted(files, key=lambda each: (not _LONG.search(each), Path(each).name)):
         if tier_of(file) in ("cluster", "vm"):
@@ -75,12 +80,14 @@ def plan(files: Sequence[str], cores: int, flags: Sequence[str]) -> list[Stage]:
             containerd.append(file)
         else:
             processes.append(file)
-    free_cores = max(cores - 1, 1) if lab or len(processes) > cores else cores
     rows = [
         (_LAB, lab, 1, 0, ""),
         ("one agent on containerd", containerd, cores, -3, ""),
-        ("tests in one process", alone, free_cores, 8, ""),
-        ("processes and hosts", processes, 3 * cores, -3, _LAB if lab else ""),
+        ("processes and hosts", processes, clusters, -3, _LAB if lab else ""),
+    ]
+    # Workers of xdist would each collect all of these 11,000 tests, which takes 15 s.
+    rows += [
+        (f"tests in one process, part {n + 1}", alone[n::cores], 1, 8, "") for n in range(cores)
     ]
     return [
         Stage(name, [*_pytest(min(workers, len(its_files)), nice), *flags, *its_files], nice, after)
@@ -98,10 +105,8 @@ def _pytest(workers: int, nice: int) -> list[str]:
 
 
 def run_files(files: Sequence[str], *, release: bool, exit_first: bool) -> list[Result]:
-    flags = ["-m", "" if release else "not release"]
-    if exit_first:
-        flags.append("-x")
-    return run(plan(files, len(os.sched_getaffinity(0)), flags), exit_first=exit_first)
+    stages = plan(files, len(os.sched_getaffinity(0)), release=release, exit_first=exit_first)
+    return run(stages, exit_first=exit_first)
 
 
 def run(stages: Sequence[Stage], *, exit_first: bool) -> list[Result]:

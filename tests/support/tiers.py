@@ -20,7 +20,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if any(word.startswith("-m") for word in config.invocation_params.args):
+    if config.option.markexpr or "-m" in config.invocation_params.args:
         return
     unwanted = set() if RELEASE else {"release", "vm"}
     if config.args_source is not pytest.Config.ArgsSource.ARGS:

@@ -68,6 +68,10 @@ def test_what_a_change_touches(changed, chosen):
         ("addons", "decide helm"),
         ("netns arch", "docs hosts"),
         ("unit/dns/", "answer"),
+        ("unit/helm", "decide"),
+        ("node/wherry/dns", "answer dig hosts"),
+        ("master/wherry/addons/helm/why.py", "decide helm"),
+        pytest.param(f"{ROOT}/tests/arch", "docs", id="absolute"),
         ("./tests/netns/dns/test_hosts.py", "hosts"),
         ("integration/test_life.py", "life"),
     ],
@@ -99,7 +103,11 @@ def test_a_file_outside_the_tiers_and_packages_is_a_stray(file):
 
 def test_each_file_of_the_checkout_has_one_stage_and_one_suite():
     files = CHECKOUT
-    words = [word for stage in stages.plan(files, 2, []) for word in stage.command]
+    words = [
+        word
+        for stage in stages.plan(files, 2, release=False, exit_first=False)
+        for word in stage.command
+    ]
     assert sorted(word for word in words if word.startswith("tests/")) == files
     assert (
         sorted(file for suite in suites.SUITES for file in suites.files_of(suite, files)) == files
