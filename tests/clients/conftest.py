@@ -1,4 +1,4 @@
-"""One hollow cluster for all tests of this folder that ask for it; its logs are shown on failure."""
+"""A hollow cluster for each file that asks for one; its logs are shown on failure."""
 
 from support.clients.python_clients import (
     leave_nothing_to_the_next_test as leave_nothing_to_the_next_test,

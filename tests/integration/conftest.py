@@ -1,4 +1,4 @@
-"""One hollow cluster for all tests of this folder that ask for it; its logs are shown on failure.
+"""A hollow cluster for each file that asks for one; its logs are shown on failure.
 
 And a containerd for each module that plays its stories on one.
 """

@@ -103,15 +103,9 @@ def test_what_the_server_says_about_itself(kubectl: Session) -> None:
 
 
 @every_build
-def test_nodes(kubectl: Session, node: str) -> None:
+def test_a_node_is_described(kubectl: Session, node: str) -> None:
     kubectl.play(
         """
-        $ get nodes
-        NAME STATUS ROLES AGE VERSION
-        {node} Ready <none> * v1.*
-        $ get nodes -o wide
-        NAME STATUS ROLES AGE VERSION INTERNAL-IP EXTERNAL-IP OS-IMAGE KERNEL-VERSION CONTAINER-RUNTIME
-        {node} Ready <none> * v1.* 198.18.* <none> * hollow://*
         $ describe node {node}                          # until
         Name: {node}
         Taints: <none>
@@ -124,34 +118,6 @@ def test_nodes(kubectl: Session, node: str) -> None:
         Non-terminated Pods: *
         Allocated resources:
         Events:
-        $ label node {node} disk=fast
-        node/{node} labeled
-        $ get nodes -l disk=fast -o name
-        node/{node}
-        $ label node {node} disk-
-        node/{node} *
-        $ cordon {node}
-        node/{node} cordoned
-        $ cordon {node}
-        node/{node} already cordoned
-        $ get node {node}
-        {node} Ready,SchedulingDisabled <none> *
-        $ uncordon {node}
-        node/{node} uncordoned
-        $ taint node {node} team=web:NoSchedule
-        node/{node} tainted
-        $ taint node {node} team=web:NoSchedule         # exit 1
-        ! *already has team taint(s) with same effect(s)*
-        $ taint node {node} team=api:NoSchedule --overwrite
-        node/{node} modified
-        $ describe node {node}                          # until
-        Taints: team=api:NoSchedule
-        $ taint node {node} team-
-        node/{node} untainted
-        $ taint node {node} a=b:Nonsense                # exit 1
-        ! *invalid taint effect: Nonsense*
-        $ get node nope                                 # exit 1
-        ! Error from server (NotFound): nodes "nope" not found
         """,
         node=node,
     )

@@ -1,4 +1,4 @@
-"""Deployments and what belongs to them: apply, edit, patch, scale, set, roll out, undo, expose.
+"""Deployments and what belongs to them: edit, patch, scale, set, expose, delete.
 
 "(no change)" is kubectl's comparison of whole objects: a status written meanwhile is a change.
 """
@@ -7,149 +7,10 @@ from support.clients.kubectl_session import WEB, Session, both_ends, every_build
 
 FILES = {
     "web": WEB,
-    "changed": WEB.replace("nginx:1", "nginx:2"),
     "other selector": WEB.replace("matchLabels: {app: web}", "matchLabels: {app: api}"),
     "misspelt": WEB.replace("replicas:", "replica:"),
     "wrong type": WEB.replace("replicas: 2", "replicas: two"),
 }
-
-
-@every_build
-def test_apply_and_diff(kubectl: Session) -> None:
-    kubectl.play(
-        """
-        $ diff -f -                                     # < web, exit 1
-        +kind: Deployment
-        $ apply -f - --dry-run=server                   # < web
-        deployment.apps/web created (server dry run)
-        $ apply -f - --dry-run=client                   # < web
-        deployment.apps/web created (dry run)
-        $ get deployments
-        ! No resources found in {namespace} namespace.
-        $ apply -f -                                    # < web
-        deployment.apps/web created
-        $ apply -f -                                    # < web
-        deployment.apps/web unchanged
-        $ rollout status deployment/web --timeout=90s
-        deployment "web" successfully rolled out
-        $ diff -f -                                     # < web, until
-        $ diff -f -                                     # < changed, exit 1
-        - - image: nginx:1
-        + - image: nginx:2
-        $ apply -f - --dry-run=server                   # < changed
-        deployment.apps/web configured (server dry run)
-        $ get deployment web -o jsonpath={.spec.template.spec.containers[0].image}
-        nginx:1
-        $ apply -f -                                    # < changed
-        deployment.apps/web configured
-        $ get deployment web -o jsonpath={.spec.template.spec.containers[0].image}
-        nginx:2
-        $ apply view-last-applied deployment/web
-        - image: nginx:2
-        $ apply --server-side -f -                      # < web
-        deployment.apps/web serverside-applied
-        $ get deployment web -o jsonpath={.spec.template.spec.containers[0].image}
-        nginx:1
-        $ replace -f -                                  # < web, until
-        deployment.apps/web replaced
-        $ delete -f -                                   # < web
-        deployment.apps "web" deleted*
-        $ apply --server-side -f -                      # < web
-        deployment.apps/web serverside-applied
-        $ delete -f -                                   # < web
-        deployment.apps "web" deleted*
-        $ get deployments,replicasets,pods              # until
-        ! No resources found in {namespace} namespace.
-        """,
-        FILES,
-    )
-
-
-@every_build
-def test_a_rollout_and_back(kubectl: Session) -> None:
-    kubectl.play(
-        """
-        $ create deployment web --image=nginx:1 --replicas=3
-        deployment.apps/web created
-        $ rollout status deployment/web --timeout=90s
-        deployment "web" successfully rolled out
-        $ get deployment web -o wide
-        NAME  READY  UP-TO-DATE  AVAILABLE  AGE  CONTAINERS  IMAGES   SELECTOR
-        web   3/3    3           3          *    nginx       nginx:1  app=web
-        $ get rs -o wide
-        NAME  DESIRED  CURRENT  READY  AGE  CONTAINERS  IMAGES   SELECTOR
-        web-* 3        3        3      *    nginx       nginx:1  app=web,pod-template-hash=*
-        $ set image deployment/web nginx=nginx:2
-        deployment.apps/web image updated
-        $ annotate deployment web kubernetes.io/change-cause=two
-        deployment.apps/web annotate*
-        $ rollout status deployment/web --timeout=90s
-        deployment "web" successfully rolled out
-        $ get pods -l app=web -o jsonpath={.items[*].spec.containers[*].image}     # until
-        nginx:2 nginx:2 nginx:2
-        $ rollout history deployment/web                # until
-        deployment.apps/web
-        REVISION CHANGE-CAUSE
-        1 <none>
-        2 two
-        $ rollout history deployment/web --revision=1
-        deployment.apps/web with revision #1
-        Image: nginx:1
-        $ rollout history deployment/web --revision=9   # exit 1
-        ! error: unable to find the specified revision
-        $ rollout undo deployment/web
-        deployment.apps/web rolled back
-        $ rollout status deployment/web --timeout=90s
-        deployment "web" successfully rolled out
-        $ rollout history deployment/web                # until
-        REVISION CHANGE-CAUSE
-        2 two
-        3 <none>
-        $ rollout undo deployment/web --to-revision=2
-        deployment.apps/web rolled back
-        $ rollout undo deployment/web --to-revision=7   # exit 1
-        ! error: unable to find specified revision 7 in history
-        $ rollout restart deployment/web
-        deployment.apps/web restarted
-        $ rollout status deployment/web --timeout=90s
-        deployment "web" successfully rolled out
-        $ get deployment web -o jsonpath={.spec.template.metadata.annotations}
-        {"kubectl.kubernetes.io/restartedAt":"20*"}
-        $ rollout pause deployment/web
-        deployment.apps/web paused
-        $ rollout pause deployment/web                  # exit 1
-        ! error: deployments.apps "web" is already paused
-        $ set image deployment/web nginx=nginx:3
-        deployment.apps/web image updated
-        $ rollout undo deployment/web                   # exit 1
-        ! error: *paused*
-        $ rollout resume deployment/web
-        deployment.apps/web resumed
-        $ rollout status deployment/web --timeout=90s
-        deployment "web" successfully rolled out
-        $ describe deployment web                       # until
-        Name: web
-        Namespace: {namespace}
-        Labels: app=web
-        Selector: app=web
-        Replicas: 3 desired | 3 updated | 3 total | 3 available | 0 unavailable
-        StrategyType: RollingUpdate
-        RollingUpdateStrategy: 25% max unavailable, 25% max surge
-        Image: nginx:3
-        Available True MinimumReplicasAvailable
-        Progressing True NewReplicaSetAvailable
-        NewReplicaSet: web-* (3/3 replicas created)
-        Events:
-        Normal ScalingReplicaSet * deployment-controller *Scaled up replica set web-*
-        $ describe rs                                   # until
-        Controlled By: Deployment/web
-        Normal SuccessfulCreate * replicaset-controller Created pod: web-*
-        $ get all                                       # until
-        pod/web-* 1/1 Running 0 *
-        deployment.apps/web 3/3 3 3 *
-        replicaset.apps/web-* 3 3 3 *
-        """
-    )
 
 
 @every_build

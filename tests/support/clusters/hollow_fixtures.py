@@ -14,11 +14,11 @@ _CLUSTER = pytest.StashKey[HollowCluster]()
 _QUICK_AUTOSCALER = "--kube-controller-manager-arg=horizontal-pod-autoscaler-sync-period=2s"
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def hollow(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[HollowCluster]:
-    """`wherry up --runtime hollow`, running."""
+    """`wherry up --runtime hollow`, for one file: to start it costs less than a minute of its idling."""
     with hollow_cluster(tmp_path_factory.mktemp("hollow"), _QUICK_AUTOSCALER) as cluster:
         request.config.stash[_CLUSTER] = cluster
         yield cluster

@@ -126,13 +126,16 @@ async def a_stateful_pod_of_a_lost_node_waits_until_the_node_is_deleted() -> Non
     """It may still run there; once the Node is gone its name is free."""
     async with World(5) as world:
         await world.settled()
-        body = orjson.dumps(pod_set(kinds.STATEFUL_SET, "db:1"))
+        stateful_set = pod_set(kinds.STATEFUL_SET, "db:1")
+        briefly = {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30}
+        stateful_set["spec"]["template"]["spec"]["tolerations"] = [briefly]
+        body = orjson.dumps(stateful_set)
         await patiently(world.client(), "create", kinds.STATEFUL_SET, body, "default")
         async with asyncio.timeout(120.0):
             lost = (await ready_of(world, kinds.STATEFUL_SET, "db:1"))["s-0"]
         before = {p["metadata"]["uid"] for p in await world.objects(kinds.POD, "default")}
         world.kill_node(lost)
-        await asyncio.sleep(45.0 + 300.0 + 30.0)
+        await asyncio.sleep(45.0 + 30.0 + 30.0)
         pods = {p["metadata"]["name"]: p for p in await world.objects(kinds.POD, "default")}
         assert pods["s-0"]["metadata"]["deletionTimestamp"]
         assert {p["metadata"]["uid"] for p in pods.values()} == before
