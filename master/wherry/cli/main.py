@@ -4,6 +4,7 @@ A subcommand's module is imported only when it is asked for: `wherry dns` does n
 the API server's imports.
 """
 
+import atexit
 import gc
 import importlib
 import os
@@ -75,6 +76,7 @@ def main() -> None:
     # write a warning for every command that the proxy or the agent starts.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     gc.set_threshold(_IMPORTED_OBJECTS)
+    atexit.register(gc.freeze)  # the collections at exit took an eighth of a short command's time
     try:
         wherry()
     except WherryError as error:
