@@ -1,13 +1,14 @@
 """Runs test files in stages. A stage is one pytest, and they run side by side:
 
     the lab ---------> processes and hosts -------------------->
+    kubectl and client libraries ---------->
     one agent on containerd -->
-    tests in one process ----->
+    tests in one process -------------------------------------->
 
-The lab needs a core, and its load and heartbeats go on while it waits for one. Beside other
-clusters it took three times as long and a third more CPU time, so those start when it has ended.
-They wait for timers much of the time, and three of them fit on a core. The tests in one process
-never wait: they have the lowest weight, and use what the others leave.
+The lab needs a core, and its load and heartbeats go on while it waits for one. Beside four
+other clusters it took three times as long and a third more CPU time, so those start when it has
+ended. They wait for timers much of the time, so more of them run than there are cores. The tests in
+one process never wait: they have the lowest weight, and use what the others leave.
 """
 
 import os
@@ -31,9 +32,8 @@ _NO_TESTS: Final = 5
 _NOTABLE: Final = re.compile(r"^(?:FAILED|ERROR|REPEATED|SKIPPED|MISSING) .*", re.MULTILINE)
 _LAB: Final = "the lab"
 _LONG: Final = re.compile(
-    r"test_(masters|clients_kubectl_table|testing_(sweep|faults)|rotation|acme|grpc_failover"
-    r"|testkit_any_language|dashboard\w*|clients_(stack|manual)|agent_containerd_\w*faults"
-    r"|why_questions|world|without_linux|up_accidents|testkit_program)\.py"
+    r"test_(masters|testing_(sweep|faults)|rotation|acme|grpc_failover|testkit_(any_language|program)"
+    r"|dashboard\w*|agent_containerd_\w*faults|why_questions|world|without_linux|up_accidents)\.py"
 )
 """Files that take long start first, or one worker would end long after the others."""
 
@@ -66,22 +66,25 @@ class Result:
 def plan(files: Sequence[str], cores: int, *, release: bool, exit_first: bool) -> list[Stage]:
     """Give each file to exactly one stage."""
     cores = min(cores, _MAX_CORES)
-    clusters = cores + 1 if release else 3 * cores  # at full size, tests wait less
+    clusters = cores + 1 if release else 2 * cores + 1  # at full size, tests wait less
     flags = ["-m", "" if release else "not release"]
     if exit_first:
         flags.append("-x")
-    lab, containerd, processes, alone = [], [], [], []
+    lab, clients, containerd, processes, alone = [], [], [], [], []
     for file in sorted(files, key=lambda each: (not _LONG.search(each), Path(each).name)):
         if tier_of(file) in ("cluster", "vm"):
             lab.append(file)
         elif tier_of(file) in ("unit", "arch"):
             alone.append(file)
+        elif tier_of(file) == "clients":
+            clients.append(file)
         elif "containerd" in markers_of(file):
             containerd.append(file)
         else:
             processes.append(file)
     rows = [
         (_LAB, lab, 1, 0, ""),
+        ("kubectl and client libraries", clients, 1, -3, ""),
         ("one agent on containerd", containerd, cores, -3, ""),
         ("processes and hosts", processes, clusters, -3, _LAB if lab else ""),
     ]

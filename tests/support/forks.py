@@ -30,8 +30,14 @@ from typing import IO, Any, Final
 
 WHERRY: Final = (sys.executable, "-m", "wherry.cli")
 DEADLINE_S: Final = 180
-_CHILDREN: Final = {"up": ("store", "apiserver", "scheduler", "controller-manager", "agent")}
-"""The commands whose processes another command forks in turn."""
+_LATER: Final = {
+    "up": [
+        f"wherry.{name}.command"
+        for name in ("store", "apiserver", "scheduler", "controllers", "agent")
+    ]
+    + ["wherry.agent.hollow_fleet"],
+}
+"""What a command imports only when it runs, or in the processes that it forks in turn."""
 _MAX_BYTES: Final = 1 << 20
 
 
@@ -151,9 +157,9 @@ def _serve(command: str) -> None:
     gc.disable()
     from wherry.cli.main import SUBCOMMANDS, main
 
-    for name in (command, *_CHILDREN.get(command, ())):
-        if name in SUBCOMMANDS:
-            importlib.import_module(SUBCOMMANDS[name].module)
+    if command in SUBCOMMANDS:
+        for module in (SUBCOMMANDS[command].module, *_LATER.get(command, ())):
+            importlib.import_module(module)
     gc.freeze()
     gc.enable()
     orders, context = socket.socket(fileno=os.dup(0)), multiprocessing.get_context("fork")

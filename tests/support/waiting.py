@@ -10,19 +10,22 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
+from support.search import sized
 from support.virtual_loop import VirtualLoop
 
 DEADLINE_S: Final = 180.0
 """Long, since machines that run tests are busy. A test that passes does not wait for it."""
 VIRTUAL_DEADLINE_S: Final = 60.0
 VIRTUAL_STEP_S: Final = 0.01
+_MAX_PAUSE_S: Final = sized(1.0, release=0.2)
+"""Release tests wait for states that pass quickly, to kill a process in them."""
 
 T = TypeVar("T")
 
 
 def poll_interval_s(waited_s: float) -> float:
     """Return the pause before the next look of a blocking wait, which often starts a process."""
-    return min(0.05 + waited_s / 5, 0.5)
+    return min(0.05 + waited_s / 5, _MAX_PAUSE_S)
 
 
 def until(
@@ -59,4 +62,4 @@ async def eventually(
         if result:
             return result
         assert loop.time() < began_s + within_s, f"{what or condition}: not within {within_s:g} s"
-        await asyncio.sleep(step_s or poll_interval_s(loop.time() - began_s) / 5)
+        await asyncio.sleep(step_s or min(0.01 + (loop.time() - began_s) / 25, 0.1))

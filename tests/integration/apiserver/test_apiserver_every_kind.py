@@ -13,6 +13,7 @@ from support import ROOT
 from support.apiserver.world import Running, running_apiserver
 from support.clients.kubectl_session import NEWEST, OLDEST, program, with_builds
 from support.clients.kubectl_transcript import Version
+from support.clusters.lab import call
 from support.objects.every_kind import row_of, samples
 from support.pki.certificates import TestPki
 from support.programs import QUICK_GO
@@ -39,23 +40,11 @@ def runner(kubectl: Path, running: Running, home: Path) -> Run:
     )
 
     async def run(*arguments: str) -> str:
-        process = await asyncio.create_subprocess_exec(
-            str(kubectl),
-            *flags,
-            *arguments,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            env={"HOME": str(home), "PATH": "/usr/bin:/bin", **QUICK_GO},
-        )
-        try:
-            async with asyncio.timeout(120):
-                written, problem = await process.communicate()
-        finally:
-            if process.returncode is None:
-                process.kill()
-                await process.wait()
-        assert process.returncode == 0, (arguments, written.decode(), problem.decode())
-        return written.decode()
+        # In a thread, because uvloop would fork this whole process for each call.
+        environment = {"HOME": str(home), "KUBECONFIG": "", **QUICK_GO}
+        done = await asyncio.to_thread(call, [kubectl, *flags, *arguments], env=environment)
+        assert done.returncode == 0, (arguments, done.stdout, done.stderr)
+        return done.stdout
 
     return run
 

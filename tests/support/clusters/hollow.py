@@ -1,7 +1,7 @@
 """A whole hollow cluster for tests: `wherry up --runtime hollow --ephemeral`, as a user starts it.
 
 Real processes on real sockets of the loopback, in memory, three hollow nodes, ready in about
-two seconds. The tests of a file share one, and keep apart by namespaces.
+two seconds. Tests share one, and keep apart by namespaces.
 """
 
 import contextlib

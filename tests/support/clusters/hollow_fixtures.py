@@ -14,11 +14,10 @@ _CLUSTER = pytest.StashKey[HollowCluster]()
 _QUICK_AUTOSCALER = "--kube-controller-manager-arg=horizontal-pod-autoscaler-sync-period=2s"
 
 
-@pytest.fixture(scope="module")
-def hollow(
+def running_cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[HollowCluster]:
-    """`wherry up --runtime hollow`, for one file: to start it costs less than a minute of its idling."""
+    """`wherry up --runtime hollow`. A conftest makes this its fixture `hollow`, with a scope."""
     with hollow_cluster(tmp_path_factory.mktemp("hollow"), _QUICK_AUTOSCALER) as cluster:
         request.config.stash[_CLUSTER] = cluster
         yield cluster
