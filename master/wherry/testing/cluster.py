@@ -142,17 +142,20 @@ class Cluster(Client):
         }
         control, theirs = socket.socketpair()
         with theirs:
-            # -P: a test's own modules, such as an `operator`, must not hide Python's.
-            process = subprocess.Popen(  # noqa: S603
-                [sys.executable, "-P", "-m", "wherry.testing.main", str(theirs.fileno())],
-                pass_fds=[theirs.fileno()],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                start_new_session=True,  # a signal to pytest's group must leave it time to clean up
-            )
+            process = self._start_process(theirs)
         self._open(control, process.pid, process, nodes=nodes, history=bool(history), **settings)
         if rules:
             self.call("hollow_rules", rules=rules)
+
+    def _start_process(self, control: socket.socket) -> subprocess.Popen[bytes]:
+        # -P: a test's own modules, such as an `operator`, must not hide Python's.
+        return subprocess.Popen(  # noqa: S603
+            [sys.executable, "-P", "-m", "wherry.testing.main", str(control.fileno())],
+            pass_fds=[control.fileno()],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            start_new_session=True,  # a signal to pytest's group must leave it time to clean up
+        )
 
     def _open(
         self,
