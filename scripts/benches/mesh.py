@@ -20,8 +20,8 @@ import uvloop
 from _report import Report, rss_mb
 
 from support.network.mesh_rig import Pod, mesh_rig
-from support.network.netns_lab import eventually
 from support.objects import mesh as objects
+from support.waiting import eventually
 from wherry.addons.mesh.feed import Feed
 from wherry.addons.mesh.objects import DECODERS
 from wherry.addons.mesh.translate import Translator

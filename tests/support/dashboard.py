@@ -11,7 +11,6 @@
 
 import re
 import shutil
-import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -21,6 +20,9 @@ from pathlib import Path
 from typing import Any
 
 from playwright.sync_api import Browser, Page, ViewportSize, expect, sync_playwright
+
+from support import forks
+from support.waiting import until
 
 BROWSER = "chromium-headless-shell"
 """Chromium without its own user interface, which Playwright takes for headless runs too."""
@@ -46,17 +48,19 @@ class Served:
 
 
 @contextmanager
-def dashboard(kubeconfig: Path | str, *, wherry: tuple[str, ...] = ()) -> Iterator[Served]:
-    command = ["/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh"]  # as a script's `&` starts it
-    command += [*(wherry or (sys.executable, "-m", "wherry.cli")), "dashboard", "--no-browser"]
-    command += ["--port", "0", "--kubeconfig", str(kubeconfig)]
+def dashboard(
+    kubeconfig: Path | str, *, wherry: tuple[str, ...] = forks.WHERRY
+) -> Iterator[Served]:
+    command = [*wherry, "dashboard", "--no-browser", "--port", "0", "--kubeconfig", kubeconfig]
     with (
+        tempfile.NamedTemporaryFile() as output,
         tempfile.TemporaryFile("w+") as errors,
-        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True) as process,
+        forks.popen(command, stdout=output, stderr=errors) as process,
     ):
         try:
-            assert process.stdout
-            found = re.search(r"(http://[\d.:]+)/#key=(\S+)", process.stdout.readline())
+            printed = Path(output.name).read_text
+            until(lambda: "\n" in printed() or process.poll() is not None, "the dashboard's URL")
+            found = re.search(r"(http://[\d.:]+)/#key=(\S+)", printed())
             if found:
                 yield Served(found[1], found[2], process.pid)
         finally:

@@ -2,11 +2,14 @@
 
 Imports are most of what a command or a short-lived store costs. So each pytest worker keeps one
 server for each COMMAND, which has imported that command and nothing else. Its forks are real
-processes, with their own pid, command line, signals and exit code. Any other command line goes to
-`subprocess`. New interpreters are still tried by the lab, and by the tests that type the manual.
+processes, with their own pid, command line, signals and exit code. The test kit's process can be
+forked too, and any other command line goes to `subprocess`.
 
     test --order, descriptors--> server --fork--> waiter --fork--> wherry COMMAND
          <-------------- pid, and later the exit code ---'
+
+The lab and the tests that type the manual start new interpreters. So do benchmarks, soaks and
+release runs, which look at the memory and the start of processes.
 """
 
 import atexit
@@ -17,28 +20,32 @@ import importlib
 import json
 import multiprocessing
 import os
+import runpy
 import select
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any, Final
+from typing import IO, Any, Final, NamedTuple
 
 WHERRY: Final = (sys.executable, "-m", "wherry.cli")
+KIT: Final = (sys.executable, "-P", "-m", "wherry.testing.main")
 DEADLINE_S: Final = 180
+_ENABLED: Final = "PYTEST_VERSION" in os.environ and "WHERRY_RELEASE" not in os.environ
+_ENVIRONMENT: Final = dict(os.environ)
+_PROCESSES: Final = ("store", "apiserver", "scheduler", "controllers", "agent")
 _LATER: Final = {
-    "up": [
-        f"wherry.{name}.command"
-        for name in ("store", "apiserver", "scheduler", "controllers", "agent")
-    ]
-    + ["wherry.agent.hollow_fleet"],
+    "up": [f"wherry.{name}.command" for name in _PROCESSES] + ["wherry.agent.hollow_fleet"],
+    "dashboard": ["wherry.dashboard.server"],
 }
 """What a command imports only when it runs, or in the processes that it forks in turn."""
 _MAX_BYTES: Final = 1 << 20
+_FORK: Final = multiprocessing.get_context("fork")
 
 
 class Fork:
@@ -60,7 +67,7 @@ class Fork:
             watched = select.poll()
             watched.register(self._waiter, select.POLLIN)
             if not watched.poll(None if timeout is None else 1000 * timeout):
-                raise subprocess.TimeoutExpired(self.args, timeout)
+                raise subprocess.TimeoutExpired(self.args, timeout or 0)
             with self._waiter:
                 self.returncode = int(self._waiter.recv(32))
         return self.returncode
@@ -83,7 +90,15 @@ class Fork:
         self.wait()
 
 
-Process = Fork | subprocess.Popen
+Process = Fork | subprocess.Popen[bytes]
+
+
+class _Order(NamedTuple):
+    words: list[str]
+    environment: dict[str, str]
+    cwd: str
+    network: str
+    new_session: bool
 
 
 def popen(
@@ -91,23 +106,35 @@ def popen(
     *,
     stdout: IO[Any],
     stderr: IO[Any],
+    stdin: IO[Any] | None = None,
     env: Mapping[str, str] | None = None,
     cwd: Path | None = None,
     start_new_session: bool = False,
 ) -> Process:
     """Like `subprocess.Popen`. The command may stand behind `nsenter --net=FILE --`."""
-    words, network = [str(word) for word in argv], ""
+    argv = words = [str(word) for word in argv]
+    network = ""
     if words[0] == "nsenter" and words[1].startswith("--net=") and words[2] == "--":
         words, network = words[3:], words[1].removeprefix("--net=")
     environment = dict(os.environ if env is None else env)
-    if tuple(words[:3]) != WHERRY or len(words) < 4 or _of_python(environment) != _PYTHON:
-        how = {"env": env, "cwd": cwd, "start_new_session": start_new_session}
-        return subprocess.Popen([str(word) for word in argv], stdout=stdout, stderr=stderr, **how)
-    order = [words, environment, str(cwd or Path.cwd()), network, start_new_session]
+    is_ours = len(words) > 3 and (tuple(words[:3]) == WHERRY or tuple(words[:4]) == KIT)
+    if not (_ENABLED and is_ours and _of_python(environment) == _of_python(_ENVIRONMENT)):
+        return subprocess.Popen(
+            argv,
+            stdin=stdin,
+            stdout=stdout,
+            stderr=stderr,
+            env=env,
+            cwd=cwd,
+            start_new_session=start_new_session,
+        )
+    order = _Order(words, environment, str(cwd or Path.cwd()), network, start_new_session)
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-    with theirs:
-        descriptors = [theirs.fileno(), stdout.fileno(), stderr.fileno()]
-        socket.send_fds(_server(words[3]), [json.dumps(order).encode()], descriptors)
+    with theirs, Path(os.devnull).open() as nothing:
+        files = (theirs, stdin or nothing, stdout, stderr)
+        socket.send_fds(
+            _server(words[3]), [json.dumps(order).encode()], [f.fileno() for f in files]
+        )
     return Fork(words, ours)
 
 
@@ -128,15 +155,8 @@ def run(
 
 def _of_python(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variables that a running interpreter does not read again."""
-    return {
-        name: value
-        for name, value in environment.items()
-        if name.startswith("PYTHON") and name != "PYTHONUNBUFFERED"
-    }
-
-
-_ENVIRONMENT: Final = dict(os.environ)
-_PYTHON: Final = _of_python(_ENVIRONMENT)
+    names = {name for name in environment if name.startswith("PYTHON")} - {"PYTHONUNBUFFERED"}
+    return {name: environment[name] for name in names}
 
 
 @functools.cache
@@ -145,9 +165,10 @@ def _server(command: str) -> socket.socket:
     with theirs:
         argv = [sys.executable, "-uP", __file__, command]
         server = subprocess.Popen(
-            argv, stdin=theirs, stdout=subprocess.DEVNULL, env=_ENVIRONMENT, cwd="/"
+            argv, stdin=theirs.fileno(), stdout=subprocess.DEVNULL, env=_ENVIRONMENT, cwd="/"
         )
-    atexit.register(lambda: (ours.close(), server.wait()))
+    atexit.register(server.wait)
+    atexit.register(ours.close)  # runs first
     return ours
 
 
@@ -155,53 +176,58 @@ def _serve(command: str) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the commands
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")  # as `main` does before gRPC's import
     gc.disable()
-    from wherry.cli.main import SUBCOMMANDS, main
+    from wherry.cli.about.commands import SUBCOMMANDS
 
+    modules = [KIT[-1] if command == KIT[-1] else "wherry.cli.main", *_LATER.get(command, ())]
     if command in SUBCOMMANDS:
-        for module in (SUBCOMMANDS[command].module, *_LATER.get(command, ())):
-            importlib.import_module(module)
+        modules.append(SUBCOMMANDS[command].module)
+    for module in modules:
+        importlib.import_module(module)
     gc.freeze()
     gc.enable()
-    orders, context = socket.socket(fileno=os.dup(0)), multiprocessing.get_context("fork")
-    with Path(os.devnull).open() as nothing:
-        os.dup2(nothing.fileno(), 0)
-
-    def become(words, environment, cwd, network, new_session, test, out, err) -> None:
-        from wherry.process.command_line import set_command_line
-
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-        os.dup2(out, 1)
-        os.dup2(err, 2)
-        for descriptor in (test, out, err):
-            os.close(descriptor)
-        if network:
-            with Path(network).open() as namespace:
-                assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0, network
-        if new_session:
-            os.setsid()
-        os.chdir(cwd)
-        os.environ.clear()
-        os.environ.update(environment)
-        set_command_line(words)
-        sys.orig_argv, sys.argv = words, ["wherry", *words[3:]]
-        main()
-
-    def wait(order: bytes, descriptors: list[int]) -> None:
-        orders.close()
-        child = context.Process(target=become, args=(*json.loads(order), *descriptors))
-        child.start()
-        with suppress(BrokenPipeError):
-            os.write(descriptors[0], b"%d" % child.pid)
-            child.join()
-            os.write(descriptors[0], b"%d" % child.exitcode)
-
+    orders = socket.socket(fileno=os.dup(0))
     while True:
-        order, descriptors, _, _ = socket.recv_fds(orders, _MAX_BYTES, 3)
+        order, descriptors, _, _ = socket.recv_fds(orders, _MAX_BYTES, 4)
         if not order:
             os._exit(0)  # multiprocessing would wait for what a failed test has left running
-        context.Process(target=wait, args=(order, descriptors)).start()
+        _FORK.Process(target=_wait, args=(orders, _Order(*json.loads(order)), descriptors)).start()
         for descriptor in descriptors:
             os.close(descriptor)
+
+
+def _wait(orders: socket.socket, order: _Order, descriptors: list[int]) -> None:
+    orders.close()
+    child = _FORK.Process(target=_become, args=(order, descriptors))
+    child.start()
+    test, *streams = descriptors
+    for descriptor in streams:
+        os.close(descriptor)
+    with suppress(ConnectionError):
+        os.write(test, str(child.pid).encode())
+        child.join()
+        os.write(test, str(child.exitcode).encode())
+
+
+def _become(order: _Order, descriptors: list[int]) -> None:
+    from wherry.process.command_line import set_command_line
+
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    for number, descriptor in enumerate(descriptors[1:]):
+        os.dup2(descriptor, number)
+    for descriptor in descriptors:
+        os.close(descriptor)
+    if order.network:
+        with Path(order.network).open() as namespace:
+            assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0, order.network
+    if order.new_session:
+        os.setsid()
+    os.chdir(order.cwd)
+    os.environ.clear()
+    os.environ.update(order.environment)
+    set_command_line(order.words)
+    sys.orig_argv, sys.argv = order.words, order.words[order.words.index("-m") + 1 :]
+    warnings.filterwarnings("ignore", module="runpy")  # the kit's module is imported already
+    runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
 
 
 if __name__ == "__main__":

@@ -71,6 +71,8 @@ class _DueAtOnce(asyncio.TimerHandle):
 class VirtualLoop(asyncio.BaseEventLoop):
     """See the module."""
 
+    is_virtual = True
+
     def __init__(self) -> None:
         super().__init__()
         self._serial = 0

@@ -7,11 +7,10 @@ between two looks grows, because a long wait must not take the CPU from what it 
 import asyncio
 import inspect
 import time
-from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
 
 from support.search import sized
-from support.virtual_loop import VirtualLoop
 
 DEADLINE_S: Final = 180.0
 """Long, since machines that run tests are busy. A test that passes does not wait for it."""
@@ -41,16 +40,16 @@ def until(
 
 
 async def eventually(
-    condition: Callable[[], Awaitable[T | None] | T | None],
+    condition: Callable[[], Any],
     what: object = "",
     *,
     within_s: float | None = None,
     step_s: float | None = None,
-) -> T:
+) -> Any:
     """Wait for a condition, which may be a coroutine function, in the loop's real or virtual time."""
     loop = asyncio.get_running_loop()
     began_s = loop.time()
-    if isinstance(loop, VirtualLoop):
+    if getattr(loop, "is_virtual", False):
         within_s = VIRTUAL_DEADLINE_S if within_s is None else within_s
         step_s = step_s or VIRTUAL_STEP_S
     elif within_s is None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from support.clusters.kit import WIDGETS, deployment, named
+from support.clusters.kit import WIDGETS, QuickCluster, deployment, named
 from wherry.api.errors import ConfigError, NotFoundError, StatusError
 from wherry.api.times import format_micro_time
 from wherry.cli.main import wherry
@@ -46,7 +46,7 @@ def role(name: str, verb: str, **rule: Any) -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def story() -> Iterator[Story]:
-    with Cluster(nodes=1, history=True) as cluster:
+    with QuickCluster(nodes=1, history=True) as cluster:
         cluster.apply(WIDGETS, named("Namespace", "team"), named("Namespace", "other"))
         cluster.apply(named("ConfigMap", "hidden"), namespace="other")
         cluster.apply(

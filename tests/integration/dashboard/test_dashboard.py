@@ -24,9 +24,10 @@ import yaml
 from playwright.sync_api import expect
 
 from support import ROOT
+from support.clusters.kit import QuickCluster
 from support.dashboard import Served, chromium, dashboard, go, tab
+from support.forks import WHERRY
 from wherry.api.times import format_micro_time
-from wherry.testing import Cluster
 
 pytestmark = pytest.mark.needs("chromium-headless-shell")
 
@@ -53,7 +54,7 @@ def thing(api_version, kind, name, namespace="", meta=None, **fields):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(nodes=1, history=True) as cluster:
+    with QuickCluster(nodes=1, history=True) as cluster:
         view = {"apiGroup": RBAC, "kind": "ClusterRole", "name": "view"}
         cluster.apply(
             [
@@ -337,7 +338,11 @@ def test_a_new_token_in_the_kubeconfig_is_used_without_a_restart(cluster, browse
         (tmp_path / "config").write_text(yaml.safe_dump(config))
 
     log_in("first")
-    with dashboard(tmp_path / "config") as served, tab(browser, served, "/kinds") as page:
+    in_background = ("/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh", *WHERRY)  # as after `&`
+    with (
+        dashboard(tmp_path / "config", wherry=in_background) as served,
+        tab(browser, served, "/kinds") as page,
+    ):
         cluster.delete("serviceaccount/first", namespace="shop")
         expect(page.locator(".w-away")).to_contain_text("no longer accepts your credentials")
         log_in("second")

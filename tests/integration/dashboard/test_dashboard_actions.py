@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from support.clients.kubectl_session import NEWEST, program
-from support.clusters.kit import WIDGETS, deployment, named
+from support.clusters.kit import WIDGETS, QuickCluster, deployment, named
 from support.dashboard import chromium, dashboard, go, tab
 from wherry.api import kinds
 from wherry.api.errors import NotFoundError, StatusError
@@ -17,7 +17,6 @@ from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.dashboard.actions import plans, writes
 from wherry.dashboard.actions.manifests import from_yaml
-from wherry.testing import Cluster
 
 pytestmark = pytest.mark.needs("chromium-headless-shell")
 
@@ -27,7 +26,7 @@ RBAC = "rbac.authorization.k8s.io"
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(nodes=2, history=True) as cluster:
+    with QuickCluster(nodes=2, history=True) as cluster:
         yield cluster
 
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
+from support.clusters.kit import QuickCluster
 from support.controllers.why_questions import ingress, job, made, service, workload
 from wherry.api.errors import NotFoundError
 from wherry.cli.main import wherry
@@ -30,7 +31,7 @@ RBAC = "rbac.authorization.k8s.io"
 
 @pytest.fixture(scope="module")
 def template() -> Iterator[Cluster]:
-    with Cluster(nodes=2, history=True) as made_one:
+    with QuickCluster(nodes=2, history=True) as made_one:
         yield made_one
 
 

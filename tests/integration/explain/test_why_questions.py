@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from support.clusters.kit import QuickCluster
 from support.controllers.why_questions import QUESTIONS, build, made
 from wherry.api.errors import ForbiddenError
 from wherry.cli.why import command
@@ -19,7 +20,7 @@ def why(kubeconfig: Path, words: str) -> str:
 
 def test_each_cause_is_named() -> None:
     """One test, because each worker would build a fixture anew."""
-    with Cluster(nodes=2) as cluster:
+    with QuickCluster(nodes=2) as cluster:
         admin = cluster.kubeconfig
         assert why(admin, "-A") == "Nothing is wrong in the cluster.\n"
         build(cluster, QUESTIONS)

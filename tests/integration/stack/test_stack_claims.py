@@ -2,11 +2,11 @@
 
 import asyncio
 
+from support.clusters.kit import QuickCluster
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.stack.deploy import Deployer
 from wherry.stack.model import Stack
-from wherry.testing import Cluster
 
 
 def test_an_enlarged_claim_keeps_its_size():
@@ -20,7 +20,7 @@ def test_an_enlarged_claim_keeps_its_size():
         async with RestApi(load(cluster.kubeconfig)) as api:
             await Deployer(api, "shop", lambda _: None, 60).deploy(stack)
 
-    with Cluster(nodes=0) as cluster:
+    with QuickCluster(nodes=0) as cluster:
         cluster.apply("""
             apiVersion: storage.k8s.io/v1
             kind: StorageClass

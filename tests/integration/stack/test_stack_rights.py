@@ -4,13 +4,12 @@ import asyncio
 
 import pytest
 
-from support.clusters.kit import named
+from support.clusters.kit import QuickCluster, named
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.stack.deploy import STACK, find
-from wherry.testing import Cluster
 
 RBAC = "rbac.authorization.k8s.io"
 
@@ -20,7 +19,7 @@ def test_only_the_right_on_ingresses_may_be_missing():
         async with RestApi(load(cluster.kubeconfig_for("ada"))) as api:
             return [each["metadata"]["name"] for each in await find(api, wanted, "default")]
 
-    with Cluster(nodes=0) as cluster:
+    with QuickCluster(nodes=0) as cluster:
         rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["list"]}]
         role = {"apiGroup": RBAC, "kind": "Role", "name": "stacks"}
         own = named("ConfigMap", "web")

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from support.clusters.kit import QuickCluster
 from support.faults import app_suite
 from support.faults.app_operator import CONFIG_MAPS, Operator
 from wherry.api.errors import ConfigError
-from wherry.testing import Cluster
 from wherry.testing.faults.controls import ask
 
 MINE = f"{CONFIG_MAPS}?labelSelector=mine"
@@ -22,7 +22,7 @@ MINE = f"{CONFIG_MAPS}?labelSelector=mine"
 
 @pytest.fixture(scope="module")
 def template():
-    with Cluster(nodes=0) as cluster:
+    with QuickCluster(nodes=0) as cluster:
         cluster.apply(app_suite.DEFINITION)
         yield cluster
 

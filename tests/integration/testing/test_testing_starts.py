@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from support.clusters.kit import QuickCluster
 from support.faults import app_suite, db_operator
 from support.waiting import until
 from wherry.api.errors import ConfigError, InternalError
-from wherry.testing import Cluster, WaitError
+from wherry.testing import WaitError
 from wherry.testing.faults.fault import Effect, Fault
 from wherry.testing.faults.runs import Run, Series, Settings
 
@@ -47,7 +48,7 @@ server.serve_forever()
 
 @pytest.fixture(scope="module")
 def template():
-    with Cluster(nodes=0) as cluster:
+    with QuickCluster(nodes=0) as cluster:
         cluster.apply(app_suite.DEFINITION)
         yield cluster
 
@@ -128,7 +129,7 @@ def test_quiet_is_not_that_of_a_dead_operator(cluster):
 
 
 def test_a_fork_has_none_of_the_templates_writes():
-    with Cluster(nodes=0) as cluster:
+    with QuickCluster(nodes=0) as cluster:
         cluster.apply(app_suite.DEFINITION)
         cluster.run(app_suite.COMMAND)
         app_suite.test_create(cluster)

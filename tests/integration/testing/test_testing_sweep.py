@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from support import ROOT
+from support.clusters.kit import QuickCluster
 from support.faults import app_suite, db_operator
 from support.search import sized
-from wherry.testing import Cluster
 from wherry.testing.faults.runs import Settings, sweep
 
 PAGE = (ROOT / "docs/faults.md").read_text()
@@ -47,7 +47,7 @@ BY_DEFAULT = ("rotate", "memory", "blind", "greedy", "inherit", "merge", "unowne
 
 @pytest.fixture(scope="module")
 def template():
-    with Cluster(nodes=0) as cluster:
+    with QuickCluster(nodes=0) as cluster:
         cluster.apply(app_suite.DEFINITION)
         yield cluster
 

@@ -4,8 +4,8 @@ from datetime import datetime
 
 import pytest
 
+from support.clusters.kit import QuickCluster, deployment, named
 from support.clusters.kit import cluster as cluster
-from support.clusters.kit import deployment, named
 from support.waiting import until
 from wherry.api.errors import ConfigError, NotFoundError, StatusError
 from wherry.api.times import parse_time
@@ -124,7 +124,7 @@ def test_a_fork_has_fired_the_timers_that_its_date_has_passed(cluster):
 
 
 def test_a_new_cluster_has_fresh_leases_and_no_node_was_missed():
-    with Cluster(nodes=1) as new:
+    with QuickCluster(nodes=1) as new:
         now, (lease,) = new.now, new.get("leases", namespace="kube-node-lease")
         assert now - parse_time(lease["spec"]["renewTime"]) < 40
         assert "NodeNotReady" not in [each["reason"] for each in new.get("events")]
@@ -137,7 +137,7 @@ def test_every_fork_begins_at_the_given_date(date):
     start = parse_time(date if isinstance(date, str) else f"{date.isoformat()}Z")
     spec = {"schedule": "0 0 1 3 *", "timeZone": "Etc/UTC", "jobTemplate": {"spec": JOB}}
     began = REAL.now()
-    with Cluster(nodes=1, date=date) as template:
+    with QuickCluster(nodes=1, date=date) as template:
         template.apply(named("CronJob", "yearly", "batch/v1", spec=spec))
         assert start <= template.now <= start + REAL.now() - began
         template.fork().close()

@@ -1,11 +1,13 @@
 """For tests of the test kit: one template for each worker, and objects that they share."""
 
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from support import forks
 from wherry.testing import Cluster
 
 WIDGETS = """
@@ -23,6 +25,19 @@ spec:
     subresources: {status: {}}
     schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
 """
+
+
+class QuickCluster(Cluster):
+    """A new cluster whose process is forked after its imports; for tests that are not about its start."""
+
+    def _start_process(self, control):
+        return forks.popen(
+            [*forks.KIT, 0],
+            stdin=control,
+            stdout=sys.__stderr__,
+            stderr=sys.__stderr__,
+            start_new_session=True,
+        )
 
 
 def is_gone(pid: int | str) -> bool:
@@ -55,7 +70,7 @@ def deployment(name: str, replicas: int = 1, *, load: str = "", **container: Any
 @pytest.fixture(scope="session")
 def template() -> Iterator[Cluster]:
     """A cluster with the kind Widget, and the running Deployment `ready` in the namespace `kept`."""
-    with Cluster() as prepared:
+    with QuickCluster() as prepared:
         prepared.apply(WIDGETS, named("Namespace", "kept"), deployment("ready"), namespace="kept")
         prepared.wait("deploy/ready", "condition=Available", namespace="kept")
         yield prepared
