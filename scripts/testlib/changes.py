@@ -4,15 +4,17 @@ Nearly every test that starts a cluster runs nearly every module, so the import 
 choose them all. For a changed module of the product or of `scripts`, the choice is therefore:
 
     in `unit` and `contract`   the files that import it, also through other modules
-    in every tier              its package's folder, and the files that import it themselves
+    in every tier              its package's folder, the files that import it themselves,
+                               and for a module of `cli` the files that name its command
 
 A changed file of `tests` touches all that import it. A file that is no module stands for the
 modules that name it, and in a package also for the modules beside it. `arch` reads everything.
 """
 
 import hashlib
+import re
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -33,6 +35,7 @@ def touched(changed: Sequence[str], files: Sequence[str], texts: Mapping[str, st
     of_product = modules - of_tests
     folders = {package_of(path) for path in changed if not path.startswith("tests/")} - {None}
     in_any_tier = graph.reaching(of_tests) | graph.importers(of_product)
+    in_any_tier |= _naming_commands(of_product, texts)
     indirectly = graph.reaching(of_product, through_conftest=False)
     return [
         file
@@ -42,6 +45,16 @@ def touched(changed: Sequence[str], files: Sequence[str], texts: Mapping[str, st
         or (tier_of(file) in _BY_IMPORTS and file in indirectly)
         or (tier_of(file) == "arch" and changed)
     ]
+
+
+def _naming_commands(modules: Iterable[str], texts: Mapping[str, str]) -> set[str]:
+    """Return the files that say `wherry COMMAND`: a command is tested with the package behind it."""
+    commands = {
+        "wherry " + found[1].removesuffix("_command").removesuffix("_settings").replace("_", "-")
+        for module in modules
+        if (found := re.match(r"master/wherry/cli/(\w+)", module))
+    }
+    return {path for path, text in texts.items() if any(each in text for each in commands)}
 
 
 def _modules_for(path: str, texts: Mapping[str, str]) -> list[str]:

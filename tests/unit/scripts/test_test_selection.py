@@ -25,7 +25,7 @@ TEXTS = {
     "tests/integration/dns/test_dig.py": "from support.rig import Rig",
     "tests/integration/addons/helm/test_helm.py": "from wherry.api.quantity import parse",
     "tests/integration/agent/containerd/test_life.py": 'ROOT / "examples/csi"',
-    "tests/netns/dns/test_hosts.py": "",
+    "tests/netns/dns/test_hosts.py": "# `wherry secrets-encrypt` on a host",
 }
 FILES = sorted(path for path in TEXTS if "/test_" in path)
 CHECKOUT = layout.collectable(ROOT)
@@ -45,6 +45,7 @@ def short(files):
         ("master/wherry/addons/helm/why.py", "decide docs helm hooks"),
         ("master/wherry/addons/helm/manifests/kinds.yaml", "decide docs helm hooks"),
         ("master/wherry/explain/gone.py", "docs hooks"),
+        ("master/wherry/cli/secrets_encrypt.py", "docs hosts"),
         ("tests/support/rig.py", "answer dig docs"),
         ("tests/support/fixtures.py", "dig docs helm life"),
         ("tests/netns/dns/test_hosts.py", "docs hosts"),
