@@ -100,10 +100,12 @@ def main() -> bool:
 if __name__ == "__main__":
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # for `| head`; the reapers then stop the stages
     try:
         sys.exit(0 if main() else 1)
     except UsageError as error:
         print(f"scripts/test: {error}", file=sys.stderr)
         sys.exit(2)
     except KeyboardInterrupt:
+        print("scripts/test: interrupted; the stopped stages have no result", file=sys.stderr)
         sys.exit(130)

@@ -76,6 +76,8 @@ def named(words: Sequence[str], files: Sequence[str]) -> list[str]:
     """
     chosen: set[str] = set()
     for word in words:
+        if "::" in word:
+            raise UsageError(f"the smallest unit here is a file. Run .venv/bin/pytest {word!r}")
         path = word.removeprefix(f"{ROOT}/").removeprefix("./").rstrip("/")
         name = path.removeprefix("tests/")
         found = [file for file in files if name and _is_named(file, name)]

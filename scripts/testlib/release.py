@@ -36,7 +36,7 @@ def main(words: Sequence[str], files: Sequence[str], *, again: bool, only_list: 
             record.save(suite, _run(suite, whole))
     if not only_list:
         states = _states(suites, files)
-    print(_table(states, enough))
+    print(_table(states, enough, asked))
     return parts_passed and all(states[suite] in enough for suite in asked)
 
 
@@ -67,10 +67,10 @@ def _run(suite: Suite, files: Sequence[str]) -> Run:
     )
 
 
-def _table(states: dict[Suite, State], enough: set[State]) -> str:
+def _table(states: dict[Suite, State], enough: set[State], shown: Sequence[Suite]) -> str:
     lines = [f"\n{'SUITE':22} {'STATE':8} {'REVISION':14} MINUTES  LAST RUN"]
-    for suite, state in states.items():
-        line = f"{suite.name:22} {state.value:8}"
+    for suite in shown:
+        line = f"{suite.name:22} {states[suite].value:8}"
         if run := record.load(suite):
             line += f" {run.revision:14} {run.wall_s / 60:7.1f}  {run.verdict}"
             if run.wall_s > LIMIT_S and not suite.may_be_long:

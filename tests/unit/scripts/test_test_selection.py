@@ -87,6 +87,11 @@ def test_a_word_that_names_no_test_is_refused(word):
         layout.named(["dns", word], FILES)
 
 
+def test_a_single_test_is_left_to_pytest():
+    with pytest.raises(UsageError, match=r"Run \.venv/bin/pytest 'tests/a\.py::test_b'"):
+        layout.named(["tests/a.py::test_b"], FILES)
+
+
 @pytest.mark.parametrize(
     "file",
     [

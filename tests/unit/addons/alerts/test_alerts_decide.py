@@ -85,6 +85,14 @@ def test_a_thousand_causes_stay_within_the_rate_and_the_bound():
     assert all(b - a >= WINDOW_S for a, b in zip(times, times[MAX_MESSAGES:], strict=False))
 
 
+def test_a_cause_after_the_last_allowed_message_waits():
+    owner = Owner().look(int(FOR_S) + 20, *(f"k{number}" for number in range(MAX_MESSAGES)))
+    assert len(owner.got) == MAX_MESSAGES
+    late = [decide.Due(owner.alerts[0], "ended")]
+    assert not decide.next_message(late, owner.sent_s, owner.now_s)
+    assert decide.next_message(late, owner.sent_s, owner.now_s + WINDOW_S) == late
+
+
 def test_the_largest_state_fits_into_a_secret():
     long = "n" * 320
     worst = Cause(
