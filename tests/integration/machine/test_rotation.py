@@ -27,8 +27,8 @@ from wherry.pki.subject import Subject
 
 CLOCK = SystemClock()
 DEADLINE_S = 90.0
-LIVES_S = (30, 150)
-"""Within this a node starts, and within a tenth of it renews; the second on a machine that is busy."""
+LIFE_S = 30
+"""Within this a node starts, and within a tenth of it renews."""
 
 
 class LateError(Exception):
@@ -76,11 +76,11 @@ def test_a_client_goes_on_with_the_new_certificate(tmp_path: Path) -> None:
 
 
 def test_a_node_outlives_its_certificates(tmp_path: Path) -> None:
-    for life_s in LIVES_S:
-        with suppress(LateError):
-            outlives(tmp_path / f"{life_s}", life_s)
-            return
-    raise AssertionError("no certificate lasted until it was renewed")
+    for number, attempt in enumerate(attempts(pause_s=0.1)):  # a renewal passes five processes
+        try:
+            outlives(tmp_path / str(number), LIFE_S)
+        except LateError:
+            attempt.expect(False, "the certificate ended before it was renewed")
 
 
 def outlives(directory: Path, life_s: int) -> None:

@@ -9,6 +9,7 @@ import pytest
 from support import virtual_loop
 from support.pki.join_world import Client, Disk, JoinCluster, SwitchedOff
 from support.virtual_loop import VirtualClock
+from support.waiting import eventually
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.renewal import Renewal, due_s
 from wherry.pki.certificates import issue
@@ -143,5 +144,30 @@ def test_a_clock_that_is_far_ahead_does_not_flood_the_masters(tmp_path: Path) ->
         await asyncio.sleep(120)
         task.cancel()
         assert 0 < cluster.made <= 8 * len(SUBJECTS)
+
+    virtual_loop.run(main())
+
+
+def test_one_that_becomes_due_during_another_renewal_does_not_back_off(tmp_path: Path) -> None:
+    first, *_, last = SUBJECTS
+
+    async def main() -> None:
+        cluster = JoinCluster(VirtualClock(), most_s=DAY_S)
+        joined(cluster, tmp_path)
+
+        class Slow(Pairs):
+            def install(self, name, certificate):
+                super().install(name, certificate)
+                if name == last:
+                    cluster.clock.skew_s = 0.91 * DAY_S
+
+        pairs = Slow(tmp_path)
+        old, renewing = pairs.read(first), renewal(cluster, pairs)
+        renewing._chances = dict.fromkeys(SUBJECTS, 1.0) | {last: 0.0}
+        cluster.clock.skew_s = 0.8 * DAY_S
+        task = asyncio.ensure_future(renewing.run())
+        await eventually(lambda: cluster.clock.skew_s > 0.9 * DAY_S)
+        await eventually(lambda: pairs.read(first) != old, within_s=2)
+        task.cancel()
 
     virtual_loop.run(main())

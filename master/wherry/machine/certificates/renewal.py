@@ -82,9 +82,12 @@ class Renewal:
     async def run(self) -> None:
         """Renew each certificate when it is due, until cancelled."""
         while True:
+            was_due = [name for name in self._subjects if self._left_s(name) <= 0]
             failed = [name for name in self._subjects if not await self._keep(name)]
             wait_s = min(map(self._left_s, self._subjects))
-            if failed or wait_s <= 0:  # a new one is due at once where the clock is far ahead
+            # A new one is due at once where the clock is far ahead. One that has become due during
+            # this pass is no reason to back off.
+            if failed or any(self._left_s(name) <= 0 for name in was_due):
                 wait_s = self._backoff.next_s()
             else:
                 self._backoff.reset()
