@@ -1,14 +1,14 @@
 """Runs test files in stages. A stage is one pytest, and they run side by side:
 
-    the lab ---------> processes and hosts -------------------->
-    kubectl and client libraries ---------->
-    one agent on containerd -->
-    tests in one process -------------------------------------->
+    the lab ------------------> processes and hosts ------------------>
+    kubectl and client libraries -->
+    tests that mostly wait -------------------->
+    tests in one process, part 1 --------------------->
+                                tests in one process, part 2 --------->
 
-The lab needs a core, and its load and heartbeats go on while it waits for one. Beside four
-other clusters it took three times as long and a third more CPU time, so those start when it has
-ended. They wait for timers much of the time, so more of them run than there are cores. The tests in
-one process never wait: they have the lowest weight, and use what the others leave.
+The lab needs a core, and its load and heartbeats go on while it waits for one. Beside four busy
+clusters it took three times as long and a third more CPU time, so those start when it has ended.
+The tests in one process never wait: they have the lowest weight, and use what the others leave.
 """
 
 import os
@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from testlib import reaper
-from testlib.layout import ROOT, markers_of, tier_of
+from testlib.layout import ROOT, tier_of
 
 COSTS: Final = ROOT / "out" / "test-costs.tsv"
 _MAX_CORES: Final = 8
@@ -31,9 +31,14 @@ _NO_TESTS: Final = 5
 """pytest's exit code if every test of the files is marked `release`."""
 _NOTABLE: Final = re.compile(r"^(?:FAILED|ERROR|REPEATED|SKIPPED|MISSING) .*", re.MULTILINE)
 _LAB: Final = "the lab"
+_WAITING: Final = re.compile(
+    r"/containerd/|integration/.*/test_(rotation|testing_sweep|grpc_failover|acme|out_of_space"
+    r"|testkit_any_language|apiserver_(command|certificates))\.py"
+)
+"""Files that wait for timers, and use less than a fifth of a core."""
 _LONG: Final = re.compile(
-    r"test_(masters|testing_(sweep|faults)|rotation|acme|grpc_failover|testkit_(any_language|program)"
-    r"|dashboard\w*|agent_containerd_\w*faults|why_questions|world|without_linux|up_accidents)\.py"
+    r"test_(masters|testing_sweep|rotation|dashboard\w*|agent_containerd_\w*faults|store_links"
+    r"|why_questions|world|without_linux|up_accidents|testkit_\w+|testing_faults)\.py"
 )
 """Files that take long start first, or one worker would end long after the others."""
 
@@ -66,11 +71,10 @@ class Result:
 def plan(files: Sequence[str], cores: int, *, release: bool, exit_first: bool) -> list[Stage]:
     """Give each file to exactly one stage."""
     cores = min(cores, _MAX_CORES)
-    clusters = cores + 1 if release else 2 * cores + 1  # at full size, tests wait less
     flags = ["-m", "" if release else "not release"]
     if exit_first:
         flags.append("-x")
-    lab, clients, containerd, processes, alone = [], [], [], [], []
+    lab, clients, waiting, processes, alone = [], [], [], [], []
     for file in sorted(files, key=lambda each: (not _LONG.search(each), Path(each).name)):
         if tier_of(file) in ("cluster", "vm"):
             lab.append(file)
@@ -78,20 +82,22 @@ def plan(files: Sequence[str], cores: int, *, release: bool, exit_first: bool) -
             alone.append(file)
         elif tier_of(file) == "clients":
             clients.append(file)
-        elif "containerd" in markers_of(file):
-            containerd.append(file)
+        elif _WAITING.search(file):
+            waiting.append(file)
         else:
             processes.append(file)
+    after_lab = _LAB if lab else ""
+    clusters = cores if release else 2 * cores  # at full size, tests wait less
     rows = [
-        (_LAB, lab, 1, 0, ""),
-        ("kubectl and client libraries", clients, 1, -3, ""),
-        ("one agent on containerd", containerd, cores, -3, ""),
-        ("processes and hosts", processes, clusters, -3, _LAB if lab else ""),
+        (_LAB, lab, 1, -3, ""),
+        ("kubectl and client libraries", clients, 1, 0, ""),
+        ("tests that mostly wait", waiting, cores, -3, ""),
+        ("processes and hosts", processes, clusters, -3, after_lab),
     ]
     # Workers of xdist would each collect all of these 11,000 tests, which takes 15 s.
-    rows += [
-        (f"tests in one process, part {n + 1}", alone[n::cores], 1, 8, "") for n in range(cores)
-    ]
+    for part in range(cores):
+        after = after_lab if part and clients and processes else ""  # no core is free before
+        rows.append((f"tests in one process, part {part + 1}", alone[part::cores], 1, 7, after))
     return [
         Stage(name, [*_pytest(min(workers, len(its_files)), nice), *flags, *its_files], nice, after)
         for name, its_files, workers, nice, after in rows
