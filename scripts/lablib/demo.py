@@ -89,6 +89,7 @@ def show(kubectl: Kubectl, nodes: int, steps: Steps, *, patience: int = 1) -> No
             lambda: proof(kubectl, nodes),
             "the demo's proof",
             timeout_s=PROOF_S * patience,
+            interval_s=0.3,  # each look starts kubectl
             advice=_ADVICE,
         )
     for line in lines:

@@ -8,7 +8,6 @@ first test that asks for it, and its idling to the tests that follow.
 import os
 import shlex
 import sys
-from collections import defaultdict
 from collections.abc import Generator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -72,14 +71,21 @@ class _Meter:
 
 def _used_s(ancestor: int) -> float:
     """Return the CPU time of a process and of its descendants, the ended ones included."""
-    ticks: dict[int, int] = {}
-    children: dict[int, list[int]] = defaultdict(list)
-    for path in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # it has ended
-            fields = (path / "stat").read_bytes().rpartition(b")")[2].split()  # `man 5 proc`
-            ticks[int(path.name)] = sum(map(int, fields[11:15]))  # utime, stime, cutime, cstime
-            children[int(fields[1])].append(int(path.name))
-    family = [ancestor]
+    family, ticks = [str(ancestor)], 0
     for pid in family:
-        family += children[pid]
-    return sum(ticks.get(pid, 0) for pid in family) / _TICKS_PER_S
+        with suppress(OSError):  # it has ended
+            fields = _read(f"/proc/{pid}/stat").rpartition(")")[2].split()  # `man 5 proc`
+            ticks += sum(map(int, fields[11:15]))  # utime, stime, cutime, cstime
+            for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208
+                with suppress(OSError):
+                    family += _read(f"/proc/{pid}/task/{thread}/children").split()
+    return ticks / _TICKS_PER_S
+
+
+def _read(path: str) -> str:
+    """Read a small file. pathlib would take five times as long, after each of 13,000 tests."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(descriptor, 1 << 16).decode(errors="replace")
+    finally:
+        os.close(descriptor)

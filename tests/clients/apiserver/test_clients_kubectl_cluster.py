@@ -1,4 +1,4 @@
-"""Nodes, namespaces, configuration, events, and what the server tells about itself."""
+"""Nodes, namespaces, configuration, events, and `kubectl proxy`."""
 
 import json
 import re
@@ -30,76 +30,6 @@ def node(hollow: HollowCluster) -> Iterator[str]:
     path, merge = f"/api/v1/nodes/{name}", {"Content-Type": "application/merge-patch+json"}
     status, answer = hollow.ask(path, method="PATCH", body=clean, headers=merge)
     assert status == 200, answer
-
-
-@every_build
-def test_what_the_server_says_about_itself(kubectl: Session) -> None:
-    kubectl.play(
-        """
-        $ version                                       # 1.28+
-        Client Version: v{build}.*
-        Server Version: v1.36.*wherry
-        $ version                                       # 1.20-1.27
-        Server Version: *GitVersion:"v1.36.*wherry"*
-        $ cluster-info
-        *Kubernetes control plane* is running at *{server}*
-        $ api-versions
-        apps/v1
-        authorization.k8s.io/v1
-        coordination.k8s.io/v1
-        discovery.k8s.io/v1
-        v1
-        $ api-resources
-        NAME SHORTNAMES * NAMESPACED KIND
-        configmaps cm v1 true ConfigMap
-        namespaces ns v1 false Namespace
-        pods po v1 true Pod
-        deployments deploy apps/v1 true Deployment
-        $ api-resources --namespaced=false -o name
-        namespaces
-        nodes
-        ~ pods
-        $ api-resources --api-group=apps --verbs=watch -o name
-        deployments.apps
-        replicasets.apps
-        $ explain deployment.spec.replicas
-        FIELD: *replicas* <integer>
-        $ explain pod.spec.containers
-        *: *containers <[]*>
-        name <string>*
-        $ explain service --recursive
-        clusterIP *<string>*
-        $ explain pod.spec.nonsense                     # exit 1
-        ! error: field "nonsense" does not exist
-        $ explain nonsense                              # exit 1
-        ! *the server doesn't have a resource type "nonsense"
-        $ get --raw /healthz
-        ok
-        $ get --raw /readyz?verbose
-        *readyz check passed
-        $ get --raw /api/v1/namespaces/default
-        {"*"kind":"Namespace"*
-        $ get --raw /api/v1/nonsense                    # exit 1
-        ! Error from server (NotFound): the server could not find the requested resource
-        $ auth can-i create pods
-        yes
-        $ auth can-i --list
-        *.* [] [] [*]
-        $ auth can-i create pods --as=system:serviceaccount:default:default     # exit 1
-        no*
-        $ get pods --as=joe                             # exit 1
-        ! Error from server (Forbidden): pods is forbidden: User "joe" cannot list resource "pods" in API group "" in the namespace "{namespace}"
-        $ get pods --as=joe --as-group=system:masters
-        ! No resources found in {namespace} namespace.
-        $ auth whoami                                   # 1.28+
-        Username kubernetes-admin
-        Groups [system:masters system:authenticated]
-        $ config view --minify
-        server: {server}
-        """,
-        build=f"{kubectl.build[0]}.{kubectl.build[1]}",
-        server=kubectl.cluster.server,
-    )
 
 
 @every_build

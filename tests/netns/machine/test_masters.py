@@ -58,9 +58,8 @@ def test_one_master_becomes_three_and_the_first_is_lost(four: Machines) -> None:
     four.kill("m1")
     shutil.rmtree(four.data("m1"))
     load.progress(100)
-    until(
-        lambda: four.not_ready("m2") == ["m1"], "all nodes are Ready but that of the first master"
-    )
+    with load.paused():
+        until(lambda: four.not_ready("m2") == ["m1"], "only the first master's node is NotReady")
     assert four.kubectl("m3", "scale", "deployment/web", "--replicas=6")
     living = "jsonpath={.status.availableReplicas}"
     until(

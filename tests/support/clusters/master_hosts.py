@@ -267,6 +267,15 @@ class Load:
         goal = len(self.acknowledged) + count
         until(lambda: len(self.acknowledged) >= goal, "writes go on")
 
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Write nothing while a test only waits for a timer."""
+        self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
+
     def stop(self) -> Sequence[str]:
         """End it, and return all that was acknowledged."""
         self._process.terminate()
