@@ -87,7 +87,7 @@ def plan(files: Sequence[str], cores: int, *, release: bool, exit_first: bool) -
         else:
             processes.append(file)
     after_lab = _LAB if lab else ""
-    clusters = cores if release else 2 * cores + 1  # at full size, tests wait less
+    clusters = cores if release else 2 * cores  # at full size, tests wait less
     rows = [
         (_LAB, lab, 1, -3, ""),
         ("kubectl and client libraries", clients, 1, 0, ""),
@@ -97,7 +97,7 @@ def plan(files: Sequence[str], cores: int, *, release: bool, exit_first: bool) -
     # Workers of xdist would each collect all of these 11,000 tests, which takes 15 s.
     for part in range(cores):
         after = after_lab if part and clients and processes else ""  # no core is free before
-        rows.append((f"tests in one process, part {part + 1}", alone[part::cores], 1, 12, after))
+        rows.append((f"tests in one process, part {part + 1}", alone[part::cores], 1, 8, after))
     return [
         Stage(name, [*_pytest(min(workers, len(its_files)), nice), *flags, *its_files], nice, after)
         for name, its_files, workers, nice, after in rows
