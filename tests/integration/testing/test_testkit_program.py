@@ -6,6 +6,7 @@ import select
 import signal
 import sys
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -127,7 +128,9 @@ def test_under_nohup_the_program_ignores_sighup_too(tmp_path):
 
 def test_the_program_reads_the_terminal_is_suspended_and_ends_a_loop_at_ctrl_c(tmp_path):
     env = environment(tmp_path) | {"PS1": "prompt> "}
-    (tmp_path / "echo").write_text('echo ready; while read line; do echo "<$line>"; done')
+    (tmp_path / "echo").write_text(
+        'echo $$ > "$0.pid"; echo ready; while read line; do echo "<$line>"; done'
+    )
     loop = f"bash -c 'while :; do wherry test --nodes 0 -- sh {tmp_path}/echo; done'"
     with on_terminal("bash", "--norc", "--noediting", "-i", env=env) as terminal:
         try:
@@ -137,6 +140,9 @@ def test_the_program_reads_the_terminal_is_suspended_and_ends_a_loop_at_ctrl_c(t
             terminal.expect("<one>")
             terminal.type("\x1a")
             terminal.expect("Stopped")
+            # bash says that of its own child. Until the program stops too, it takes what is typed.
+            stat = Path("/proc", (tmp_path / "echo.pid").read_text().strip(), "stat")
+            until(lambda: ") T " in stat.read_text(), "the program's stop")
             terminal.type("fg\ntwo\n")
             terminal.expect("<two>")
             terminal.seen = ""
