@@ -56,7 +56,7 @@ async def eventually(
         within_s = DEADLINE_S
     while True:
         result = condition()
-        if inspect.iscoroutine(result):
+        if inspect.isawaitable(result):
             result = await result
         if result:
             return result

@@ -19,7 +19,6 @@ def why(kubeconfig: Path, words: str) -> str:
 
 
 def test_each_cause_is_named() -> None:
-    """One test, because each worker would build a fixture anew."""
     with QuickCluster(nodes=2) as cluster:
         admin = cluster.kubeconfig
         assert why(admin, "-A") == "Nothing is wrong in the cluster.\n"
