@@ -27,7 +27,9 @@ async def until(supervisor: Supervisor, name: str, state: State, restarts: int =
         now, pid, count = supervisor.states()[name]
         return [pid] if now is state and count >= restarts else []
 
-    return (await eventually(pid_in_that_state, f"{name} {state}", step_s=0.02))[0]
+    return (
+        await eventually(pid_in_that_state, f"{name} {state}", within_s=DEADLINE_S, step_s=0.02)
+    )[0]
 
 
 async def printed(log: Path, times: int) -> None:

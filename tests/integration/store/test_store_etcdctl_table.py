@@ -239,4 +239,4 @@ def test_make_mirror(both: tuple[Etcdctl, Etcdctl], source: int) -> None:
 
 
 def _until(etcdctl: Etcdctl, command: str, want: str) -> None:
-    until(lambda: etcdctl(Row(command)) == want, f"{command} printing {want!r}")
+    until(lambda: etcdctl(Row(command)) == want, f"{command} printing {want!r}", timeout_s=60)

@@ -56,7 +56,7 @@ class Growing(Processes):
             refusals[:] = [done.stderr]
             return done.stdout if done.returncode == 0 else ""
 
-        return until(printed, refusals)
+        return until(printed, refusals, timeout_s=WITHIN_S)
 
     def voter(self, name: str, *, through: str, but_not: int) -> dict[str, Any]:
         """Wait until a machine votes under another id; for a moment it is no member at all."""
@@ -65,7 +65,7 @@ class Growing(Processes):
             now = self.list(through).get(name)
             return now if now and now["ID"] != but_not and not now.get("isLearner") else None
 
-        return until(found, f"{name} as a voter with a new id")
+        return until(found, f"{name} as a voter with a new id", timeout_s=WITHIN_S)
 
 
 @pytest.fixture
@@ -212,7 +212,9 @@ def test_a_voter_keeps_the_id_that_was_printed_until_its_disk_is_lost(
     printed = int(said.split()[1], 16)
     assert processes.list()[""]["ID"] == printed, "not started yet"
     processes.start_newcomer()
-    found = until(lambda: processes.list("m2").get(newcomer), "the newcomer's name")
+    found = until(
+        lambda: processes.list("m2").get(newcomer), "the newcomer's name", timeout_s=WITHIN_S
+    )
     asyncio.run(processes.ready())
     assert found["ID"] == printed
     assert not found.get("isLearner")

@@ -157,7 +157,7 @@ class World:
             seen["status"] = pod.get("status")
             return pod if holds(pod) else None
 
-        return await eventually(found, seen, step_s=0.05)
+        return await eventually(found, seen, within_s=WITHIN_S, step_s=0.05)
 
     async def gone(self, name: str) -> None:
         async with asyncio.timeout(WITHIN_S):

@@ -122,7 +122,7 @@ class Victim:
 
     def log_has(self, words: str) -> None:
         """Wait until its log has these words."""
-        until(lambda: words in self.log.read_text(), words)
+        until(lambda: words in self.log.read_text(), words, timeout_s=30)
 
     def is_prompt(self) -> bool:
         """Return True if another client is served as usual; fail with the duration if not."""
