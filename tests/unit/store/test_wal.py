@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from support.search import sized
 from support.store.sim import CrashError, SimDisk
 from wherry.api.errors import ConfigError
-from wherry.store.raft.disk import CorruptError, Directory, Disk
+from wherry.store.raft.disk import CorruptError, Directory, Disk, written_end
 from wherry.store.raft.wal import Wal
 
 
@@ -271,3 +271,10 @@ def test_after_a_crash_the_log_is_one_that_was_and_not_older_than_the_last_sync(
     disk.crash()
     again = wal(disk, segment_bytes=400)
     assert held(again) in states
+
+
+@pytest.mark.parametrize("written", [0, 1, 65_535, 65_536, 65_537, 200_000])
+@pytest.mark.parametrize("zeros", [0, 1, 65_535, 65_536, 65_537, 200_000])
+def test_the_written_end_lies_behind_the_last_byte_that_is_not_zero(written, zeros) -> None:
+    data = (b"\x01" + bytes(written))[: max(written - 1, 0)] + b"\x01"[:written] + bytes(zeros)
+    assert written_end(data) == written

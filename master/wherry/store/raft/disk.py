@@ -20,6 +20,7 @@ from wherry.system.files import drop_cached, reserve, sync_data
 T = TypeVar("T")
 _AHEAD_BYTES: Final = 256 << 10
 _SMALL_BYTES: Final = 64 << 10
+_ZEROS: Final = bytes(64 << 10)
 _FREE_SPACE: Final = "Free space on that disk"
 _REMEDIES: Final[Mapping[int | None, str]] = {
     errno.ENOSPC: _FREE_SPACE,
@@ -208,7 +209,7 @@ class Directory:
             # An old torn record must not come to life behind new ones. Truncating would give up
             # the reserved space, which a full disk does not give back.
             rest = os.pread(fd, max(0, os.fstat(fd).st_size - end), end)
-            _File(path, fd, end, 0).append(bytes(len(rest.rstrip(b"\0"))))
+            _File(path, fd, end, 0).append(bytes(written_end(rest)))
             self._reserve(fd, max(end, reserve_bytes))
             os.fsync(fd)  # what a killed process wrote may still be in the page cache only
         return _File(path, fd, end, reserve_bytes)
@@ -240,3 +241,15 @@ class Directory:
         """Release the data directory's lock file."""
         with contextlib.suppress(OSError):
             os.close(self._lock)
+
+
+def written_end(data: bytes) -> int:
+    """Return the length of `data` without its trailing zeros.
+
+    Most of a 64 MB segment is zeros, and `rstrip` would look at each of them by itself.
+    """
+    end = len(data)
+    while data.endswith(_ZEROS, 0, end):
+        end -= len(_ZEROS)
+    start = max(0, end - len(_ZEROS))
+    return start + len(data[start:end].rstrip(b"\0"))

@@ -24,7 +24,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.store.raft.disk import CorruptError, Reader
+from wherry.store.raft.disk import CorruptError, Reader, written_end
 from wherry.store.raft.served import FILE_NAME as SERVED
 
 _HEAD: Final = struct.Struct("<IIBQQ")
@@ -156,7 +156,7 @@ def torn_bytes(name: str, data: bytes, position: int, *, last: bool) -> int:
     Raises:
         CorruptError: it is no torn write.
     """
-    rest = data[position:].rstrip(b"\0")
+    rest = data[position : written_end(data)]
     may_be_torn = last or NEXT_RECORD.startswith(rest)
     if rest and (not may_be_torn or _valid_record_in(data, position + 1, position + len(rest))):
         raise data_lost(f"{name} offset {position}: bad checksum in the middle of the log")
