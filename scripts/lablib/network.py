@@ -173,9 +173,10 @@ def routed_networks() -> list[IPv4Network]:
 
 def listener(layout: Layout, host: Host, port: int) -> str | None:
     """A description of the process that listens on a TCP port of the host; None if it is free."""
-    table = run(in_netns(layout.netns(host), ["ss", "-H", "-ltnp", f"sport = :{port}"])).strip()
-    if not table:
+    listing = in_netns(layout.netns(host), ["ss", "-H", "-ltn", f"sport = :{port}"])
+    if not run(listing).strip():
         return None
+    table = run([*listing, "-p"])  # which reads the descriptors of every process
     # ... users:(("python",pid=24336,fd=22))
     found = re.search(r'\("([^"]*)",pid=(\d+)', table)
     return f"{found[1]} (pid {found[2]})" if found else "somebody"

@@ -17,8 +17,6 @@ import pytest
 _CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 CONDA_FORGE: Final = _CACHE / "wherry" / "conda-forge" / "bin"
 """Where `scripts/programs` installs."""
-QUICK_GO: Final = {"GOGC": "off", "GOMAXPROCS": "1"}
-"""With these variables a Go program that ends at once, such as kubectl, takes a fifth less CPU."""
 _MISSING: Final = " is missing: "
 
 

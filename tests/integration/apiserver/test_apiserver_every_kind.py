@@ -9,6 +9,7 @@ from typing import Any
 
 import uvloop
 
+from lablib.kubectl import QUICK_GO
 from support import ROOT
 from support.apiserver.world import Running, running_apiserver
 from support.clients.kubectl_session import NEWEST, OLDEST, program, with_builds
@@ -16,7 +17,6 @@ from support.clients.kubectl_transcript import Version
 from support.clusters.lab import call
 from support.objects.every_kind import row_of, samples
 from support.pki.certificates import TestPki
-from support.programs import QUICK_GO
 
 EXPECTED = ROOT / "tests/support/objects/api_resources.txt"
 EXPLAINED_AT_ONCE = 2

@@ -15,11 +15,11 @@ from typing import Any, Final
 import pytest
 
 from lablib.errors import LabError
-from lablib.kubectl import builds
+from lablib.kubectl import QUICK_GO, builds
 from lablib.layout import CACHE
 from support.clients.kubectl_transcript import Output, Step, Version, parse
 from support.clusters.hollow import HollowCluster
-from support.programs import CONDA_FORGE, QUICK_GO, missing
+from support.programs import CONDA_FORGE, missing
 from support.waiting import poll_interval_s
 
 VERSIONS: Final = tuple((1, minor) for minor in (20, *range(27, 35)))

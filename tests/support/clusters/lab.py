@@ -17,9 +17,9 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from lablib.kubectl import QUICK_GO
 from support import ROOT
 from support.pauses import Attempt
-from support.programs import QUICK_GO
 
 LAB = ROOT / "scripts" / "lab"
 UP_S = 900

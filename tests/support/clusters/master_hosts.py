@@ -17,8 +17,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from random import Random
 
+from lablib.kubectl import QUICK_GO
 from support import forks
-from support.programs import QUICK_GO
 from support.search import sized
 from support.store.real.hosts import Hosts
 from support.waiting import until
