@@ -3,12 +3,12 @@
     the lab ------------------> processes and hosts ------------------>
     kubectl and client libraries -->
     tests that mostly wait -------------------->
-    tests in one process, part 1 --------------------->
-                                tests in one process, part 2 --------->
+    tests in one process, a part for each core ------------------------->
 
 The lab needs a core, and its load and heartbeats go on while it waits for one. Beside four busy
 clusters it took three times as long and a third more CPU time, so those start when it has ended.
 The tests in one process never wait: they have the lowest weight, and use what the others leave.
+Their parts are equal and start together, so that no core is idle at the end.
 """
 
 import os
@@ -96,8 +96,7 @@ def plan(files: Sequence[str], cores: int, *, release: bool, exit_first: bool) -
     ]
     # Workers of xdist would each collect all of these 11,000 tests, which takes 15 s.
     for part in range(cores):
-        after = after_lab if part and clients and processes else ""  # no core is free before
-        rows.append((f"tests in one process, part {part + 1}", alone[part::cores], 1, 8, after))
+        rows.append((f"tests in one process, part {part + 1}", alone[part::cores], 1, 10, ""))
     return [
         Stage(name, [*_pytest(min(workers, len(its_files)), nice), *flags, *its_files], nice, after)
         for name, its_files, workers, nice, after in rows
