@@ -23,11 +23,13 @@ from _report import Report, children_cpu_s
 
 from support.network.netns_lab import Lab, Place, lab
 from wherry.api.objects import EndpointSlice, Service
+from wherry.client.clock import SystemClock
 from wherry.host.file import DiskFile
 from wherry.proxy.checkpoint import Checkpoint
 from wherry.proxy.config import Facts
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.family import FamilyRules
+from wherry.proxy.lost_masters import LostMasters, readyz
 from wherry.proxy.modes import proxiers
 from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.portal import portals
@@ -68,9 +70,9 @@ class Node:
     def __init__(self, host: Place, mode: str, directory: Path) -> None:
         self._checkpoint = Checkpoint(DiskFile(directory / f"{host.name}.json"))
         proxier = proxiers(host.thread, mode)["IPv4"]
-        self._rules = FamilyRules(
-            "IPv4", proxier, NetlinkConntrack(host.thread), NetlinkNodeHost(host.thread)
-        )
+        conntrack = NetlinkConntrack(host.thread)
+        lost = LostMasters(conntrack, readyz, SystemClock())
+        self._rules = FamilyRules("IPv4", proxier, conntrack, NetlinkNodeHost(host.thread), lost)
 
     async def sync(self, changed: list[Objects], *, resync: bool = False) -> Cost:
         began, own, children = time.perf_counter(), time.process_time(), children_cpu_s()

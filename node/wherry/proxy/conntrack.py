@@ -4,7 +4,9 @@ The dump is read to its end before anything is deleted: pyroute2's generator doe
 through a deletion on the same socket.
 """
 
+import socket
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import groupby
 from typing import Any, Final, Protocol
 
@@ -12,6 +14,7 @@ from pyroute2 import NFCTSocket
 from pyroute2.netlink import NLM_F_DUMP, NLM_F_REQUEST
 from pyroute2.netlink.exceptions import NetlinkError
 from pyroute2.netlink.nfnetlink.nfctsocket import (
+    FILTER_FLAG_CTA_PROTO_DST_PORT,
     FILTER_FLAG_CTA_PROTO_NUM,
     IPCTNL_MSG_CT_GET,
     IPS_SEEN_REPLY,
@@ -24,9 +27,11 @@ from wherry.host.thread import HostError, HostThread
 from wherry.proxy.node_host import ADDRESS_FAMILIES
 from wherry.proxy.portal import PROTOCOL_NUMBERS
 from wherry.proxy.stale import Flow
+from wherry.proxy.syn_ack import syn_ack
 
 PROTOCOLS: Final = ("udp", "tcp")
 _ENOENT: Final = 2
+_ESTABLISHED: Final = 3
 
 
 class Conntrack(Protocol):
@@ -38,6 +43,14 @@ class Conntrack(Protocol):
 
     async def delete(self, flows: Iterable[Flow]) -> None:
         """Delete the conntrack entries `flows`; an entry that is already gone is no error."""
+        ...
+
+    async def established(self, port: int, family: str) -> list[Flow]:
+        """Return the established TCP connections whose clients have dialled `port`."""
+        ...
+
+    async def reset(self, flows: Iterable[Flow]) -> None:
+        """End established TCP connections to a Service, also idle ones, if it has other endpoints."""
         ...
 
 
@@ -55,6 +68,19 @@ class NetlinkConntrack:
         """Delete the conntrack entries `flows`, one netlink request each."""
         for family, group in groupby(flows, lambda flow: family_of(flow.source)):
             await self._host.call(_guarded, _delete, family, tuple(group))
+
+    async def established(self, port: int, family: str) -> list[Flow]:
+        """Return the established TCP connections whose clients have dialled `port`."""
+        return await self._host.call(_guarded, _established, family, port)
+
+    async def reset(self, flows: Iterable[Flow]) -> None:
+        """Delete each connection's entry, and make its client send a segment.
+
+        The rules lead that segment to a present endpoint, which does not know the connection and
+        resets it.
+        """
+        for family, group in groupby(flows, lambda flow: family_of(flow.source)):
+            await self._host.call(_guarded, _reset, family, tuple(group))
 
 
 def _guarded(function: Any, family: str, *args: Any) -> Any:
@@ -78,6 +104,26 @@ def _dump(table: Any, family: int, protocol: str) -> list[Flow]:
         entries = [e for e in entries if not e.get_attr("CTA_STATUS") & IPS_SEEN_REPLY]
     found = (_flow(entry, protocol) for entry in entries)
     return [flow for flow in found if flow is not None]
+
+
+def _established(table: Any, family: int, port: int) -> list[Flow]:
+    flags = FILTER_FLAG_CTA_PROTO_NUM | FILTER_FLAG_CTA_PROTO_DST_PORT
+    request = nfct_msg.create_from(
+        tuple_orig=NFCTAttrTuple(family, proto=PROTOCOL_NUMBERS["tcp"], dport=port),
+        cta_filter={"attrs": [["CTA_FILTER_ORIG_FLAGS", flags]]},
+    )
+    entries = list(table.request(request, IPCTNL_MSG_CT_GET, msg_flags=NLM_F_REQUEST | NLM_F_DUMP))
+    state = ("CTA_PROTOINFO", "CTA_PROTOINFO_TCP", "CTA_PROTOINFO_TCP_STATE")
+    found = (_flow(entry, "tcp") for entry in entries if entry.get_nested(*state) == _ESTABLISHED)
+    return [flow for flow in found if flow is not None and flow.destination_port == port]
+
+
+def _reset(table: Any, family: int, flows: tuple[Flow, ...]) -> None:
+    with socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as raw:
+        for flow in flows:
+            _delete(table, family, (flow,))
+            with suppress(OSError):  # there is no route to a client that is gone
+                raw.sendto(syn_ack(flow), socket.MSG_DONTWAIT, (flow.source, 0))
 
 
 def _flow(entry: Any, protocol: str) -> Flow | None:

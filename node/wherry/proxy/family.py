@@ -8,6 +8,7 @@ from itertools import chain
 from wherry.proxy.config import Facts
 from wherry.proxy.conflicts import without_conflicts
 from wherry.proxy.conntrack import PROTOCOLS, Conntrack
+from wherry.proxy.lost_masters import SERVICE, LostMasters
 from wherry.proxy.node_host import NodeHost
 from wherry.proxy.portal import Portal
 from wherry.proxy.proxier import Proxier
@@ -22,8 +23,16 @@ class FamilyRules:
     It remembers the Service ports that were applied, so that a pass writes only the changed ones.
     """
 
-    def __init__(self, family: str, proxier: Proxier, conntrack: Conntrack, host: NodeHost) -> None:
+    def __init__(
+        self,
+        family: str,
+        proxier: Proxier,
+        conntrack: Conntrack,
+        host: NodeHost,
+        lost_masters: LostMasters,
+    ) -> None:
         self.family = family
+        self.lost_masters = lost_masters
         self._proxier = proxier
         self._conntrack = conntrack
         self._host = host
@@ -57,6 +66,7 @@ class FamilyRules:
             if not known or any(portal.protocol == protocol for portal in (*old, *new)):
                 await self._forget_stale(protocol, portals, old, facts)
         self._applied, self._facts = desired, facts
+        self.lost_masters.note(self._by_service.get(SERVICE, ()))
 
     async def _forget_stale(
         self, protocol: str, portals: Sequence[Portal], old: Sequence[Portal], facts: Facts

@@ -35,6 +35,7 @@ from wherry.proxy.config import Facts, ProxyConfig
 from wherry.proxy.conntrack import Conntrack
 from wherry.proxy.family import FamilyRules
 from wherry.proxy.health import HealthCheck, HealthServers, health_check
+from wherry.proxy.lost_masters import LostMasters, Probe, readyz
 from wherry.proxy.node_host import NodeHost
 from wherry.proxy.portal import Portal, portals, service_of
 from wherry.proxy.proxier import Proxier
@@ -49,7 +50,7 @@ _LIST_S = 3.0
 class Proxy:
     """A node's Service proxy, Wherry's kube-proxy, with a `Proxier` for each IP family.
 
-    `synced` is set after the first successful pass.
+    `synced` is set after the first successful pass. `probe` asks an API server whether it is ready.
     """
 
     def __init__(
@@ -63,10 +64,14 @@ class Proxy:
         checkpoint: File,
         clock: Clock,
         rng: Random,
+        probe: Probe = readyz,
     ) -> None:
         self.synced = asyncio.Event()
         self._config = config
-        self._families = [FamilyRules(f, each, conntrack, host) for f, each in proxiers.items()]
+        self._families = [
+            FamilyRules(family, proxier, conntrack, host, LostMasters(conntrack, probe, clock))
+            for family, proxier in proxiers.items()
+        ]
         self._host = host
         self._events = events
         self._checkpoint = Checkpoint(checkpoint)
@@ -123,6 +128,8 @@ class Proxy:
             tasks.create_task(self._watch_host(), name="proxy-host")
             tasks.create_task(self._health.run(), name="proxy-health")
             tasks.create_task(self._loop(), name="proxy-sync")
+            for rules in self._families:
+                tasks.create_task(rules.lost_masters.run(), name="proxy-lost-masters")
 
     def _service_changed(self, old: Service | None, new: Service | None) -> None:
         self._dirty.update(each.metadata.key for each in (old, new) if each is not None)

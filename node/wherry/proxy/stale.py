@@ -23,7 +23,7 @@ class Flow:
     """A connection tracking entry: the client's packet before DNAT, and the endpoint behind it.
 
     Attributes:
-        protocol: `udp`, or `tcp` for a connection whose SYN was never answered.
+        protocol: `udp` or `tcp`.
     """
 
     protocol: str

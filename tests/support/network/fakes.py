@@ -36,6 +36,7 @@ class FakeConntrack:
 
     def __init__(self) -> None:
         self.flows: list[Flow] = []
+        self.connections: list[Flow] = []
 
     async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
         """Return a copy."""
@@ -45,6 +46,19 @@ class FakeConntrack:
         """Remove the entries."""
         gone = set(flows)
         self.flows = [flow for flow in self.flows if flow not in gone]
+
+    async def established(self, port: int, family: str) -> list[Flow]:
+        """Return those of `connections`."""
+        return [
+            f
+            for f in self.connections
+            if (f.destination_port, family_of(f.source)) == (port, family)
+        ]
+
+    async def reset(self, flows: Iterable[Flow]) -> None:
+        """Remove them from `connections`."""
+        gone = set(flows)
+        self.connections = [flow for flow in self.connections if flow not in gone]
 
 
 class FakeNodeHost:

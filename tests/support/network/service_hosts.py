@@ -21,7 +21,7 @@ from wherry.proxy.config import Facts, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.modes import proxiers
 from wherry.proxy.node_host import NetlinkNodeHost
-from wherry.proxy.portal import Portal
+from wherry.proxy.portal import Backend, Portal
 from wherry.proxy.proxier import Proxier
 from wherry.proxy.proxy import Proxy
 
@@ -57,6 +57,8 @@ class World:
     client: Place
     stack: AsyncExitStack
     conflists: list[bytes]
+    hung: set[str] = field(default_factory=set)
+    """The addresses of API servers that do not answer the proxies' probes."""
     _running: list[tuple[Proxy, list[Observed]]] = field(default_factory=list)
     _markers: int = 0
 
@@ -112,6 +114,9 @@ class World:
 
         await eventually(written, what="rules written")
 
+    async def _readyz(self, server: Backend) -> int | None:
+        return None if server.address in self.hung else 200
+
     @asynccontextmanager
     async def proxies(self, mode: str, **config: Any) -> AsyncIterator[None]:
         """Run a proxy on each host; `config` has fields of `ProxyConfig`."""
@@ -134,6 +139,7 @@ class World:
                     MemoryFile(),
                     SystemClock(),
                     Random(number),
+                    self._readyz,
                 )
                 self._running.append((proxy, list(observed.values())))
                 stack.callback(tasks.create_task(proxy.run()).cancel)

@@ -10,6 +10,9 @@ the interface, so a process can listen on it without any rule of the proxy.
 The last rule keeps the address reachable while no machine serves: an overloaded server still gets
 requests, and one that is not ready can say why. The address has a lifetime that is renewed, so the
 kernel removes it when this process is killed or frozen.
+
+Before a machine gives the address up, it resets the TCP connections to it. Afterwards it could not
+reach their clients, and an idle one would wait for ever.
 """
 
 import asyncio
@@ -133,7 +136,15 @@ class FloatingAddress:
 
     async def _hold(self, link: Link, *, hold: bool) -> None:
         was, self._held = self._held, hold
+        if was and not hold:
+            await self._reset_connections()
         if hold or was:
             await self._host.call(_change, "replace" if hold else "del", link, self._address)
         if hold != was:
             log.info("%s %s", "announcing" if hold else "no longer announcing", self._address)
+
+    async def _reset_connections(self) -> None:
+        try:
+            await self._host.run(["ss", "--kill", "--tcp", "src", str(self._address)], timeout_s=2)
+        except HostError as error:
+            log.warning("connections to %s not reset: %s", self._address, error)

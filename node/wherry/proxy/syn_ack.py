@@ -1,0 +1,35 @@
+"""Builds the packet that makes the idle client of a TCP connection send a segment. Pure.
+
+A client answers an unexpected SYN-ACK with a "challenge ACK", whatever its sequence number (RFC
+5961). A reset would need the exact number, which the proxy does not know.
+"""
+
+import struct
+from ipaddress import ip_address
+from typing import Final
+
+from wherry.proxy.portal import PROTOCOL_NUMBERS
+from wherry.proxy.stale import Flow
+
+_TCP: Final = PROTOCOL_NUMBERS["tcp"]
+_HEADER_BYTES: Final = 20
+_SYN_ACK: Final = 0x12
+_TTL: Final = 64
+
+
+def syn_ack(flow: Flow) -> bytes:
+    """Return an IP packet with a SYN-ACK from the address that the client dialled, to the client."""
+    sender = ip_address(flow.destination)
+    addresses = sender.packed + ip_address(flow.source).packed
+
+    def segment(checksum: int) -> bytes:
+        ports, words = (flow.destination_port, flow.source_port), _HEADER_BYTES // 4
+        return struct.pack("!HH8xBB2xH2x", *ports, words << 4, _SYN_ACK, checksum)
+
+    # The ones' complement sum of 16-bit words is their big number modulo 0xFFFF.
+    summed = int.from_bytes(addresses + segment(0)) + _TCP + _HEADER_BYTES
+    if sender.version == 4:  # the kernel fills in length and checksum
+        header = struct.pack("!B7xBB2x", 0x45, _TTL, _TCP)
+    else:
+        header = struct.pack("!B3xHBB", 0x60, _HEADER_BYTES, _TCP, _TTL)
+    return header + addresses + segment(-summed % 0xFFFF)

@@ -1,0 +1,32 @@
+"""The proxy's question to an API server, over real TLS."""
+
+import asyncio
+
+from support.apiserver.scripted_server import NONSENSE, ScriptedServer
+from support.pki.certificates import TestPki
+from wherry.pki.tls import server_context
+from wherry.proxy.lost_masters import readyz
+from wherry.proxy.portal import Backend
+
+
+def test_the_status_of_a_server_that_answers_and_none_of_any_other(tmp_path, monkeypatch):
+    tls = server_context(TestPki(tmp_path).files("apiserver", server=True), require_client=False)
+
+    async def main():
+        server = ScriptedServer()
+        async with server.listening(tls):
+            backend = Backend("127.0.0.1", server.port)
+            with monkeypatch.context() as patient:
+                patient.setattr("wherry.proxy.lost_masters._PROBE_S", 120)
+                for code in (200, 500):
+                    server.answer = b"HTTP/1.1 %d x\r\nContent-Length: 0\r\n\r\n" % code
+                    assert (await readyz(backend), server.target) == (code, "/readyz")
+                for server.answer in NONSENSE:
+                    assert await readyz(backend) is None
+            server.silent = asyncio.Event()
+            assert await readyz(backend) is None
+            server.silent.set()
+            await server.abandoned()
+        assert await readyz(backend) is None
+
+    asyncio.run(main())
