@@ -8,8 +8,10 @@ from functools import partial
 from typing import Any
 
 import pytest
+from wsproto.events import BytesMessage
 
 from lablib.kubectl import debian_build, others
+from support.clients.websocket_v5 import execute
 from support.clusters.lab import Kubectl, Lab, get
 from support.search import sized
 from support.waiting import until
@@ -114,6 +116,22 @@ def test_the_short_way(kubectl: Kubectl) -> None:
     kubectl("delete", "service,deployment", "web")
     kubectl("delete", "pod", "nginx", "--grace-period=1")
     assert "NotFound" in kubectl.fails("get", "pod", "nginx")
+
+
+@pytest.mark.parametrize("kubectl", [DEBIAN], indirect=True)
+def test_exec_over_a_websocket_ends_the_input_and_gives_the_exit_status(kubectl: Kubectl) -> None:
+    until(lambda: kubectl.printed("get", "serviceaccount/default"), "the namespace's account")
+    kubectl("create", "-f", "-", stdin=POD)
+    ready(kubectl, "created")
+    pod = f"/api/v1/namespaces/{kubectl.namespace}/pods/created"
+    sent = (BytesMessage(b"\0" + bytes(3 << 20)), BytesMessage(b"\xff\0"))
+    got = execute(kubectl.kubeconfig, pod, ["wc", "-c"], *sent)
+    assert (got[1], got[3]["status"]) == (b"%d\n" % (3 << 20), "Success")
+
+    size = BytesMessage(b'\4{"Width": 91, "Height": 17}')
+    script = 'until [ "$(stty size)" = "17 91" ]; do sleep 0.1; done; exit 7'
+    got = execute(kubectl.kubeconfig, pod, ["sh", "-c", script], size, tty=1)
+    assert got[3]["details"]["causes"] == [{"reason": "ExitCode", "message": "7"}]
 
 
 @pytest.mark.release

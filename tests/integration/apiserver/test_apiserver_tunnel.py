@@ -214,6 +214,25 @@ def test_websocket_subprotocols(tmp_path: Path, offered: str, passed: str | None
     in_world(tmp_path, story)
 
 
+def test_v5_tells_its_client_when_the_agent_goes_before_the_command_has_ended(tmp_path) -> None:
+    async def story(w: World) -> None:
+        w.agent.answer = SWITCH
+        offer = "Sec-WebSocket-Protocol: v4.channel.k8s.io, v5.channel.k8s.io\r\n"
+        target = f"{PODS}/p/attach?stdout=1"
+        reader, writer = await w.send(f"GET {target} HTTP/1.1\r\nHost: a\r\n{WEBSOCKET}{offer}\r\n")
+        assert b"Protocol: v5.channel.k8s.io\r\n" in await reader.readuntil(b"\r\n\r\n")
+        assert await reader.readexactly(3) == b"\x82\x01\x01"
+        assert b'"status":"Failure"' in await reader.readuntil(b"\x88\x02\x03\xe8")
+        assert w.agent.header("upgrade") == "SPDY/3.1"
+        writer.close()
+
+        without_key = WEBSOCKET.partition("Sec-WebSocket-Key")[0]
+        assert (await w.refused(target, without_key + offer))[0] == 400
+        assert len(w.agent.heads) == 1
+
+    in_world(tmp_path, story)
+
+
 def test_no_tunnel_without_a_101(tmp_path: Path) -> None:
     """CVE-2018-1002105: after a refusal the connection must not lead to the agent."""
 

@@ -12,7 +12,9 @@ from contextlib import contextmanager
 from random import Random
 
 import pytest
+from wsproto.events import BytesMessage
 
+from support.clients.websocket_v5 import execute
 from support.clusters.kit import cluster as cluster
 from support.clusters.kit import is_gone, named
 from support.ports import claim
@@ -186,3 +188,14 @@ def test_bad_stand_ins_are_refused(cluster):
     ):
         with pytest.raises(ConfigError, match=said):
             cluster.stand_in(match, **given)
+
+
+def test_a_websocket_client_ends_the_input_and_gets_output_and_exit_code(db):
+    db.stand_in({}, exec=["sh", "-c"])
+    pod, script = "/api/v1/namespaces/default/pods/db", "wc -c; echo no >&2; exit 3"
+    sent = [BytesMessage(b"\0hel", message_finished=False), BytesMessage(b"lo")]
+    sent += [BytesMessage(junk) for junk in (b"", b"\x09x", b"\x01x", b"\xff", b"\xff\x01")]
+    sent += [BytesMessage(b"\xff", message_finished=False), BytesMessage(b"\0")]
+    got = execute(db.kubeconfig, pod, script, *sent, container="db")
+    assert got.pop(3)["details"]["causes"] == [{"reason": "ExitCode", "message": "3"}]
+    assert got == {1: b"5\n", 2: b"no\n", "pong": b""}

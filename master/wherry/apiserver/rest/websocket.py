@@ -15,11 +15,11 @@ from typing import Final
 from wsproto.connection import SERVER, Connection, ConnectionState
 from wsproto.events import BytesMessage, CloseConnection, Event, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
-from wsproto.utilities import generate_accept_token
 
 from wherry.api.errors import BadRequestError, StatusError
 from wherry.apiserver.access.gate import PROTOCOL_TOKEN
-from wherry.http.message import Reply, Request, Stream, Tunnel, Upgrade, render_head
+from wherry.http import websocket
+from wherry.http.message import Reply, Request, Stream, Tunnel, Upgrade
 
 _BASE64: Final = "base64.binary.k8s.io"
 _OF_LOGS: Final = ("binary.k8s.io", _BASE64)
@@ -34,24 +34,15 @@ class WebSocket:
     """
 
     def __init__(self, request: Request, *, watch: bool) -> None:
-        key = request.headers.get("sec-websocket-key", "")
-        if not key or request.headers.get("sec-websocket-version") != "13":
-            raise BadRequestError(
-                "a WebSocket needs Sec-WebSocket-Key and Sec-WebSocket-Version 13"
-            )
-        listed = map(str.strip, request.headers.get("sec-websocket-protocol", "").split(","))
-        offered = [each for each in listed if each and not each.startswith(PROTOCOL_TOKEN)]
+        offered = [
+            each for each in websocket.offered(request) if not each.startswith(PROTOCOL_TOKEN)
+        ]
         self._protocol = next((each for each in offered if watch or each in _OF_LOGS), "")
         if offered and not self._protocol:
             raise BadRequestError(f"the subprotocols of a log are {' and '.join(_OF_LOGS)}")
         self._watch = watch
         self._frames = Connection(SERVER)
-        self._headers = [
-            ("Upgrade", "websocket"),
-            ("Connection", "Upgrade"),
-            ("Sec-WebSocket-Accept", generate_accept_token(key.encode()).decode()),
-            *([("Sec-WebSocket-Protocol", self._protocol)] if self._protocol else []),
-        ]
+        self._head = websocket.accept(request, self._protocol)
 
     def carry(self, reply: Reply) -> Reply:
         """Turn a streaming reply into a WebSocket upgrade; any other reply stays plain HTTP."""
@@ -72,7 +63,7 @@ class WebSocket:
     async def _copy(self, stream: Stream, tunnel: Tunnel) -> None:
         code = CloseReason.NORMAL_CLOSURE
         with suppress(ConnectionError):
-            await tunnel.write(render_head(101, "", self._headers))
+            await tunnel.write(self._head)
             await self._send(tunnel, *self._messages(b""))
             try:
                 async for piece in stream.chunks:

@@ -11,18 +11,18 @@ import msgspec
 from wherry.api.dialing import AGENT_IP
 from wherry.api.errors import BadRequestError, Cause, InvalidError
 from wherry.api.objects import Decoder, NodeAddress, ObjectMeta, View
-from wherry.http.message import Query
+from wherry.http.message import Query, Request
 
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 AGENT_PORT = 10250
+V5 = "v5.channel.k8s.io"
 _WEBSOCKET = (
     "v4.channel.k8s.io",
     "v4.base64.channel.k8s.io",
     "base64.channel.k8s.io",
     "channel.k8s.io",
 )
-"""The WebSocket subprotocols of containerd 1.6. A kubectl that offers only newer ones falls back
-to SPDY."""
+"""The WebSocket subprotocols of containerd 1.6, which are passed on; `translator.py` serves v5."""
 _LEAST = {"tailLines": 0, "limitBytes": 1, "sinceSeconds": 1}
 
 
@@ -176,6 +176,13 @@ def _log_parameters(query: Query) -> list[tuple[str, str]]:
 
 def _join(path: str, parameters: Sequence[tuple[str, str]]) -> str:
     return f"{path}?{urlencode(parameters)}" if parameters else path
+
+
+def asks_for_v5(request: Request) -> bool:
+    """Tell whether a request is the handshake of a WebSocket that offers v5."""
+    offered = map(str.strip, request.headers.get("sec-websocket-protocol", "").split(","))
+    is_websocket = request.headers.get("upgrade", "").lower() == "websocket"
+    return bool(request.upgrade) and is_websocket and V5 in offered
 
 
 def websocket_protocols(offered: str) -> str | None:

@@ -26,6 +26,7 @@ from wherry.apiserver.tunnel.agent import (
 from wherry.apiserver.tunnel.pod import (
     StreamPod,
     agent_target,
+    asks_for_v5,
     decode_node,
     decode_pod,
     node_of,
@@ -149,6 +150,7 @@ class PodStreams:
         """
         if not http.upgrade and (target := _network_target(request, query)):
             return await self._ask_about_network(request, target)
+        translator, method = None, http.method
         if request.name == ALL_PODS and request.subresource == "exec" and query.text("claim"):
             if not http.upgrade:
                 raise BadRequestError("Upgrade request required")
@@ -157,18 +159,29 @@ class PodStreams:
         else:
             pod = await self._pod(request)
             target = agent_target(pod, request.subresource, query)
-            headers = _upgrade_headers(http)
+            if request.subresource != "portforward" and asks_for_v5(http):
+                from wherry.apiserver.tunnel.translator import (  # loads wsproto
+                    SPDY_HEADERS,
+                    Translator,
+                )
+
+                translator, method, headers = Translator(http, query), "POST", list(SPDY_HEADERS)
+            else:
+                headers = _upgrade_headers(http)
             node = node_of(pod)
         address = await self._address(node, request.user)
-        answer = await ask_agent(self._dialer, address, http.method, target, headers)
+        answer = await ask_agent(self._dialer, address, method, target, headers)
         if answer.status != 101:
             return await _failure(answer)
 
         async def run(tunnel: Tunnel) -> None:
             self._metrics.opened("rest", request.attributes)
             try:
-                await tunnel.write(answer.head)
-                await relay(tunnel, answer.connection)
+                if translator is not None:
+                    await translator.run(tunnel, answer.connection)
+                else:
+                    await tunnel.write(answer.head)
+                    await relay(tunnel, answer.connection)
             finally:
                 answer.connection.writer.close()
                 self._metrics.closed("rest", request.attributes)
