@@ -41,6 +41,7 @@ from wherry.kinds.pod_network import network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
 from wherry.process.flags import FILE, PORT, Flag, duration_s, with_flags
+from wherry.process.neighbours import NeighbourFlags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import Child, Supervisor
 from wherry.system.memory import keep_freed
@@ -129,6 +130,7 @@ class Flags:
     admission: AdmissionFlags
     front_proxy: FrontProxyFlags
     audit: AuditFlags
+    neighbours: NeighbourFlags
     history_dir: Annotated[
         str,
         f"Where the history of changes is kept; {IN_MEMORY} keeps it in this process. Without it "
@@ -317,6 +319,7 @@ async def assembled(
             front_proxy=flags.front_proxy,
             origins=parse_origins(flags.cors_allowed_origins),
             fairness=flags.enable_priority_and_fairness,
+            neighbours=flags.neighbours.ports(),
         ),
         store,
         registry,

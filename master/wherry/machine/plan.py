@@ -11,7 +11,7 @@ start at once from their last known state, because pods need them also while eve
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -170,13 +170,24 @@ class Planned:
 
 def plan(machine: Machine) -> list[Planned]:
     """Return the processes of this machine, in the order to start them."""
-    planned: list[Planned] = []
+    master: list[Planned] = []
+    node: list[Planned] = []
     if "master" in machine.roles:
-        planned += [] if machine.ephemeral else [_store(machine)]
-        planned += [_apiserver(machine), *_deciders(machine), *_addons(machine)]
+        master += [] if machine.ephemeral else [_store(machine)]
+        master += [_apiserver(machine), *_deciders(machine), *_addons(machine)]
     if "node" in machine.roles:
-        planned += [_hollow(machine)] if machine.runtime == "hollow" else _node(machine)
-    return [each for each in planned if each.name not in machine.disabled]
+        node += [_hollow(machine)] if machine.runtime == "hollow" else _node(machine)
+    master, node = ([p for p in role if p.name not in machine.disabled] for role in (master, node))
+    return [*_with_metrics(master, "apiserver"), *_with_metrics(node, "agent")]
+
+
+def _with_metrics(planned: list[Planned], server: str) -> list[Planned]:
+    """Let the process `server` also serve the metrics of the others."""
+    flags = [f"--metrics-of={p.name}={p.health_port}" for p in planned if p.name != server]
+    return [
+        replace(p, arguments=(p.name, *flags, *p.arguments[1:])) if p.name == server else p
+        for p in planned
+    ]
 
 
 def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> Planned:

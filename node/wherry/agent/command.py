@@ -33,6 +33,7 @@ from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import PORT, Flag, with_flags
+from wherry.process.neighbours import NeighbourFlags
 from wherry.process.reload import CertificateReload
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.side_task import keep_running
@@ -49,6 +50,7 @@ class Flags:
     shutdown: ShutdownFlags
     resources: ResourceFlags
     hollow: HollowFlags
+    neighbours: NeighbourFlags
     node_name: Annotated[str, "Name of the Node object.", Flag("--node-name", "--name")] = ""
     node_ip: Annotated[
         str, "Address that the API server reaches us at; for dual stack IPV4,IPV6."
@@ -181,6 +183,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             shutdown=flags.shutdown,
             allowed_unsafe_sysctls=sysctls,
             pod_manifest_path=flags.pod_manifest_path,
+            neighbours=flags.neighbours.ports(),
         )
         driver = CgroupDriver(flags.cgroup_driver) if flags.cgroup_driver else None
         async with CriRuntime(flags.runtime_endpoint, driver) as cri:

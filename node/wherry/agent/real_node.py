@@ -3,6 +3,7 @@
 import asyncio
 import os
 import ssl
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
@@ -75,7 +76,7 @@ class NodeConfig:
     """Settings of a real node.
 
     `tls` None starts no server (tests); `host` is the address that it listens on; `resolv_conf`
-    None is the machine's own.
+    None is the machine's own; `neighbours` has the health ports of the node's other processes.
     """
 
     identity: NodeIdentity
@@ -96,6 +97,7 @@ class NodeConfig:
     shutdown: ShutdownFlags = field(default_factory=ShutdownFlags)
     resources: ResourceSettings = field(default_factory=ResourceSettings)
     storage: StorageFlags = field(default=StorageFlags(kubelet_dir=None))
+    neighbours: Mapping[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -290,6 +292,7 @@ class NodeAgent:
                 tls=config.tls,
                 resources=self.resources,
                 files=self._files,
+                neighbours=config.neighbours,
             )
             if config.tls is not None
             else None

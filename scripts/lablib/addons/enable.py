@@ -53,6 +53,11 @@ def enable(layout: Layout, names: Sequence[str], steps: Steps) -> Layout:
     with steps.step(f"add-ons: {', '.join(names)}"):
         for host in masters:
             addons.write_manifests(components.machine(layout, host).manifests, found)
+        if layout.addons:  # the API servers serve the add-ons' metrics too
+            for host in masters:
+                Processes(layout).stop(host, "apiserver")
+            bringup.launch(layout, Processes(layout), masters, "apiserver")
+            bringup.wait_for_apiservers(layout, Processes(layout))
         for name in layout.addons:
             bringup.launch(layout, Processes(layout), masters, addon_identity(name))
     for module in _modules(names):

@@ -2,7 +2,7 @@
 
 import asyncio
 import importlib.metadata
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from email.utils import formatdate
 from functools import cache, partial
 from typing import Final, TypeVar
@@ -19,6 +19,7 @@ from wherry.apiserver.documents.document import Document
 from wherry.apiserver.documents.openapi import V3_PROTOBUF_TYPE, OpenApi
 from wherry.apiserver.rest.health import PING, health, indicators, single
 from wherry.http.message import NO_CACHE, Query, Request, Response
+from wherry.process.neighbours import with_neighbours
 
 VERSION: Final = {
     "major": version.MAJOR,
@@ -64,6 +65,7 @@ class Documents:
         warning: Returns why writes fail, for `/readyz`; None if they do not.
         issuer: The ServiceAccount token issuer whose public keys are published, if any.
         address: The `host:port` at which clients reach this API server.
+        neighbours: The health ports of the master's other processes, for `/metrics`.
     """
 
     def __init__(
@@ -76,7 +78,9 @@ class Documents:
         warning: Callable[[], str | None] = lambda: None,
         issuer: TokenIssuer | None = None,
         address: str = "",
+        neighbours: Mapping[str, int] | None = None,
     ) -> None:
+        self._neighbours = neighbours or {}
         self._discovery = discovery
         self._openapi = openapi
         self._clock = clock
@@ -102,7 +106,8 @@ class Documents:
             case [".well-known", "openid-configuration"] | ["openid", "v1", "jwks"]:
                 return self._issuer_document("/" + "/".join(parts))
             case ["metrics"]:
-                return Response(200, await self._compute(_metrics), _METRICS, [NO_CACHE])
+                page = await with_neighbours(await self._compute(_metrics), self._neighbours)
+                return Response(200, page, _METRICS, [NO_CACHE])
             case ["metrics", "slis"]:
                 return Response(200, indicators({PING: "", **self._checks()}), _METRICS, [NO_CACHE])
             case ["openapi", *rest]:

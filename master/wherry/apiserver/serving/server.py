@@ -9,7 +9,7 @@ then the caches end.
 import asyncio
 import logging
 import re
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from random import Random
@@ -82,6 +82,7 @@ class ServerConfig:
         front_proxy: The client certificate towards aggregated API servers.
         fairness: Share the sum of the limits for requests in flight among priority levels.
         floating_address: A further address of the REST listener; "" for none.
+        neighbours: The health ports of the master's other processes, whose metrics are served too.
     """
 
     tls: TlsFiles
@@ -98,6 +99,7 @@ class ServerConfig:
     front_proxy: FrontProxyFlags = field(default_factory=FrontProxyFlags)
     fairness: bool = False
     floating_address: str = ""
+    neighbours: Mapping[str, int] = field(default_factory=dict)
 
 
 class AgentTls:
@@ -180,6 +182,7 @@ class ApiServer:
             warning=warning,
             issuer=TokenIssuer(tokens) if tokens.signing_key is not None else None,
             address=f"{config.advertise_address or config.bind_address}:{config.secure_port}",
+            neighbours=config.neighbours,
         )
         agents = config.agent_tls
         self._verbs = verbs = Versions(registry, clock=clock)

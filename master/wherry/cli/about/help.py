@@ -24,7 +24,7 @@ FLAG_HEADINGS: Final = {
         "Flags of single processes": "*-arg",
     },
     "apiserver": {
-        "Addresses": "*-address *-range secure-port grpc-port cluster-cidr dns-service cors-*",
+        "Addresses": "*-address *-range secure-port grpc-port cluster-cidr dns-service cors-* metrics-of",
         "Store and history": "store* history-* encryption-* unsafe-*",
         "OIDC": "oidc-*",
         "Admission and audit": "*admission* audit-*",
@@ -43,7 +43,7 @@ FLAG_HEADINGS: Final = {
         "Resources, eviction and shutdown": "*-reserved *-pids *-oom-* eviction-* shutdown-*",
         "Directories and logs": "*-dir *-path container-log-* log-archive-*",
         "DNS of pods": "cluster-d* resolv-conf",
-        "API server and the agent's own server": f"{_TLS} apiserver address port",
+        "API server and the agent's own server": f"{_TLS} apiserver address port metrics-of",
         "Simulated nodes": "hollow-* nodes name-prefix quiet",
     },
 }

@@ -9,7 +9,7 @@
     POST /volumes/{volume}  ?action; becomes a transfer of a local-path volume's files
     GET  /logs/{path}  files below /var/log
     GET  /pods /runningpods /stats/summary /configz /healthz
-    GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes
+    GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes /metrics/slis
 
 Where one process is several nodes, ?node or X-Node-Name chooses. `access.py` checks each client.
 Refusals are Kubernetes Status objects.
@@ -17,7 +17,7 @@ Refusals are Kubernetes Status objects.
 
 import logging
 import ssl
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import cache
 from typing import Any, Final
 from urllib.parse import unquote
@@ -64,6 +64,7 @@ from wherry.api.times import parse_time
 from wherry.client.api import Api
 from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream, Upgrade
 from wherry.http.message import TEXT, Query, status_response
+from wherry.process.neighbours import with_neighbours
 
 log = logging.getLogger(__name__)
 LIMITS: Final = Limits(
@@ -72,6 +73,12 @@ LIMITS: Final = Limits(
 """The limits of the agent's server. Requests in flight are not counted: logs and streams last as
 long as their clients like."""
 _PROMETHEUS: Final = "text/plain; version=0.0.4; charset=utf-8"
+_INDICATORS: Final = b"""\
+# HELP kubernetes_healthcheck 1 if a health check passes.
+# TYPE kubernetes_healthcheck gauge
+kubernetes_healthcheck{name="ping",type="healthz"} 1
+"""
+"""The agent's `/healthz` has one check, which passes whenever its server answers."""
 
 
 class Asked:
@@ -107,6 +114,7 @@ class AgentServer:
         clock: For `sinceSeconds`.
         resources: The resources of a real node; None for hollow nodes.
         files: The files of a real node's volumes.
+        neighbours: The health ports of the node's other processes, for `/metrics`.
     """
 
     def __init__(
@@ -116,7 +124,9 @@ class AgentServer:
         clock: Clock,
         resources: NodeResources | None,
         files: VolumeFiles | None = None,
+        neighbours: Mapping[str, int] | None = None,
     ) -> None:
+        self._neighbours = neighbours or {}
         self._files = files
         self._agents = agents
         self._clock = clock
@@ -152,9 +162,8 @@ class AgentServer:
         match parts:
             case ["healthz"]:
                 return Response(200, b"ok", TEXT)
-            case ["metrics"] | ["metrics", "resource" | "cadvisor" | "probes"]:
-                text = await self._pages(self._node(request)).metrics(parts[-1])
-                return Response(200, text, _PROMETHEUS)
+            case ["metrics"] | ["metrics", "resource" | "cadvisor" | "probes" | "slis"]:
+                return Response(200, await self._metrics(request), _PROMETHEUS)
             case ["pods"]:
                 return _json({"kind": "PodList", "apiVersion": "v1", "items": self._pods(request)})
             case ["runningpods"]:
@@ -181,6 +190,13 @@ class AgentServer:
                 return await self._pod_route(request, parts[0], namespace, pod, rest)
             case _:
                 raise _no_such_path()
+
+    async def _metrics(self, request: Asked) -> bytes:
+        page = request.parts[-1]
+        if page == "slis":
+            return _INDICATORS
+        text = await self._pages(self._node(request)).metrics(page)
+        return await with_neighbours(text, self._neighbours) if page == "metrics" else text
 
     async def _pod_route(
         self, request: Asked, verb: str, namespace: str, pod: str, rest: list[str]
@@ -329,9 +345,10 @@ def listen(
     tls: ssl.SSLContext | None,
     resources: NodeResources | None = None,
     files: VolumeFiles | None = None,
+    neighbours: Mapping[str, int] | None = None,
 ) -> HttpServer:
     """Create the HTTPS server for `agents`; the caller has to run it."""
-    handler = AgentServer(agents, api, clock, resources, files).handle
+    handler = AgentServer(agents, api, clock, resources, files, neighbours).handle
     return HttpServer(handler, host=host, port=port, clock=clock, tls=tls, limits=LIMITS)
 
 
