@@ -450,3 +450,22 @@ async def test_a_pod_is_called_through_its_agent_on_one_connection(c: Cluster) -
     async with serving(agent) as agent.port:  # the agent has restarted
         await c.create()
     assert (len(c.called), agent.dialled) == (3, ["/dial/default/extension"] * 2)
+
+
+@story
+async def test_a_replica_on_another_node_is_called_while_an_agent_restarts(c: Cluster) -> None:
+    agent = Agent()
+    c.registry.outbound.use_agents(agent)
+    for name in ("extension", "replica"):
+        await serve_as_pod(c.api, c.port, name)
+    config = {"service": SERVICE | {"path": "/a"}, "caBundle": c.bundle}
+    await c.hook(VALIDATING, "a", {}, clientConfig=config)
+    async with serving(agent) as agent.port:
+        agent.restarting = {"extension", "replica"}
+        with pytest.raises(InternalError, match="connection refused"):
+            await c.create()
+        agent.restarting = {"extension"}
+        for _ in range(10):
+            await c.create()
+        c.registry.outbound.close_idle()
+    assert (len(c.called), set(agent.dialled)) == (10, {"/dial/default/replica"})

@@ -15,6 +15,7 @@ import pytest
 
 from support import ROOT
 from support.clusters.master_hosts import Machines, machines
+from support.clusters.rotation import rotate
 from support.pauses import attempts
 from support.search import sized
 from support.waiting import until
@@ -24,6 +25,8 @@ ADDRESS = "192.168.78.100"
 MASTERS = ("m1", "m2", "m3")
 CLIENT = "m4"
 AGAIN_S = 15.0
+SEEN_S = 45.0
+"""A watch may have to wait for its client's TCP keep-alive."""
 
 
 def start(made: Machines, name: str, *flags: str) -> None:
@@ -53,15 +56,44 @@ def writes(made: Machines) -> bool:
     return bool(made.kubectl(CLIENT, *words))
 
 
-def survives(made: Machines, fault: Callable[[], object], mend: Callable[[], object]) -> None:
+@contextmanager
+def watching(made: Machines) -> Iterator[Callable[[], bool]]:
+    """Run `kubectl get -w` again whenever it ends; yield whether it has seen the last write."""
+    config, log = made.data(CLIENT) / "admin.kubeconfig", made.data(CLIENT) / "watch.log"
+    get = ("get", "namespace/default", "-o=jsonpath={.metadata.labels.at}")
+    watch = shlex.join(
+        ["kubectl", f"--kubeconfig={config}", f"--cache-dir={log}.cache", *get, "-w"]
+    )
+    loop = [*made.hosts.hosts[CLIENT].enter, "sh", "-c", f"while :; do {watch}; sleep 1; done"]
+    written = []
+
+    def has_seen() -> bool:
+        if not written and (label := made.kubectl(CLIENT, *get, "--request-timeout=2s")):
+            written.append(label)
+        return bool(written) and written[0] in log.read_text() and bool(written.pop())
+
+    with running(loop, log):
+        yield has_seen
+
+
+def survives(
+    made: Machines, fault: Callable[[], object], mend: Callable[[], object], seen_s: float = SEEN_S
+) -> None:
     for attempt in attempts(pause_s=1.0):
         until(lambda: writes(made), "kubectl before the fault")
-        began_s = time.perf_counter()
-        fault()
-        until(lambda: writes(made), "kubectl after the fault")
-        took_s = time.perf_counter() - began_s
-        print(f"{fault.__name__}: kubectl wrote again after {took_s:.1f} s")
-        attempt.expect(took_s < AGAIN_S, f"kubectl wrote again after {took_s:.1f} s")
+        with watching(made) as has_seen:
+            until(has_seen, "the watch before the fault")
+            until(lambda: writes(made), "kubectl before the fault")
+            until(has_seen, "an event, after which the watch is idle")
+            began_s = time.perf_counter()
+            fault()
+            until(lambda: writes(made), "kubectl after the fault")
+            took_s = time.perf_counter() - began_s
+            until(has_seen, "the watch after the fault")
+            watched_s = time.perf_counter() - began_s
+        said = f"kubectl wrote again after {took_s:.1f} s, and watched after {watched_s:.1f} s"
+        print(f"{fault.__name__}: {said}")
+        attempt.expect(took_s < AGAIN_S and watched_s < seen_s, said)
         mend()
 
 
@@ -70,7 +102,7 @@ class Faults:
 
     def __init__(self, made: Machines, choose: Callable[[], str], *flags: str) -> None:
         self._made, self._choose, self._flags = made, choose, flags
-        self._name, self._pid = "", 0
+        self._name, self._pids = "", []
 
     def kill(self) -> None:
         self._name = self._choose()
@@ -85,11 +117,26 @@ class Faults:
         start(self._made, self._name, *self._flags)
 
     def freeze_api_server(self) -> None:
-        self._pid = self._made.pid(self._choose(), "apiserver")
-        os.kill(self._pid, signal.SIGSTOP)
+        self._pids = [self._made.pid(self._choose(), "apiserver")]
+        self._signal(signal.SIGSTOP)
+
+    def freeze(self) -> None:
+        self._pids = self._made.processes(self._choose())
+        self._signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
-        os.kill(self._pid, signal.SIGCONT)
+        self._signal(signal.SIGCONT)
+
+    def _signal(self, number: int) -> None:
+        for pid in self._pids:
+            os.kill(pid, number)
+
+    def cut(self) -> None:
+        self._name = self._choose()
+        self._made.shell(self._name, "ip link set eth0 down")
+
+    def heal(self) -> None:
+        self._made.shell(self._name, "ip link set eth0 up")
 
     def cut_from_the_masters(self) -> None:
         name = self._choose()
@@ -103,7 +150,7 @@ def test_the_address_moves_to_a_master_that_serves(tmp_path: Path) -> None:
         for name in MASTERS:
             assert f"https://{ADDRESS}:6443" in (made.data(name) / "admin.kubeconfig").read_text()
         faults = Faults(made, lambda: holder(made), *flags)
-        survives(made, faults.freeze_api_server, faults.thaw)
+        survives(made, faults.freeze_api_server, faults.thaw, seen_s=AGAIN_S + 5)
         if sized(False, release=True):
             survives(made, faults.power_off, faults.restart)
             survives(made, faults.cut_from_the_masters, made.hosts.heal)
@@ -120,6 +167,40 @@ def test_the_address_moves_to_a_master_that_serves(tmp_path: Path) -> None:
         until(lambda: "etcd failed" in made.shell(CLIENT, ask), "the reason")
         made.stop(last)
         assert holders(made) == []
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("loss", "mend"), [("kill", "restart"), ("freeze", "thaw"), ("cut", "heal")]
+)
+def test_a_go_watcher_at_the_address_goes_on(tmp_path: Path, loss: str, mend: str) -> None:
+    flags = ("--api-address", ADDRESS)
+    with machines(tmp_path, 4) as made:
+        three(made, *flags)
+        faults = Faults(made, lambda: holder(made), *flags)
+        for _ in range(10):
+            for name in MASTERS:
+                ask = f"curl -sk -m 5 {made.server(name)}/readyz || true"
+                until(lambda ask=ask: made.shell(CLIENT, ask) == "ok", f"{name} being ready")
+            survives(made, getattr(faults, loss), getattr(faults, mend))
+
+
+@pytest.mark.release
+def test_a_rotation_moves_the_address_before_it_restarts_an_api_server(tmp_path: Path) -> None:
+    """A request that is under way when the address moves is reset; none may be refused."""
+    with machines(tmp_path, 4) as made:
+        three(made, "--api-address", ADDRESS)
+        holder(made)
+        ask = f"curl -sk -m 1 -o /dev/null https://{ADDRESS}:6443/readyz; echo $?; sleep 0.1"
+        log = tmp_path / "curl.log"
+        with running(
+            [*made.hosts.hosts[CLIENT].enter, "sh", "-c", f"while :; do {ask}; done"], log
+        ):
+            rotate(made, "m1", "token")
+        codes = log.read_text().split()
+        assert len(codes) > 100
+        assert "7" not in codes
+        assert len(codes) - codes.count("0") <= len(MASTERS)
 
 
 @pytest.mark.parametrize(
@@ -145,11 +226,14 @@ def test_an_address_that_cannot_work_is_refused(tmp_path: Path, value: str, said
 
 @contextmanager
 def running(argv: list[str], log: Path) -> Iterator[None]:
-    with log.open("wb") as output, subprocess.Popen(argv, stdout=output, stderr=output) as process:
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(argv, stdout=output, stderr=output, process_group=0) as process,
+    ):
         try:
             yield
         finally:
-            process.terminate()
+            os.killpg(process.pid, signal.SIGTERM)
 
 
 @pytest.mark.release
@@ -170,5 +254,6 @@ def test_the_manuals_load_balancer(tmp_path: Path) -> None:
             for name in MASTERS:
                 faults = Faults(made, lambda name=name: name, *flags)
                 survives(made, faults.power_off, faults.restart)
+                survives(made, faults.freeze_api_server, faults.thaw)
                 for _ in range(6):  # each master has its turn
                     until(lambda: writes(made), "kubectl")

@@ -14,6 +14,7 @@ from typing import Any
 import orjson
 
 from wherry.api import kinds
+from wherry.api.errors import BadGatewayError
 from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
 from wherry.apiserver.tunnel.streams import relay
 from wherry.client.api import Api
@@ -62,8 +63,12 @@ class Agent:
     def __init__(self) -> None:
         self.port = 0
         self.dialled: list[str] = []
+        self.restarting: set[str] = set()
+        """The nodes whose agents refuse connections."""
 
     async def dial(self, address: AgentAddress) -> Connection:
+        if address.node in self.restarting:
+            raise BadGatewayError(f"error dialing backend: {address.node}: connection refused")
         return await _loopback(self.port)
 
     async def __call__(self, request: Request) -> Reply:
@@ -85,14 +90,14 @@ async def _loopback(port: int) -> Connection:
     return await TcpDialer().dial(AgentAddress("", "127.0.0.1", port))
 
 
-async def serve_as_pod(api: Api, port: int) -> None:
-    """Create `SERVICE` with one ready pod, which listens on `port`."""
-    named, ip = {"metadata": {"name": "extension"}}, "10.244.0.5"
+async def serve_as_pod(api: Api, port: int, name: str = "extension") -> None:
+    """Give `SERVICE` a ready pod, which listens on `port`; the pod and its node are called `name`."""
+    named, ip = {"metadata": {"name": name}}, "10.244.0.5"
     node = {"status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]}}
-    pod = {"spec": {"nodeName": "extension", "containers": [{"name": "c", "image": "i"}]}}
-    ref = {"kind": "Pod", "namespace": "default", "name": "extension"}
+    pod = {"spec": {"nodeName": name, "containers": [{"name": "c", "image": "i"}]}}
+    ref = {"kind": "Pod", "namespace": "default", "name": name}
     endpoints = {
-        "metadata": {"name": "extension", "labels": {"kubernetes.io/service-name": "extension"}},
+        "metadata": {"name": name, "labels": {"kubernetes.io/service-name": "extension"}},
         "addressType": "IPv4",
         "endpoints": [{"addresses": [ip], "targetRef": ref}],
         "ports": [{"port": port}],
@@ -100,9 +105,9 @@ async def serve_as_pod(api: Api, port: int) -> None:
     await api.create(kinds.NODE, orjson.dumps({**named, **node}))
     await api.create(kinds.POD, orjson.dumps({**named, **pod}), "default")
     status = orjson.dumps({"status": {"podIP": ip, "podIPs": [{"ip": ip}]}})
-    await api.patch(kinds.POD, "extension", status, "default", subresource="status")
-    await api.create(
-        kinds.SERVICE, orjson.dumps({**named, "spec": {"ports": [{"port": 443}]}}), "default"
-    )
+    await api.patch(kinds.POD, name, status, "default", subresource="status")
+    if name == "extension":
+        service = orjson.dumps({**named, "spec": {"ports": [{"port": 443}]}})
+        await api.create(kinds.SERVICE, service, "default")
     await api.create(kinds.ENDPOINT_SLICE, orjson.dumps(endpoints), "default")
     await api.list(kinds.ENDPOINT_SLICE)  # the caches have all of it now

@@ -2,6 +2,8 @@
 
 import asyncio
 import itertools
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -45,6 +47,7 @@ from wherry.machine.rotation.steps import (
     Wait,
     next_for_masters,
     next_for_nodes,
+    nodes_in_turn,
 )
 from wherry.machine.up.prepare import prepare
 from wherry.pki.bundle import entries, issued_by, subject_of
@@ -120,6 +123,23 @@ def test_nodes_are_waited_for_unless_they_are_skipped() -> None:
     assert wait is not None
     assert [reason.split()[-1] for reason in wait.reasons] == ["off", "earlier"]
     assert next_for_nodes(msgspec.structs.replace(TRUST, skipped=("off", "earlier")), nodes) is None
+
+
+def test_ready_nodes_take_a_step_one_after_another() -> None:
+    state = msgspec.structs.replace(TRUST, skipped=("skipped",))
+    others = [NodeProgress("off", ready=False), NodeProgress("skipped", ready=True)]
+
+    def in_turn(done: str = "", ordered: str = "", state: State = state) -> str:
+        nodes = [
+            NodeProgress(name, True, done=state.mark if name in done else "") for name in "abc"
+        ]
+        return " ".join(node.name for node in nodes_in_turn(state, nodes + others, set(ordered)))
+
+    assert in_turn() == in_turn(ordered="a") == "a off skipped"
+    assert in_turn(done="a", ordered="a") == "b off skipped"
+    assert in_turn(ordered="c") == "c off skipped"  # it has returned, and found its order
+    assert in_turn(done="abc", ordered="abc") == "off skipped"
+    assert in_turn(state=State(id="1", credential=Credential.CA)) == "a b c off skipped"
 
 
 def steps_taken(machine: Machine, credential: Credential, *names: str) -> list[list[bytes]]:
@@ -228,6 +248,13 @@ def test_only_what_an_authority_has_signed_is_followed() -> None:
 
 def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: Machine) -> None:
     restarted: list[str] = []
+    without_the_address: list[str] = []
+
+    @contextmanager
+    def resigned() -> Iterator[None]:
+        before = len(restarted)
+        yield
+        without_the_address.extend(restarted[before:])
 
     async def restart(name: str) -> None:
         if name == "controller-manager" and name not in restarted:
@@ -238,7 +265,7 @@ def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: Machin
     async def main() -> None:
         store, pairs = MemoryStore(SystemClock()), Pairs(machine.pki)
         master, records = (
-            MasterRotation(machine, store, restart, SystemClock()),
+            MasterRotation(machine, store, restart, SystemClock(), resigned),
             Records(store, pairs),
         )
         old, new = pairs.read("ca"), create_credential(Credential.CA, NOW)
@@ -262,6 +289,7 @@ def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: Machin
         assert (await tell(records.signed(state))).problem == "controller-manager keeps failing"
         assert (await tell(records.signed(state))).done == state.mark
         assert restarted == ["store", "apiserver", "controller-manager", "controller-manager"]
+        assert without_the_address == ["apiserver"]
         assert pairs.read("ca") == old + new.certificate
 
         assert await records.delete((await records.read()).revision)

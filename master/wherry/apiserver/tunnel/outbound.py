@@ -19,7 +19,7 @@ from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
 from wherry.api.errors import BadGatewayError, StatusError, UnavailableError
-from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
+from wherry.apiserver.tunnel.agent import AgentAddress, Dialer, TcpDialer
 from wherry.apiserver.tunnel.proxy.target import Asked
 from wherry.apiserver.tunnel.routes import Routes, Way
 from wherry.apiserver.verbs import User, Verbs
@@ -33,6 +33,7 @@ _MAX_BYTES: Final = 64 << 20
 _MAX_IDLE: Final = 25
 """The most idle connections that are kept to one endpoint, as in client-go."""
 _IDLE_S: Final = 60.0
+_OTHER_NODES: Final = 2
 _PEM: Final = re.compile(
     r"-----BEGIN CERTIFICATE-----[\t\r\n A-Za-z0-9+/=]+-----END CERTIFICATE-----"
 )
@@ -161,7 +162,8 @@ class Outbound:
                     with suppress(UnavailableError):  # the server has just closed it
                         answer = await exchange(idle, method, target, headers, body)
                 if answer is None:
-                    connection = await self._routes.open(way, tls, backend.host)
+                    way, connection = await self._open(backend, way, tls)
+                    key = (way, backend.host, tls)
                     answer = await exchange(connection, method, target, headers, body)
                 return answer.status, await self._read(key, answer)
         except (UnavailableError, BadGatewayError, TimeoutError) as error:
@@ -171,19 +173,42 @@ class Outbound:
 
     async def connect(self, backend: Backend) -> Connection:
         """Open a new TLS connection to `backend`, outside the pool; the caller closes it."""
-        return await self._routes.open(*await self.locate(backend), backend.host)
+        _, connection = await self._open(backend, *await self.locate(backend))
+        return connection
+
+    async def _open(
+        self, backend: Backend, way: Way, tls: ssl.SSLContext
+    ) -> tuple[Way, Connection]:
+        """Connect along `way`, or else to an endpoint on another node.
+
+        A pod stays a ready endpoint while its agent restarts, although it cannot be reached.
+        """
+        failed: list[AgentAddress] = []
+        while True:
+            try:
+                return way, await self._routes.open(way, tls, backend.host)
+            except UnavailableError as error:
+                if way.agent is None or len(failed) == _OTHER_NODES:
+                    raise
+                failed.append(way.agent)
+                try:
+                    way = await self._way(backend, besides=failed)
+                except UnavailableError:
+                    raise error from None
 
     async def locate(self, backend: Backend) -> tuple[Way, ssl.SSLContext]:
         """Return the route to `backend`, and the TLS context that verifies its certificate."""
         return await self._way(backend), tls_of(backend)
 
-    async def _way(self, backend: Backend) -> Way:
+    async def _way(self, backend: Backend, besides: Sequence[AgentAddress] = ()) -> Way:
         if backend.service is None:
             return Way(backend.host, backend.port, secure=True)
         namespace, name = backend.service
         asked = Asked(name, str(backend.port), "https")
         try:
-            return await self._routes.to_service(API_SERVER, namespace, asked, pods_only=False)
+            return await self._routes.to_service(
+                API_SERVER, namespace, asked, pods_only=False, besides=besides
+            )
         except StatusError as error:
             raise UnavailableError(error.message) from error
 

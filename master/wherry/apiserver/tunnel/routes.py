@@ -1,6 +1,7 @@
 """Finds the route to a pod, Service or node, and connects; to a pod via its agent (ADR 22)."""
 
 import ssl
+from collections.abc import Collection
 from dataclasses import dataclass
 from random import Random
 from urllib.parse import quote
@@ -97,8 +98,16 @@ class Routes:
         address = next(iter(pod.addresses), "")
         return await self._to_pod(user, pod, address, pod_port(pod, asked), asked)
 
-    async def to_service(self, user: User, namespace: str, asked: Asked, *, pods_only: bool) -> Way:
-        """Return the route to a ready endpoint of the Service `asked`.
+    async def to_service(
+        self,
+        user: User,
+        namespace: str,
+        asked: Asked,
+        *,
+        pods_only: bool,
+        besides: Collection[AgentAddress] = (),
+    ) -> Way:
+        """Return the route to a ready endpoint of the Service `asked`, by no agent of `besides`.
 
         Without `pods_only`, an ExternalName or an endpoint that is not a pod is allowed too.
 
@@ -114,7 +123,7 @@ class Routes:
             self._rng.shuffle(found)
         for one in found:
             way = await self._to_endpoint(user, namespace, one, asked)
-            if way is not None:
+            if way is not None and way.agent not in besides:
                 return way
         raise no_endpoints(asked.name)
 

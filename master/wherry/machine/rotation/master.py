@@ -7,7 +7,8 @@ The report is written last, so a master that was killed takes the whole step aga
 
 import asyncio
 import logging
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final
 
 import msgspec
@@ -67,9 +68,18 @@ class MasterRotation:
         store: Its store.
         restart: Restarts one of its processes.
         clock: When certificates begin.
+        resigned: Leaves `--api-address` to another master for the duration of a block.
     """
 
-    def __init__(self, machine: Machine, store: Store, restart: Restart, clock: Clock) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        store: Store,
+        restart: Restart,
+        clock: Clock,
+        resigned: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> None:
+        self._resigned = resigned
         self._machine = machine
         self._store = store
         self._restart = restart
@@ -168,11 +178,15 @@ class MasterRotation:
 
     async def _restart_once(self, name: str) -> None:
         """Restart the process `name`, unless an earlier try of this step has already done so."""
-        if name not in self._restarted:
-            if name == "apiserver":
+        if name in self._restarted:
+            return
+        if name == "apiserver":
+            with self._resigned():
                 await self._leave()
+                await self._restart(name)
+        else:
             await self._restart(name)
-            self._restarted.add(name)
+        self._restarted.add(name)
 
     async def _leave(self) -> None:
         """Take this API server out of the `kubernetes` Service, and wait for traffic to leave.

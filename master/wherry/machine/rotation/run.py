@@ -46,6 +46,7 @@ from wherry.machine.rotation.steps import (
     Wait,
     next_for_masters,
     next_for_nodes,
+    nodes_in_turn,
 )
 from wherry.pki.request import belongs
 from wherry.pki.tls import TlsFiles
@@ -241,18 +242,20 @@ class Rotation:
         return action
 
     async def _lead_nodes(self, state: State) -> Wait | None:
-        nodes, order = await self._nodes(), state.for_nodes()
+        nodes, order, ca = await self._nodes(), state.for_nodes(), self._pairs.read("ca")
+        ordered = {n.name for n in nodes if verified(n.order.encode(), State, ca) == order}
         for node in nodes:
             if node.done == state.mark:
                 self._once(state, f"  node {node.name}: done")
-                continue
-            if verified(node.order.encode(), State, self._pairs.read("ca")) != order:
+        in_turn = nodes_in_turn(state, nodes, ordered)
+        for node in in_turn:
+            if node.name not in ordered:
                 signed = self._records.signed(order).decode()
                 with suppress(NotFoundError):
                     await annotate(self._api, node.name, {ORDER: signed, PROBLEM: None})
             if node.name in state.skipped:
                 self._once(state, f"  node {node.name}: not waited for")
-        return next_for_nodes(state, nodes)
+        return next_for_nodes(state, in_turn)
 
     async def _change_objects(self, state: State) -> Wait | None:
         api, credential, step = self._api, state.credential, state.step

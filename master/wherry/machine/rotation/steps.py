@@ -11,7 +11,8 @@ The first entry of a file signs, and all entries are trusted. A step begins when
 finished the one before, so any two machines are at most one step apart and accept each other.
 
 Within a step the masters go first, one at a time, because each restarts processes and the store
-needs a majority. The nodes follow, all together. Then the command changes the cluster's objects.
+needs a majority. The nodes follow one at a time, because each restarts the agent through which its
+webhooks are reached. Then the command changes the cluster's objects.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -240,6 +241,22 @@ class NodeProgress:
     order: str = ""
     done: str = ""
     problem: str = ""
+
+
+def nodes_in_turn(
+    state: State, nodes: Sequence[NodeProgress], ordered: Collection[str]
+) -> list[NodeProgress]:
+    """Return the nodes that may take the step now; those in `ordered` have been told already.
+
+    Only one Ready node takes a step at a time. The others serve no webhook or are not waited for,
+    so they get their order at once, and find it when they return.
+    """
+    pending = [node for node in nodes if node.done != state.mark]
+    if state.step is Step.PREPARE:
+        return pending
+    queue = [node.name for node in pending if node.ready and node.name not in state.skipped]
+    turn = [name for name in queue if name in ordered] or queue[:1]
+    return [node for node in pending if node.name in turn or node.name not in queue]
 
 
 def next_for_nodes(state: State, nodes: Sequence[NodeProgress]) -> Wait | None:

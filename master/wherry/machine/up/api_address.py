@@ -1,8 +1,9 @@
 """`--api-address`: a floating IP for all API servers, announced by a master that is ready."""
 
 import asyncio
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from ipaddress import IPv4Address, ip_network
 from typing import Final
 
@@ -91,6 +92,7 @@ class ApiAddress:
         self._machine = machine
         self._clock = clock
         self._ready_at = float("-inf")
+        self._resigned = False
         self._host = HostThread()
         address = IPv4Address(machine.api_address)
         self._floating = FloatingAddress(address, self._serves, self._host, clock)
@@ -120,5 +122,14 @@ class ApiAddress:
                         self._ready_at = self._clock.monotonic()
                     await asyncio.sleep(_PROBE_S)
 
+    @contextmanager
+    def resigned(self) -> Iterator[None]:
+        """Leave the address to another master meanwhile; without one, it stays here."""
+        self._resigned = True
+        try:
+            yield
+        finally:
+            self._resigned = False
+
     def _serves(self) -> bool:
-        return self._clock.monotonic() - self._ready_at < _UNREADY_S
+        return not self._resigned and self._clock.monotonic() - self._ready_at < _UNREADY_S

@@ -4,7 +4,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from functools import partial
 
@@ -75,7 +75,7 @@ async def supervise(
     identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
     peers = Peers(machine, _tls(machine, identity), runtime.clock)
     floating = ApiAddress(machine, runtime.clock) if machine.api_address else None
-    rotation = _rotation(machine, supervisor, runtime)
+    rotation = _rotation(machine, supervisor, floating, runtime)
     shared = None
     if stores:
         from wherry.machine.shared.keeper import Keeper  # late: it imports every kind, 6 MB
@@ -140,7 +140,7 @@ async def supervise(
 
 
 def _rotation(
-    machine: Machine, supervisor: Supervisor, runtime: Runtime
+    machine: Machine, supervisor: Supervisor, floating: ApiAddress | None, runtime: Runtime
 ) -> MasterRotation | NodeRotation | None:
     """Return the task that takes this machine's steps of `wherry rotate`."""
     if machine.is_worker:
@@ -149,7 +149,8 @@ def _rotation(
     if "master" not in machine.roles or machine.ephemeral:
         return None
     store = StoreClient([f"unix://{machine.directory}/store.sock"], Sockets(), runtime.rng)
-    return MasterRotation(machine, store, supervisor.restart, runtime.clock)
+    resigned = floating.resigned if floating else nullcontext
+    return MasterRotation(machine, store, supervisor.restart, runtime.clock, resigned)
 
 
 def _tls(machine: Machine, identity: str) -> TlsFiles:
