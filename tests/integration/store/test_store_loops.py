@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import tracemalloc
+from collections.abc import AsyncIterator
 from pathlib import Path
 from random import Random
 
@@ -10,9 +12,11 @@ import pytest
 from wherry.client.clock import SystemClock
 from wherry.store.kv import Compare, Put, Range, Target
 from wherry.store.members.membership import cluster_id
+from wherry.store.mvcc.operation import RangeOp
 from wherry.store.raft.disk import Directory
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.replica import Replica
+from wherry.store.rpc import messages
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 from wherry.store.rpc.peer import NetworkLink
@@ -21,16 +25,27 @@ from wherry.store.rpc.server import StoreServer
 pytestmark = pytest.mark.usefixtures("real_loop")
 
 
+@contextlib.asynccontextmanager
+async def serving(directory: Path) -> AsyncIterator[StoreClient]:
+    disk, network = Directory(directory / "data"), Sockets()
+    config = RaftConfig("m1", ("m1",), cluster_id(("m1",), "t"))
+    link = NetworkLink("m1", config.cluster, {}, network, "127.0.0.1:0", Random(1), "")
+    replica = Replica(config, disk, link, SystemClock(), Random(1))
+    endpoint = f"unix://{directory}/s.sock"
+    server = asyncio.ensure_future(StoreServer(replica, network, [endpoint]).run())
+    store = StoreClient([endpoint], network, Random(1), timeout_s=60)
+    async with asyncio.timeout(120):
+        yield store
+    await store.close()
+    server.cancel()
+    with contextlib.suppress(asyncio.CancelledError):
+        await server
+    disk.close()
+
+
 def test_writes_watches_and_leases(tmp_path: Path) -> None:
     async def main() -> None:
-        disk, network = Directory(tmp_path / "data"), Sockets()
-        config = RaftConfig("m1", ("m1",), cluster_id(("m1",), "t"))
-        link = NetworkLink("m1", config.cluster, {}, network, "127.0.0.1:0", Random(1), "")
-        replica = Replica(config, disk, link, SystemClock(), Random(1))
-        endpoint = f"unix://{tmp_path}/s.sock"
-        server = asyncio.ensure_future(StoreServer(replica, network, [endpoint]).run())
-        store = StoreClient([endpoint], network, Random(1), timeout_s=60)
-        async with asyncio.timeout(120):
+        async with serving(tmp_path) as store:
             start = (await store.range(Range(b"/"))).revision
             lease = await store.lease_grant(1)
             await asyncio.gather(
@@ -48,10 +63,31 @@ def test_writes_watches_and_leases(tmp_path: Path) -> None:
                     if len(changes) == 201 and told > 1:  # the lease took its keys along
                         break
         assert {key for key, deleted in changes if deleted} == {b"/%d" % n for n in range(100)}
-        await store.close()
-        server.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await server
-        disk.close()
+
+    asyncio.run(main())
+
+
+def test_a_client_that_does_not_read_costs_little_memory_and_gets_all_answers(tmp_path) -> None:
+    value, count = bytes(900_000), 100
+
+    async def main() -> None:
+        async with serving(tmp_path) as store:
+            await store.txn([], [Put(b"/big", value)])
+            reader, writer = await asyncio.open_unix_connection(tmp_path / "s.sock")
+            tracemalloc.start()
+            try:
+                for number in range(count):
+                    frame = messages.encode(messages.Read(number, RangeOp(b"/big"), False))
+                    writer.write(len(frame).to_bytes(4) + frame)
+                    if number >= count // 2:  # first a burst, then one by one
+                        await store.range(Range(b"/other"))
+                _, peak = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+            assert peak < 15 * len(value)
+            for number in range(count):
+                frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+                assert (messages.decode_answer(frame).id, value in frame) == (number, True)
+            writer.close()
 
     asyncio.run(main())

@@ -9,6 +9,7 @@ if it falls too far behind it is told to start over.
 import asyncio
 import contextlib
 import logging
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -126,6 +127,7 @@ class Client:
         self.connection = connection
         self._outstanding = 0
         self._paused = False
+        self._unsent: deque[messages.Answer] = deque()  # not encoded: they share the store's values
         self._watches: dict[int, Push] = {}
         self._backup: asyncio.Task[None] | None = None  # goes on without a leader, unlike watches
 
@@ -136,12 +138,11 @@ class Client:
             return
         for frame in frames:
             self._begin(messages.decode_request(frame))
-        if self._outstanding > MAX_OUTSTANDING and not self._paused:
-            self._paused = True
-            self.connection.pause()
+        self._throttle()
 
     def closed(self) -> None:
         self._server.forget(self)
+        self._unsent.clear()
         for push in self._watches.values():
             push.close()
         if self._backup is not None:
@@ -198,11 +199,36 @@ class Client:
             self._end(self._replica.status(number))
 
     def _end(self, answer: messages.Answer) -> None:
+        """Send a request's answer, or hold it back until the client has read the earlier ones."""
         self._outstanding -= 1
-        self._send(answer)
-        if self._paused and self._outstanding < MAX_OUTSTANDING // 2:
-            self._paused = False
-            self.connection.resume()
+        if self._unsent:
+            self._unsent.append(answer)
+        elif self.connection.buffered_bytes > MAX_UNSENT_BYTES and self._server.tasks is not None:
+            self._unsent.append(answer)
+            self._server.tasks.create_task(self._send_unsent())
+        else:
+            self._send(answer)
+        self._throttle()
+
+    async def _send_unsent(self) -> None:
+        while self._unsent:
+            await self.connection.drained()
+            if self._unsent:
+                self._send(self._unsent.popleft())
+            while self._unsent and self.connection.buffered_bytes <= MAX_UNSENT_BYTES:
+                self._send(self._unsent.popleft())
+        self._throttle()
+
+    def _throttle(self) -> None:
+        """Read no requests while answers are held back, or too many are outstanding."""
+        most = MAX_OUTSTANDING // 2 if self._paused else MAX_OUTSTANDING
+        pause = bool(self._unsent) or self._outstanding > most
+        if pause != self._paused:
+            self._paused = pause
+            if pause:
+                self.connection.pause()
+            else:
+                self.connection.resume()
 
     def _send(self, answer: messages.Answer) -> None:
         self.connection.send(messages.encode(answer))
