@@ -1,10 +1,13 @@
-"""A deleted pod that returns with its uid while the agent still removes it."""
+"""A deleted pod that returns with its uid while the agent still stops or removes it."""
 
 import asyncio
+
+import pytest
 
 from support.agent.hollow_bench import Bench, container, play
 from support.objects.agent import ready
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.api.errors import UnavailableError
 from wherry.api.kinds import POD
 from wherry.client.api import EventType
 
@@ -46,5 +49,44 @@ def test_it_does_not_start_if_it_was_deleted_again():
         await asyncio.sleep(10 * REMOVAL_S)
         assert bench.agent.workers() == []
         assert await bench.runtime.list_pods() == []
+
+    play(scenario, runtime=SlowToStop)
+
+
+def test_a_pod_that_is_restored_while_it_terminates_runs_again():
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p")
+        saved = await bench.until(ready)
+        old = container(saved)["containerID"]
+        await bench.api.delete(POD, "p", "default", grace_s=30)
+        await asyncio.sleep(1)
+        await bench.api._store(POD, EventType.MODIFIED, saved)
+        await bench.until(lambda pod: ready(pod) and container(pod)["containerID"] != old)
+
+    play(scenario, runtime=SlowToStop)
+
+
+@pytest.mark.parametrize("watch_is_late_s", [0, 60])
+def test_a_pod_that_ended_while_the_masters_were_restored_runs_again(watch_is_late_s):
+    """Its last status and its removal are still queued when the masters return."""
+
+    async def scenario(bench: Bench) -> None:
+        api = bench.api
+        await bench.create("p")
+        saved = await bench.until(ready)
+        old = container(saved)["containerID"]
+        await api.delete(POD, "p", "default", grace_s=30)
+        await asyncio.sleep(1)
+
+        async def down(*_args, **_options):
+            raise UnavailableError("every master is dead")
+
+        api.get = api.patch = api.delete = down
+        await asyncio.sleep(60)
+        del api.get, api.patch, api.delete
+        api._objects[POD]["default", "p"] = saved
+        await asyncio.sleep(watch_is_late_s)
+        await api._store(POD, EventType.MODIFIED, await bench.pod("p"))
+        await bench.until(lambda pod: ready(pod) and container(pod)["containerID"] != old)
 
     play(scenario, runtime=SlowToStop)

@@ -318,8 +318,8 @@ class Agent:
     def _update(self, pod: Pod) -> None:
         """Pass a pod to its worker, and start the worker if there is none.
 
-        A restore brings a deleted pod back with its uid. A worker cannot undo a removal, so such a
-        pod gets a new worker when the old one has ended.
+        A restore brings a deleted or terminating pod back with its uid. A worker cannot undo a
+        termination, so such a pod gets a new worker when the old one has removed it.
         """
         worker = self._workers.get(pod.metadata.uid)
         if worker is None:
@@ -329,7 +329,8 @@ class Agent:
                 why = rejection.message.removeprefix("Pod was rejected: ")
                 PodEvents(worker.ref, self._parts.event).pod("Warning", rejection.reason, why)
                 worker.reject(rejection)
-        elif worker.pod is None:
+        elif worker.pod is None or (worker.pod.metadata.deleting and not pod.metadata.deleting):
+            worker.update(None)
             self._returned[pod.metadata.uid] = pod
             return
         worker.update(pod)

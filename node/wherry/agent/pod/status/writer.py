@@ -160,6 +160,8 @@ class StatusWriter:
         uid = self._mirrors.get(pod.uid, pod.uid)
         body = orjson.dumps((uid, status))
         try:
+            if remove and await self._is_restored(pod):
+                return
             if uid and body != entry.written:
                 meta = {"uid": uid}
                 if entry.revision:
@@ -180,3 +182,11 @@ class StatusWriter:
             log.info("status of pod %s/%s: %s", pod.namespace, pod.name, error)
             entry.written = b""
             entry.conflicted()
+
+    async def _is_restored(self, pod: PodRef) -> bool:
+        """Tell from a live read whether a restore has undone the pod's deletion.
+
+        The watch may show that only later, and neither the last status nor the removal can be undone.
+        """
+        meta = _decode(await self._api.get(POD, pod.name, pod.namespace)).metadata
+        return meta.uid == pod.uid and not meta.deleting
