@@ -15,6 +15,7 @@ SPACE = "kube-system"
 BALANCER = "spec: {type: LoadBalancer, ports: [{port: 80}]}"
 CONTAINERS = "containers: [{name: c, image: i}]"
 ROLE = "node-role.kubernetes.io/control-plane"
+LONGHORN = "spec: {containers: [{name: c, image: i, command: [longhorn-manager, deploy-driver]%s}]}"
 
 
 def deployment(image: str) -> tuple[Kind, str]:
@@ -82,6 +83,7 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
             "no node has the value 'pi', so the DaemonSet has no pods",
             (kinds.NODE, "metadata: {labels: {kubernetes.io/hostname: pi}}"),
         ),
+        (kinds.POD, LONGHORN % "", "csi.kubeletRootDir=/var/lib/kubelet", None),
         (
             kinds.INGRESS,
             "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}",
@@ -108,5 +110,16 @@ def test_a_warning(kind: Kind, text: str, said: str, remedy: tuple[Kind, str] | 
             await warnings(w, *remedy, dry_run=False)
             await asyncio.sleep(1)
             assert not await warnings(w, kind, text)
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    "told", ["env: [{name: KUBELET_ROOT_DIR, value: /k}]", "args: [--kubelet-root-dir=/k]"]
+)
+def test_longhorn_that_knows_the_kubelets_directory_gets_no_warning(told: str) -> None:
+    async def story(w: World) -> None:
+        await w.create(kinds.NAMESPACE, name=SPACE)
+        assert not await warnings(w, kinds.POD, LONGHORN % f", {told}")
 
     in_world(story)

@@ -187,6 +187,12 @@ def _of_pod(kind: Kind, obj: Object, view: View) -> Iterator[str]:
         spec = spec.get(part) or {}
     for index, volume in enumerate(spec.get("volumes") or ()):
         yield from _of_path(f"{path}.volumes[{index}].hostPath", volume.get("hostPath"))
+    for index, container in enumerate(spec.get("containers") or ()):
+        if _looks_for_kubelet(container):
+            yield (
+                f"{path}.containers[{index}]: Longhorn looks for a process named kubelet or k3s, "
+                "and finds none; set the chart's value csi.kubeletRootDir=/var/lib/kubelet"
+            )
     for key, value in (spec.get("nodeSelector") or {}).items():
         lacking = f"{path}.nodeSelector[{key}]: no node has the value {value!r}"
         if key in _ROLES and not _is_on_a_node(key, value, view):
@@ -194,6 +200,16 @@ def _of_pod(kind: Kind, obj: Object, view: View) -> Iterator[str]:
         # Other workloads have pods, which get an Event from the scheduler.
         if (kind, key) == (kinds.DAEMON_SET, _HOSTNAME) and not _is_on_a_node(key, value, view):
             yield f"{lacking}, so the DaemonSet has no pods"
+
+
+def _looks_for_kubelet(container: Object) -> bool:
+    """Tell whether this is Longhorn's driver deployer, and it is not told the kubelet's directory."""
+    words = [*(container.get("command") or ()), *(container.get("args") or ())]
+    if "longhorn-manager" not in words or "deploy-driver" not in words:
+        return False
+    variables = (each.get("name") for each in container.get("env") or ())
+    has_flag = any(word.startswith("--kubelet-root-dir") for word in words)
+    return not has_flag and "KUBELET_ROOT_DIR" not in variables
 
 
 def _is_on_a_node(key: str, value: str, view: View) -> bool:
