@@ -7,11 +7,11 @@ import pytest
 
 from support.objects.sets import brief, owned, revision, status_of
 from support.objects.workloads import NOW, Json, meta, owner, template, view
-from wherry.api.kinds import STATEFUL_SET
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.times import format_time
-from wherry.control.framework import Action, Create, Patch, Result
-from wherry.controllers.stateful_set.controller import HASH_LABEL, reconcile
+from wherry.control.framework import Action, Create, Delete, Patch, Result
+from wherry.controllers.stateful_set.controller import HASH_LABEL, _claims, reconcile
 from wherry.controllers.views import StatefulSet
 
 OLD = revision(STATEFUL_SET, 1, "nginx:1", hash_label=HASH_LABEL)
@@ -350,3 +350,14 @@ def test_another_owner_of_a_claim_is_written_back_as_it_was() -> None:
     actions = decide(sts, new(0), claims=claim(0, other)).actions
     (patch,) = [a for a in actions if isinstance(a, Patch) and a.name == "data-web-0"]
     assert patch.body["metadata"]["ownerReferences"] == [other, SET]
+
+
+@pytest.mark.parametrize(("spec", "count"), [({}, 1), (PARALLEL, 501)])
+def test_a_pass_costs_what_exists_and_not_what_replicas_says(spec: Json, count: int) -> None:
+    pods, sts = (old(0), old(10**9, phase="Failed")), stateful_set(2**31 - 1, **spec, **WITH_DATA)
+    actions = decide(sts, *pods).actions
+    assert sum(isinstance(each, Create) and each.kind == POD for each in actions) == count
+    assert [each.name for each in actions if isinstance(each, Delete)] == (
+        [f"web-{10**9}"] if spec else []
+    )
+    assert _claims(sts, pods, {PERSISTENT_VOLUME_CLAIM: {}}) == {}

@@ -14,7 +14,7 @@ of the same name could write to the same disk.
 Source: kubernetes `pkg/controller/statefulset`.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -73,6 +73,8 @@ from wherry.controllers.workload.ownership import claimant_keys
 PARALLEL: Final = "Parallel"
 HASH_LABEL: Final = "controller.kubernetes.io/hash"
 _COALESCE_S: Final = 0.01
+_NEW_PODS: Final = 500
+"""How many missing pods one pass looks at, at least; `replicas` may be two billion."""
 
 
 @dataclass(slots=True)
@@ -228,9 +230,14 @@ def _keep_claims(this: _Pass) -> None:
                 this.patches += [patch] if patch is not None else []
 
 
+def _in_reach(wanted: range, existing: Collection[int]) -> list[int]:
+    """Return the wanted ordinals that have a pod, and the first of those that have none."""
+    return sorted({*wanted[: len(existing) + _NEW_PODS], *(n for n in existing if n in wanted)})
+
+
 def _fill(this: _Pass) -> bool:
     """Plan the creation or repair of each wanted pod; return False if OrderedReady must wait."""
-    for ordinal in this.wanted:
+    for ordinal in _in_reach(this.wanted, this.pods):
         pod = this.pods.get(ordinal)
         if pod is None:
             _create(this, ordinal)
@@ -328,19 +335,19 @@ def _roll(this: _Pass) -> None:
     if rolling is None:
         return
     most = max(1, resolve(rolling.max_unavailable, len(wanted), up=False))
-    away = sum(not this.serves(n) for n in wanted)
+    away = len(wanted) - sum(n in wanted and this.serves(n) for n in this.pods)
+    rolled = wanted[rolling.partition :]
+    there = sorted((n for n in this.pods if n in rolled), reverse=True)
     name = this.update.metadata.name
     old = [
         n
-        for n in reversed(wanted[rolling.partition :])
-        if n in this.pods
-        and this.pods[n].active
-        and this.pods[n].metadata.labels.get(POD_REVISION) != name
+        for n in there
+        if this.pods[n].active and this.pods[n].metadata.labels.get(POD_REVISION) != name
     ]
     waiting = set(old)
     broken = [n for n in old if not this.pods[n].ready]  # within minReadySeconds it has traffic
     working = [n for n in old if this.serves(n)]
-    replacing = sum(n not in waiting and not this.serves(n) for n in wanted[rolling.partition :])
+    replacing = len(rolled) - sum(n in waiting or this.serves(n) for n in there)
     for ordinal in (*broken[: max(0, most - replacing)], *working[: max(0, most - away)]):
         this.delete(ordinal)
 
@@ -449,8 +456,8 @@ def _claims(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, 
     if not sts.spec.volume_claim_templates:
         return {}
     start = sts.spec.ordinals.start
-    ordinals = {*range(start, start + sts.replicas)}
-    ordinals |= {n for pod in pods if (n := ordinal_of(sts, pod)) is not None}
+    ordinals = {n for pod in pods if (n := ordinal_of(sts, pod)) is not None}
+    ordinals.update(_in_reach(range(start, start + sts.replicas), ordinals))
     found = {}
     for ordinal in ordinals:
         for _, name in claim_names(sts, ordinal):
