@@ -36,7 +36,9 @@ from wherry.agent.spec.environment import (
     References,
     environment,
     expand,
+    expand_all,
     field_value,
+    names_in,
     resource_value,
     service_variables,
 )
@@ -599,3 +601,33 @@ def test_resolv_conf() -> None:
     assert parse_resolv_conf(text) == wanted
     assert parse_resolv_conf("search .\n").searches == ()
     assert parse_resolv_conf("search lan. . home.arpa\n").searches == ("lan", "home.arpa")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"env": [{"name": "A", "value": "$(A)$(A)x"}] * 24},
+        {
+            "env": [{"name": "A", "value": "$(BIG)" * 20}],
+            "envFrom": [{"configMapRef": {"name": "m"}}],
+        },
+        {"envFrom": [{"configMapRef": {"name": "m"}, "prefix": f"P{n}"} for n in range(20)]},
+        {
+            "env": [
+                {"name": f"V{n}", "valueFrom": {"configMapKeyRef": {"name": "m", "key": "BIG"}}}
+                for n in range(20)
+            ]
+        },
+    ],
+)
+def test_a_small_pod_cannot_make_a_huge_environment(fields: dict[str, Any]) -> None:
+    references = References({"m": ConfigMap(data={"BIG": "x" * 500_000})}, {})
+    with pytest.raises(ContainerConfigError, match="more than 6 MiB"):
+        environment(*of_spec(**fields), references, NODE, ())
+
+
+def test_nor_huge_arguments_and_open_parentheses_cost_little() -> None:
+    with pytest.raises(ContainerConfigError, match="more than 6 MiB"):
+        expand_all(["$(BIG)"] * 20, {"BIG": "x" * 500_000})
+    text = "$(A)" + "$(" * 500_000 + "$$"
+    assert (expand(text, {"A": "1"}), names_in(text)) == ("1" + text[4:-1], {"A"})

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import stat
+import tracemalloc
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -177,6 +178,13 @@ def test_sub_paths_stay_inside(tmp_path: Path) -> None:
             mounted(of, made, P=bad)
     assert not (tmp_path / "x").exists()
     of.write_hosts("u", "")
+    hosts = of.pod_dir("u") / "etc-hosts"
+    os.truncate(hosts, 100 << 20)  # as a container can
+    tracemalloc.start()
+    of.write_hosts("u", "")
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert (hosts.read_text(), peak < 1 << 20) == ("", True)
     _, *rest = asyncio.run(of.mounts(made, made.spec.containers[0], 0, {"P": "deep"}))
     assert [m.container_path for m in rest] == ["/etc/hosts", "/dev/termination-log"]
 

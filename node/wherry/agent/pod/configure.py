@@ -35,7 +35,7 @@ from wherry.agent.runtime.config import (
     pod_ref,
 )
 from wherry.agent.runtime.interface import Image
-from wherry.agent.spec.environment import expand
+from wherry.agent.spec.environment import expand_all
 from wherry.agent.spec.resources import NodeSize
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.runtime_mounts import mount_annotations
@@ -220,14 +220,15 @@ def container_config(
     """Return the configuration of one attempt of a container.
 
     Raises:
-        ContainerConfigError: the container must not run as root and would.
+        ContainerConfigError: the container must not run as root and would, or its arguments are
+            too large.
     """
     return ContainerConfig(
         name=container.name,
         attempt=start.attempt,
         image=image.id,
-        command=tuple(expand(a, env) for a in container.command),
-        args=tuple(expand(a, env) for a in container.args),
+        command=expand_all(container.command, env),
+        args=expand_all(container.args, env),
         working_dir=container.working_dir,
         env=tuple(env.items()),
         mounts=mounts,

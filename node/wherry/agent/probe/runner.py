@@ -21,7 +21,7 @@ from wherry.agent.probe.results import ProbeResult, port_number
 from wherry.agent.runtime.hollow.life import READY_AFTER, seconds
 from wherry.agent.runtime.hollow.rules import Rule, settings_of
 from wherry.agent.runtime.interface import ContainerRecord, Runtime, RuntimeRefusedError
-from wherry.agent.spec.environment import expand
+from wherry.agent.spec.environment import ContainerConfigError, expand_all
 from wherry.agent.spec.lifecycle_views import HttpGetAction, Probe
 from wherry.agent.spec.views import Container, Pod
 from wherry.api import version
@@ -115,7 +115,10 @@ class LinuxProbeRunner:
         if probe.exec is not None:
             # As under the kubelet, values count as written: one from `valueFrom` is empty.
             written = {variable.name: variable.value for variable in container.env}
-            command = [expand(word, written) for word in probe.exec.command]
+            try:
+                command = list(expand_all(probe.exec.command, written))
+            except ContainerConfigError as error:
+                return ProbeResult(None, str(error))
             return await self._exec(record, command, timeout_s)
         if not pod_ip:  # an empty host would be the node itself
             return ProbeResult(None, "the pod has no address")

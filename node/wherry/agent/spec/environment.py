@@ -25,6 +25,9 @@ from wherry.api.objects import Service
 from wherry.api.quantity import parse_quantity
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\(([^)]*)\))")
+MAX_TEXT: Final = 6 << 20
+"""The most characters of a container's variables, or of its arguments: Linux starts no program with
+more. Variables that name each other can double in size with each one."""
 _NOT_TEXT: Final = re.compile("[\0\udc80-\udcff]")
 _ESCAPES: Final = dict(zip("\a\b\f\n\r\t\v", "abfnrtv", strict=True))
 _KEYED_FIELD: Final = re.compile(r"metadata\.(labels|annotations)\['(.+)'\]")
@@ -57,16 +60,50 @@ class References:
     """The variables of env files, by volume and path."""
 
 
-def expand(text: str, values: Mapping[str, str]) -> str:
-    """Expand `$(NAME)` in `text` from `values`; an unknown name stays, `$$` becomes `$`."""
+def expand(text: str, values: Mapping[str, str], room: int = MAX_TEXT) -> str:
+    """Expand `$(NAME)` in `text` from `values`; an unknown name stays, `$$` becomes `$`.
+
+    Raises:
+        ContainerConfigError: the inserted values have more than `room` characters.
+    """
 
     def one(found: re.Match[str]) -> str:
-        name = found[1]
-        if name is None:
-            return "$"
-        return values.get(name, found[0])
+        nonlocal room
+        value = "$" if found[1] is None else values.get(found[1], found[0])
+        room = _take(room, value)
+        return value
 
-    return _REFERENCE.sub(one, text)
+    # Behind the last parenthesis, the pattern would scan to the end again for each `$(`.
+    end = text.rfind(")") + 1
+    return _REFERENCE.sub(one, text[:end]) + text[end:].replace("$$", "$")
+
+
+def expand_all(words: Iterable[str], values: Mapping[str, str]) -> tuple[str, ...]:
+    """Expand the words of a command line.
+
+    Raises:
+        ContainerConfigError: together they have more than `MAX_TEXT` characters.
+    """
+    room, expanded = MAX_TEXT, []
+    for word in words:
+        expanded.append(expand(word, values, room))
+        room = _take(room, expanded[-1])
+    return tuple(expanded)
+
+
+def names_in(text: str) -> set[str]:
+    """Return the variables that `text` names as `$(NAME)`."""
+    return set(_REFERENCE.findall(text[: text.rfind(")") + 1])) - {""}
+
+
+def _take(room: int, *texts: str) -> int:
+    room -= sum(map(len, texts))
+    if room < 0:
+        raise ContainerConfigError(
+            f"the environment variables or arguments have more than {MAX_TEXT >> 20} MiB once "
+            "$(NAME) is expanded, and Linux starts no program with so much: mount large values as files"
+        )
+    return room
 
 
 def environment(
@@ -79,19 +116,23 @@ def environment(
     """Return a container's environment variables, from Services, `envFrom` and `env`.
 
     Raises:
-        ContainerConfigError: a ConfigMap, Secret or key that is not optional is missing, or a
-            value is not text. containerd passes variables on as JSON, which would change it.
+        ContainerConfigError: a ConfigMap, Secret or key that is not optional is missing, the
+            variables are too large, or a value is not text. containerd passes variables on as JSON,
+            which would change it.
     """
     values = service_variables(
         references.services, pod.metadata.namespace, links=pod.spec.enable_service_links
     )
     values |= _from_objects(container, references)
+    room = _take(MAX_TEXT, *values, *values.values())
     for variable in container.env:
-        if variable.value_from is None:
-            values[variable.name] = expand(variable.value, values)
-            continue
-        value = _sourced(variable.value_from, pod, container, references, node, pod_ips)
+        value = (
+            expand(variable.value, values, room)
+            if variable.value_from is None
+            else _sourced(variable.value_from, pod, container, references, node, pod_ips)
+        )
         if value is not None:
+            room = _take(room, variable.name, value)
             values[variable.name] = value
     for name, text in values.items():
         if _NOT_TEXT.search(text):
@@ -104,6 +145,7 @@ def environment(
 
 def _from_objects(container: Container, references: References) -> dict[str, str]:
     values: dict[str, str] = {}
+    room = MAX_TEXT
     for source in container.env_from:
         data: Mapping[str, str] = {}
         if (ref := source.config_map_ref) is not None:
@@ -116,7 +158,9 @@ def _from_objects(container: Container, references: References) -> dict[str, str
             if secret is None and not ref.optional:
                 raise ContainerConfigError(f'secret "{ref.name}" not found')
             data = {k: _text(v) for k, v in secret.data.items()} if secret is not None else {}
-        values |= {source.prefix + key: value for key, value in data.items()}
+        for key, value in data.items():
+            room = _take(room, source.prefix, key, value)
+            values[source.prefix + key] = value
     return values
 
 

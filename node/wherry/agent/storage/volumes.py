@@ -10,6 +10,7 @@ Tear-down reads only these directories, so it also works for a pod that the agen
 """
 
 import asyncio
+import contextlib
 import logging
 import os
 import re
@@ -20,7 +21,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from wherry.agent.runtime.config import Device, Mount
-from wherry.agent.spec.environment import ContainerConfigError, expand
+from wherry.agent.spec.environment import ContainerConfigError, expand, names_in
 from wherry.agent.spec.views import Container, Pod, VolumeMount
 from wherry.agent.spec.volume_views import Volume
 from wherry.agent.storage import kubelet_paths
@@ -318,8 +319,13 @@ class Volumes:
         """Write the pod's /etc/hosts file in place, since containers bind-mount its inode."""
         path = self.pod_dir(uid) / "etc-hosts"
         path.parent.mkdir(parents=True, exist_ok=True)
-        if not path.exists() or path.read_bytes() != text.encode():
-            path.write_bytes(text.encode())
+        desired, actual = text.encode(), None
+        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+            actual = file.read(
+                len(desired) + 1
+            )  # a container can make the file as large as it likes
+        if actual != desired:
+            path.write_bytes(desired)
             path.chmod(0o644)
 
     async def usage(self, pod: Pod) -> list[VolumeUsage]:
@@ -411,8 +417,7 @@ def _nested(mounts: Sequence[Mount]) -> Iterator[tuple[int, int, PurePosixPath]]
 
 
 def _sub_path(mount: VolumeMount, env: Mapping[str, str]) -> str:
-    names = re.findall(r"\$\$|\$\(([^)]*)\)", mount.sub_path_expr)
-    if missing := sorted({name for name in names if name and not env.get(name)}):
+    if missing := sorted(name for name in names_in(mount.sub_path_expr) if not env.get(name)):
         raise ContainerConfigError(f"missing value for {', '.join(missing)}")
     path = expand(mount.sub_path_expr, env) or mount.sub_path
     if path.startswith("/"):
