@@ -100,6 +100,13 @@ def secret_words(values: Iterable[bytes]) -> list[str]:
             setting = re.split(r"[=:]", line, maxsplit=1)[-1].strip(" \t\"',")
             if len(setting) >= 2 * MIN_SECRET:  # not the `true` of a configuration file
                 found.add(setting)
-            found.update(re.findall(r"://[^:/]*:([^@]+)@", line))
+            found.update(_passwords(line))
     words = {word for word in map(plain, found) if len(word) >= MIN_SECRET}
     return sorted(words, key=lambda word: (-len(word), word))
+
+
+def _passwords(line: str) -> Iterator[str]:
+    """Yield what stands between `://USER:` and each `@`; one pattern for both would be quadratic."""
+    for before in line.split("@")[:-1]:
+        if user := re.search(r"://[^:/]*:", before):
+            yield before[user.end() :]
