@@ -5,11 +5,18 @@ from dataclasses import dataclass
 
 from wherry.addons.ingress import syntax
 from wherry.addons.ingress.challenge import challenge_rules
-from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.cluster import Cluster, oldest_first
 from wherry.addons.ingress.gateway import GatewayState, translate_gateways
 from wherry.addons.ingress.http_route import RouteState, translate_routes
 from wherry.addons.ingress.ingress import Translated, translate_ingresses
-from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Table, TrustedProxies, by_precedence
+from wherry.addons.ingress.table import (
+    STANDARD_PORTS,
+    Certificate,
+    Entry,
+    Table,
+    TrustedProxies,
+    by_precedence,
+)
 from wherry.addons.ingress.views import CONTROLLER, Class, Ingress, Settings
 from wherry.api.objects import Service
 
@@ -48,7 +55,7 @@ def plan(cluster: Cluster) -> Plan:
         proxies,
         *STANDARD_PORTS,
         *(each.port for each in listeners),
-        *(one for each in ingresses if each.canary is None for one in each.certificates),
+        *_certificates([each for each in ingresses if each.canary is None]),
         *(one for each in listeners for one in each.certificates),
         *challenge_rules(cluster),
         *by_precedence(rules),
@@ -82,3 +89,11 @@ def _settings(settings: Settings) -> tuple[TrustedProxies, list[str]]:
         except ValueError as error:
             invalid.append(f"trustedProxies: {error}")
     return TrustedProxies(tuple(ranges)), invalid
+
+
+def _certificates(ingresses: Sequence[Translated]) -> list[Certificate]:
+    """Return the certificates in order of precedence: the oldest Ingress that names a host wins."""
+    by_key = {each.ingress.metadata.key: each for each in ingresses}
+    by_age = (by_key[one.metadata.key] for one in oldest_first(each.ingress for each in ingresses))
+    defaults = [one for each in ingresses for one in each.certificates if not one.host]
+    return [*defaults, *(one for each in by_age for one in each.certificates if one.host)]

@@ -1,5 +1,6 @@
 """What annotations and names mean, without HAProxy."""
 
+import dataclasses
 from typing import Any
 
 import msgspec
@@ -9,6 +10,8 @@ from wherry.addons.ingress import outside, views
 from wherry.addons.ingress.cluster import Cluster
 from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.ingress import Translated, translate_ingresses
+from wherry.addons.ingress.plan import plan
+from wherry.addons.ingress.table import Certificate
 from wherry.api.objects import EndpointSlice, Service
 
 TRAEFIK = "traefik.ingress.kubernetes.io/"
@@ -192,3 +195,21 @@ def test_the_auth_server_is_asked_by_the_scheme_of_its_url(scheme: str, port: in
     forward = translated({"auth-url": f"{scheme}://login.shop.example/"}).rules[0].action.forward
     assert forward is not None
     assert (forward.to.tls, forward.to.outside) == (scheme == "https", ("login.shop.example", port))
+
+
+def test_a_younger_ingress_without_rules_does_not_get_a_hosts_certificate() -> None:
+    class WithSecrets(Cluster):
+        def secret(self, namespace, name, parse):
+            return f"the certificate of {namespace}"
+
+    def ingress(namespace: str, year: int, **spec: Any) -> views.Ingress:
+        meta = {"namespace": namespace, "name": "a", "creationTimestamp": f"{year}-01-01T00:00:00Z"}
+        spec |= {"ingressClassName": "c", "tls": [{"hosts": ["bob.example"], "secretName": "tls"}]}
+        return msgspec.convert({"metadata": meta, "spec": spec}, views.Ingress)
+
+    both = {"ann/a": ingress("ann", 2026), "bob/a": ingress("bob", 2025, rules=[{"host": "x"}])}
+    base = cluster({})
+    fields = {each.name: getattr(base, each.name) for each in dataclasses.fields(base) if each.init}
+    table = plan(WithSecrets(**fields | {"ingresses": both})).table
+    first = next(each for each in table if isinstance(each, Certificate))
+    assert first.pem == "the certificate of bob"
