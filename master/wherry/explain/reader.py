@@ -16,6 +16,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import EVENT, Kind
 from wherry.api.objects import ObjectMeta, View
+from wherry.api.objects.view import Decoder
 from wherry.explain.views import Event
 
 V = TypeVar("V", bound=View)
@@ -180,7 +181,7 @@ class CachedReader:
         place = (kind, namespace if kind.namespaced else "", fields)
         return self.once(
             ("views", *place, view),
-            lambda: list(map(msgspec.json.Decoder(view).decode, self.raw(*place))),
+            lambda: list(map(Decoder(view), self.raw(*place))),
         )
 
     def by(
@@ -239,7 +240,7 @@ class CachedReader:
     def one(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
         """Get the named object, decoded as `view`; return None if it does not exist."""
         raw = self._get(kind, name, namespace)
-        return None if raw is None else msgspec.json.decode(raw, type=view)
+        return None if raw is None else Decoder(view)(raw)
 
     def permitted(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
         """Get the named object as `view`; return None if it is missing or access is forbidden."""

@@ -21,6 +21,7 @@ import msgspec
 from wherry.api.errors import ExpiredError, StatusError, UnavailableError
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
+from wherry.api.objects.view import Decoder
 from wherry.client.api import Api, EventType, WatchEvent
 from wherry.client.backoff import Backoff
 
@@ -84,7 +85,7 @@ class Informer(Generic[T]):
     ) -> None:
         self._api = api
         self.kind = kind
-        self._decode = decode or msgspec.json.Decoder(view_type).decode
+        self._decode = decode or Decoder(view_type)
         self._namespace = namespace
         self._labels = labels
         self._fields = fields

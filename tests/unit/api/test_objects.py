@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.api.objects import Decoder, Node, Pod, Taint, Toleration
+from wherry.api.objects import Decoder, EndpointSlice, Node, Pod, Taint, Toleration
 from wherry.api.times import format_micro_time, format_time, parse_time
 
 GPU = Taint(key="gpu", effect="NoSchedule", value="yes")
@@ -47,3 +47,9 @@ def test_times_round_trip() -> None:
     assert format_micro_time(1.25) == "1970-01-01T00:00:01.250000Z"
     with pytest.raises(ValueError, match="time zone"):
         parse_time("2026-11-20T10:00:00")
+
+
+def test_null_is_absent_as_kubernetes_writes_it_for_a_service_without_pods() -> None:
+    raw = b'{"metadata": {"name": "web-1"}, "endpoints": null, "ports": null}'
+    found = Decoder(EndpointSlice)(raw)
+    assert (found.metadata.name, found.endpoints, found.ports) == ("web-1", [], [])

@@ -8,11 +8,11 @@ import msgspec
 class View(msgspec.Struct, frozen=True, rename="camel", kw_only=True):
     """The base of typed, read-only views of API objects, decoded from camelCase JSON.
 
-    An absent field gets its default. Null is accepted only where the type allows None.
+    An absent field gets its default. So does a null one, if `Decoder` decodes it.
     """
 
 
-V = TypeVar("V", bound=View)
+V = TypeVar("V")
 
 
 class Decoder(Generic[V]):
@@ -28,7 +28,10 @@ class Decoder(Generic[V]):
             msgspec.ValidationError: the bytes are not of this kind; the API server checks
                 types before it stores, so this is a bug, not a user's mistake.
         """
-        return self._decoder.decode(raw)
+        try:
+            return self._decoder.decode(raw)
+        except msgspec.ValidationError:  # Kubernetes writes some empty lists as null
+            return self._decoder.decode(msgspec.json.encode(null_free(msgspec.json.decode(raw))))
 
 
 def null_free(value: Any) -> Any:
