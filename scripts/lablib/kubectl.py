@@ -11,7 +11,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
@@ -88,10 +88,12 @@ def debian_build(cache: Path = CACHE) -> Path:
 
 @dataclass(frozen=True, slots=True)
 class Kubectl:
-    """Calls one build against one cluster."""
+    """Calls one build against one cluster; `server` and `namespace` override the kubeconfig's."""
 
     program: Path
     kubeconfig: Path
+    server: str = field(default="", kw_only=True)
+    namespace: str = field(default="", kw_only=True)
 
     @classmethod
     def of(cls, layout: Layout) -> "Kubectl":
@@ -100,7 +102,9 @@ class Kubectl:
 
     def command(self, *arguments: str) -> list[str]:
         """The command line."""
-        return [str(self.program), f"--kubeconfig={self.kubeconfig}", *arguments]
+        values = {"kubeconfig": self.kubeconfig, "server": self.server, "namespace": self.namespace}
+        flags = [f"--{name}={value}" for name, value in values.items() if value]
+        return [str(self.program), *flags, *arguments]
 
     def __call__(self, *arguments: str, stdin: str | None = None, timeout_s: float = CALL_S) -> str:
         """Run it and return what it printed.

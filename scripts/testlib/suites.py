@@ -54,6 +54,7 @@ SUITES: Final = (
     _tests("hosts", "netns/"),
     _tests("hosts-store", "netns/store/"),
     _tests("hosts-masters", "netns/machine/"),
+    _tests("hosts-api-address", f"{_MACHINE}api_address"),
     _tests("hosts-rotation", f"{_MACHINE}rotation"),
     _tests("hosts-status", f"{_MACHINE}status"),
     _tests("hosts-aged", f"{_MACHINE}aged"),  # alone, or its leaders lose their Leases
@@ -64,6 +65,7 @@ SUITES: Final = (
     _tests("lab-tasks", "cluster/"),
     _tests("lab-itself", "cluster/lab/"),
     _tests("lab-chaos", "cluster/lab/test_cluster_chaos"),
+    _tests("lab-lost-masters", "cluster/lab/test_cluster_lost_masters"),
     _tests("lab-agent", "cluster/agent/"),
     _tests("lab-machine", "cluster/machine/"),
     _tests("lab-rotation", "cluster/machine/test_cluster_rotation"),

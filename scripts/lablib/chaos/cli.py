@@ -10,10 +10,11 @@ from typing import Any
 import click
 
 from lablib import state
-from lablib.chaos import announcer, node_soak, scenarios
+from lablib.chaos import announcer, lost_master, node_soak, scenarios
 from lablib.chaos import database as database_of
 from lablib.chaos import upgrade as upgrade_of
 from lablib.chaos.experiment import Scenario, run
+from lablib.chaos.lost_master import Loss
 from lablib.chaos.upgrade import ROOT
 from lablib.chaos.workloads import workloads as stories
 from lablib.errors import LabError
@@ -97,6 +98,34 @@ def cut_node(layout: Layout, node: str | None) -> Scenario:
 def kill_announcer(_layout: Layout) -> Scenario:
     """Lose the node that announces a load balancer's address, with masters and without."""
     return announcer.kill_announcer
+
+
+@_experiment("lose_master", writers=False)
+@click.option(
+    "--loss",
+    "losses",
+    type=click.Choice([str(loss) for loss in Loss]),
+    multiple=True,
+    help="How; repeat for several.  [default: each in turn]",
+    show_default=False,
+)
+@click.option("--rounds", type=click.IntRange(1, 100), default=1, help="How often in each way.")
+@click.option("--watchers-only", is_flag=True, help="Without Traefik and Patroni.")
+def lose_master(
+    _layout: Layout, losses: tuple[str, ...], rounds: int, *, watchers_only: bool
+) -> Scenario:
+    """Kill, freeze or cut off a master under Traefik, Patroni, and watchers in Go and Python."""
+    chosen = [Loss(each) for each in losses] or list(Loss)
+    return partial(
+        lost_master.lose_master, losses=chosen, rounds=rounds, watchers_only=watchers_only
+    )
+
+
+@_experiment("stall_masters", writers=False)
+@click.option("--seconds", type=click.FloatRange(1, 600), default=60, help="How long frozen.")
+def stall_masters(_layout: Layout, seconds: float) -> Scenario:
+    """Freeze all masters and thaw them, then restart them in turn: no proxy may end a watch."""
+    return partial(lost_master.stall_masters, seconds=seconds)
 
 
 @_experiment("workloads")

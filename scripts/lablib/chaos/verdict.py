@@ -3,7 +3,7 @@
 import statistics
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import groupby, pairwise, takewhile
+from itertools import combinations, groupby, pairwise, takewhile
 
 from lablib.chaos.clients import Report
 from lablib.chaos.writers import Ack, Ledger
@@ -82,6 +82,40 @@ def judge_witnesses(
     verdict.say(
         f"{deletions} forced deletions; pods that shared a claim: {shared}, that ran without their policy: {len(escaped)}"
     )
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """A row that a PostgreSQL has committed, with the Unix times of request and answer."""
+
+    member: str
+    timeline: str
+    sent: float
+    acked: float
+
+
+def judge_primaries(verdict: Verdict, rows: Sequence[Row], now: float) -> None:
+    """Check that no primary accepted a write after its successor had, and that one writes `now`.
+
+    A promotion begins a timeline, so a member and a timeline name one primary's time in office.
+    """
+    first: dict[tuple[str, str], Row] = {}
+    last: dict[tuple[str, str], Row] = {}
+    for row in sorted(rows, key=lambda each: each.acked):
+        first.setdefault((row.member, row.timeline), row)
+        last[row.member, row.timeline] = row
+    both = [
+        f"{earlier[0]} and {later[0]}"
+        for earlier, later in combinations(first, 2)
+        if earlier[0] != later[0] and last[earlier].sent > first[later].acked
+    ]
+    writing = {row.member for row in rows if row.acked > now - 2}
+    verdict.say(
+        f"PostgreSQL: {len(rows)} rows from {len(first)} primaries in turn; two at once: "
+        f"{len(both)} times; primaries at the end: {len(writing)}"
+    )
+    verdict.demand(not both, f"two primaries accepted writes: {', '.join(both)}")
+    verdict.demand(len(writing) == 1, f"{len(writing)} primaries accept writes at the end")
 
 
 def judge_traffic(verdict: Verdict, reports: Sequence[Report], *, allowed: bool = False) -> None:

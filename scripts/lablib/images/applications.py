@@ -1,11 +1,11 @@
 """Images of databases, WordPress and a log collector, for `scripts/lab image`. Pure.
 
-Each takes the ports, folders and chief environment variables of the well-known image of its name.
+Each but Patroni's takes the ports, folders and chief environment variables of the well-known image of its name.
 """
 
 from typing import Final
 
-from lablib.images.recipes import PATH, Recipe
+from lablib.images.recipes import PATH, RECIPES, Recipe
 from lablib.images.rootfs import Rootfs
 
 _ENTRYPOINT: Final = "usr/local/bin/docker-entrypoint.sh"
@@ -88,6 +88,15 @@ $table_prefix = getenv('WORDPRESS_TABLE_PREFIX') ?: 'wp_';
 require_once ABSPATH . 'wp-settings.php';
 """
 _PHP_EXTENSIONS: Final = ("mysqlnd", "mysqli", "ctype", "iconv", "fileinfo", "tokenizer")
+_PATRONI_NEEDS: Final = (
+    "dateutil",
+    "pkg-resources",
+    "psutil",
+    "psycopg2",
+    "six",
+    "urllib3",
+    "yaml",
+)
 
 _RSYSLOG: Final = """\
 global(workDirectory="/var/spool/rsyslog")
@@ -109,6 +118,11 @@ def _database(tree: Rootfs, user: str, entrypoint: str, *writable: str) -> None:
 def _finish_postgres(tree: Rootfs) -> None:
     _database(tree, "postgres", _POSTGRES, "var/run/postgresql", "var/lib/postgresql")
     del tree.entries["usr/lib/postgresql/15/lib/llvmjit.so"]  # see debian.libraries
+
+
+def _finish_patroni(tree: Rootfs) -> None:
+    _finish_postgres(tree)
+    tree.link("usr/bin/python3", "python3.11")
 
 
 def _finish_mariadb(tree: Rootfs) -> None:
@@ -142,6 +156,17 @@ APPLICATIONS: Final = {
             "Env": [f"{PATH}:/usr/lib/postgresql/15/bin", "PGDATA=/var/lib/postgresql/data"],
             "StopSignal": "SIGINT",
         },
+    ),
+    "patroni": Recipe(
+        repository="library/patroni",
+        packages=(
+            *next(each.packages for each in RECIPES if each.repository == "library/python"),
+            *("tzdata", "util-linux", "postgresql-client-15", "postgresql-15", "patroni"),
+            *(f"python3-{name}" for name in _PATRONI_NEEDS),
+        ),
+        version_of="patroni",
+        finish=_finish_patroni,
+        config={"Cmd": ["patroni"], "Env": [f"{PATH}:/usr/lib/postgresql/15/bin"]},
     ),
     "mariadb": Recipe(
         repository="library/mariadb",

@@ -3,15 +3,12 @@
 That image is Alpine with /usr/bin/restic, ssh, jq and busybox. So this one has no bash either.
 """
 
-import os
 from pathlib import Path
 from typing import Final
 
+from lablib import programs
 from lablib.images.recipes import PATH, Recipe
 from lablib.images.rootfs import Rootfs
-from lablib.shell import run
-
-_PROGRAMS: Final = Path(__file__).parents[2] / "programs"
 
 
 def program(name: str = "restic") -> Path:
@@ -20,11 +17,7 @@ def program(name: str = "restic") -> Path:
     Raises:
         LabError: they cannot be installed.
     """
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-    path = cache / "wherry" / "restic" / "bin" / name
-    if not path.exists():
-        run(["env", "CI=1", str(_PROGRAMS)], timeout_s=900, advice="install micromamba")
-    return path
+    return programs.ensure("restic", name)
 
 
 def _finish(tree: Rootfs) -> None:

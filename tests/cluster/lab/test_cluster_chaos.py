@@ -33,6 +33,14 @@ def test_the_failure_contract_holds(lab: Lab, experiment: str) -> None:
     assert {line.split()[-1] for line in lab("status").splitlines()[1:]} == {"running"}
 
 
+def test_watchers_in_pods_go_on_when_their_master_freezes(lab: Lab) -> None:
+    for attempt in attempts(pause_s=CONTRACT_PAUSE_S):
+        done = lab.chaos("lose_master", "--loss=freeze", "--watchers-only")
+        said = done.stdout + done.stderr
+        assert len(re.findall(r"8 of 8 \w+ watchers saw .*; [1-8] had to", said)) == 2, said
+        attempt.expect(done.returncode == 0, said)
+
+
 @pytest.mark.release
 def test_random_kills_on_the_nodes_leave_nothing_behind(lab: Lab) -> None:
     arguments = ("--name", lab.name, "--seconds", "0", "--seed", "1")

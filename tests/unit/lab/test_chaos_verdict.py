@@ -7,10 +7,12 @@ import pytest
 from lablib.chaos.clients import Report, Second, manifest, parse
 from lablib.chaos.verdict import (
     Fault,
+    Row,
     Verdict,
     Window,
     excuse_names,
     judge_gap,
+    judge_primaries,
     judge_resumption,
     judge_traffic,
     judge_witnesses,
@@ -138,4 +140,21 @@ def test_a_client_pod_is_pinned_to_its_node_and_tolerates_everything() -> None:
 def test_the_witnesses_of_forced_deletions(written: str, heard: str, broken: list[str]) -> None:
     verdict = Verdict()
     judge_witnesses(verdict, {"csi": "ab", "free": "f"}, {"csi": written}, set(heard))
+    assert verdict.broken == broken
+
+
+@pytest.mark.parametrize(
+    ("writes", "broken"),
+    [
+        ("a1 a1 b2 b2 a3", []),
+        ("a1 b2 a1 b2 b2 b2", ["two primaries accepted writes: a and b"]),
+        ("a1 a1 b2 . . .", ["0 primaries accept writes at the end"]),
+        (". . . . a1 b1", ["2 primaries accept writes at the end"]),
+    ],
+)
+def test_two_primaries_or_none_break_the_contract(writes: str, broken: list[str]) -> None:
+    seconds = [(at, each) for at, each in enumerate(writes.split()) if each != "."]
+    rows = [Row(each[0], each[1], sent=at, acked=at + 0.1) for at, each in seconds]
+    verdict = Verdict()
+    judge_primaries(verdict, rows, now=5.5)
     assert verdict.broken == broken
