@@ -128,7 +128,13 @@ def test_only_an_enabled_add_on_with_a_master_py_gets_a_process(tmp_path: Path) 
     assert plan(replace(off, addons=addons.find(["plain"]))) == plan(off)
     on = replace(off, addons=addons.find(["plain", "tiny"]))
     *others, tiny = plan(on)
-    assert (others, tiny.name, tiny.dispensable) == (plan(off), "addon-tiny", True)
+    assert (tiny.name, tiny.dispensable) == ("addon-tiny", True)
+    added = [
+        (p.name, {*p.arguments} ^ {*q.arguments})
+        for p, q in zip(others, plan(off), strict=True)
+        if p != q
+    ]
+    assert added == [("apiserver", {"--metrics-of=addon-tiny=10270"})]
     assert plan(replace(on, ports=ports_from(7000)))[-1].health_port == 7000 + len(PORTS)
     with pytest.raises(ConfigError, match=r"addon-tiny\.crt is missing; run 'wherry init'"):
         addons.check_certificates(on)

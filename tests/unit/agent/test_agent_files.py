@@ -128,6 +128,7 @@ def test_statuses_are_gathered_retried_and_followed_by_the_deletion() -> None:
         put("Running")
         await asyncio.sleep(1)
         assert [c for c in api.calls if c[0] == "patch"] == [("patch", "Pod", "p")]
+        await api.delete(POD, "p", "ns")
         api.failing = 3
         put("Succeeded", remove=True)
         await asyncio.sleep(5)

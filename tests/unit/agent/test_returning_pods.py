@@ -81,9 +81,9 @@ def test_a_pod_that_ended_while_the_masters_were_restored_runs_again(watch_is_la
         async def down(*_args, **_options):
             raise UnavailableError("every master is dead")
 
-        api.get = api.patch = api.delete = down
+        api.patch = api.delete = down
         await asyncio.sleep(60)
-        del api.get, api.patch, api.delete
+        del api.patch, api.delete
         api._objects[POD]["default", "p"] = saved
         await asyncio.sleep(watch_is_late_s)
         await api._store(POD, EventType.MODIFIED, await bench.pod("p"))

@@ -123,7 +123,7 @@ def test_each_process_gets_its_own_flags_after_ours(name: str) -> None:
     ("part", "process", "gained", "lost"),
     [
         ("overlay", "controller-manager", {"--allocate-node-cidrs", "--cluster-cidr=10.244.0.0/16"}, set()),
-        ("proxy", "agent", set(), {"--proxy-state-dir", "/d/proxy"}),
+        ("proxy", "agent", set(), {"--proxy-state-dir", "/d/proxy", "--metrics-of=proxy=10256"}),
         ("dns", "proxy", {"--cluster-dns="}, set()),
         ("dns", "apiserver", {"--no-dns-service"}, set()),
         ("servicelb", "controller-manager", {"--controllers=-service-lb-controller,*"}, set()),

@@ -184,9 +184,11 @@ class StatusWriter:
             entry.conflicted()
 
     async def _is_restored(self, pod: PodRef) -> bool:
-        """Tell from a live read whether a restore has undone the pod's deletion.
+        """Ask the API server whether a restore has undone the pod's deletion.
 
         The watch may show that only later, and neither the last status nor the removal can be undone.
+        The question is an empty patch, because a node's GET of a pod that is gone is refused with 403.
         """
-        meta = _decode(await self._api.get(POD, pod.name, pod.namespace)).metadata
-        return meta.uid == pod.uid and not meta.deleting
+        patch = orjson.dumps({"metadata": {"uid": pod.uid}})
+        answer = await self._api.patch(POD, pod.name, patch, pod.namespace, subresource="status")
+        return not _decode(answer).metadata.deleting
