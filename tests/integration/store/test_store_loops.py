@@ -84,10 +84,10 @@ def test_a_client_that_does_not_read_costs_little_memory_and_gets_all_answers(tm
                 _, peak = tracemalloc.get_traced_memory()
             finally:
                 tracemalloc.stop()
-            assert peak < 15 * len(value)
             for number in range(count):
                 frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
                 assert (messages.decode_answer(frame).id, value in frame) == (number, True)
             writer.close()
+        assert peak < 15 * len(value)
 
     asyncio.run(main())
