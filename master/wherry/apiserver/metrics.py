@@ -91,7 +91,7 @@ class Metrics(Collector):
 
     def count(self, listener: str, verb: str, address: Address, code: int, seconds: float) -> None:
         """Count one answered request and its duration; `verb` is an RBAC verb, or `apply`."""
-        key = (listener, verb, address)
+        key = _key(listener, verb, address)
         answers = self._answers.get(key)
         if answers is None:
             answers = self._answers[key] = _Answers()
@@ -106,11 +106,11 @@ class Metrics(Collector):
 
     def opened(self, listener: str, asked: Attributes = _SOMETHING) -> None:
         """Count the start of a long-running request, such as a watch or exec."""
-        self._open[listener, asked.verb, address_of(asked)] += 1
+        self._open[_key(listener, asked.verb, address_of(asked))] += 1
 
     def closed(self, listener: str, asked: Attributes = _SOMETHING) -> None:
         """Count the end of a long-running request, such as a watch or exec."""
-        self._open[listener, asked.verb, address_of(asked)] -= 1
+        self._open[_key(listener, asked.verb, address_of(asked))] -= 1
 
     def keep_only(self, served: Container[tuple[str, ...]]) -> None:
         """Drop the series of every (group, version, plural) that is not `served`."""
@@ -185,11 +185,14 @@ class Metrics(Collector):
         return family
 
 
+def _key(listener: str, verb: str, address: Address) -> tuple[str, str, Address]:
+    """Return a series' key, with the verb as it is shown: an exec by GET or by POST is one series."""
+    name = "CONNECT" if address[3] in _CONNECTS else _METHODS.get(verb) or verb.upper()
+    return listener, name, address
+
+
 def _labels(verb: str, address: Address) -> list[str]:
-    name = _METHODS.get(verb, verb.upper())
-    if address[3] in _CONNECTS:
-        name = "CONNECT"
-    return [name, *address, _COMPONENT]
+    return [verb, *address, _COMPONENT]
 
 
 class Levels(Collector):

@@ -15,6 +15,7 @@ stops reading from a client that sends faster than it gets answers.
 
 import asyncio
 import logging
+import socket
 import zlib
 from collections import deque
 from contextlib import aclosing
@@ -178,6 +179,13 @@ class Upgraded:
             self._full = True
             self._transport.pause_reading()
         self._wakeup.wake()
+
+    def is_reset(self) -> bool:
+        """Tell whether the client has gone while it is not read from, which no event reports."""
+        if not self._full or self._output.closing:
+            return False
+        sock = self._transport.get_extra_info("socket")
+        return sock is not None and bool(sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
 
     async def read(self) -> bytes:
         """Return the next bytes from the client; b"" once the connection has closed."""
@@ -425,6 +433,9 @@ class Connection(asyncio.Protocol):
         """Cut the connection if a deadline has passed; called about every second."""
         if self._deadlines.overdue(now):
             self._transport.abort()
+        elif self._upgraded is not None and self._task is not None and self._upgraded.is_reset():
+            self._transport.abort()
+            self._task.cancel()  # it waits for a peer that does not read
         elif self._large:
             self._wakeup.wake()
         elif self._handling.active:

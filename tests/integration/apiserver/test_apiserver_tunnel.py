@@ -1,5 +1,8 @@
 """Logs and upgraded streams through the API server to an agent that is a few lines of script."""
 
+import asyncio
+import socket
+import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -11,6 +14,7 @@ import uvloop
 from support.apiserver.http_answer import parse, refusal
 from support.apiserver.rest_front import RestFront, running
 from support.apiserver.scripted_server import NONSENSE, ScriptedServer, echoed
+from support.waiting import eventually
 from wherry.api.errors import (
     BadRequestError,
     ForbiddenError,
@@ -18,6 +22,7 @@ from wherry.api.errors import (
     NotFoundError,
     ServiceUnavailableError,
 )
+from wherry.http import spdy
 from wherry.pki.tls import server_context
 
 PODS = "/api/v1/namespaces/a/pods"
@@ -231,6 +236,83 @@ def test_v5_tells_its_client_when_the_agent_goes_before_the_command_has_ended(tm
         assert len(w.agent.heads) == 1
 
     in_world(tmp_path, story)
+
+
+class DeafAgent(ScriptedServer):
+    """Answers, and then reads nothing until `released`."""
+
+    released: asyncio.Event
+
+    async def _serve(self, reader, writer) -> None:
+        self.reader = reader
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(self.answer)
+        await self.released.wait()
+        writer.transport.abort()
+
+
+def with_a_deaf_agent(directory: Path, answer: bytes, story) -> None:
+    async def main() -> None:
+        world = World(directory)
+        world.agent = DeafAgent(answer)
+        world.agent.released = asyncio.Event()
+        tls = server_context(world.pki.files("system:node:n1", server=True))
+        async with world.agent.listening(tls), running(world.http):
+            world.register(world.agent.port)
+            try:
+                await story(world)
+            finally:
+                world.agent.released.set()
+
+    uvloop.run(main())
+
+
+V5_EXEC = (
+    f"GET {PODS}/p/exec?command=x&stdin=1&stdout=1 HTTP/1.1\r\nHost: a\r\n{WEBSOCKET}"
+    "Sec-WebSocket-Protocol: v5.channel.k8s.io\r\n\r\n"
+)
+ACCEPTED = SWITCH + b"".join(spdy.Codec().accept(stream).encode() for stream in (1, 3, 5))
+
+
+def test_v5_passes_on_no_ping_which_would_cost_a_slow_client_its_last_output(tmp_path, monkeypatch):
+    monkeypatch.setattr("wherry.apiserver.tunnel.translator._SILENT_S", 3600)
+
+    async def story(w: World) -> None:
+        reader, writer = await w.send(V5_EXEC)
+        await reader.readuntil(b"\x82\x01\x01")
+        writer.write(b"\x89\x80\0\0\0\0" + b"\x82\x84\0\0\0\0\0end")
+        frames = spdy.Codec().frames(await w.agent.reader.readuntil(b"end"))
+        assert [frame.word for frame in frames] == [spdy.SYN_STREAM] * 3 + [3]
+        writer.transport.abort()
+
+    with_a_deaf_agent(tmp_path, ACCEPTED, story)
+
+
+def test_v5_ends_when_containerd_is_stuck_on_unread_input(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("wherry.apiserver.tunnel.translator._SILENT_S", 0.1)
+
+    async def story(w: World) -> None:
+        reader, writer = await w.send(V5_EXEC)
+        writer.write(b"\x82\xff" + (1 << 30).to_bytes(8) + bytes(4 + (32 << 20)))
+        await reader.readuntil(b"without reading all its input")
+        writer.transport.abort()
+
+    with_a_deaf_agent(tmp_path, ACCEPTED + spdy.Frame(5, b"", spdy.FIN).encode(), story)
+
+
+def test_a_tunnel_ends_when_its_client_goes_while_the_agent_does_not_read(tmp_path) -> None:
+    async def story(w: World) -> None:
+        reader, writer = await w.send(EXEC)
+        await reader.readuntil(b"\r\n\r\n")
+        (connection,) = w.http._connections
+        writer.write(bytes(32 << 20))
+        await eventually(lambda: connection._upgraded._full, "the server's pause")
+        reset = (1).to_bytes(4, sys.byteorder) + bytes(4)
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, reset)
+        writer.transport.abort()
+        await eventually(connection._task.done, "the tunnel's end")
+
+    with_a_deaf_agent(tmp_path, SWITCH, story)
 
 
 def test_no_tunnel_without_a_101(tmp_path: Path) -> None:

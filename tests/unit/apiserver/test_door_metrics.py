@@ -149,3 +149,15 @@ def test_levels_are_read_when_somebody_asks() -> None:
         assert value("storage_objects", resource="deployments.apps") == 0
 
     in_world(run)
+
+
+def test_an_exec_by_get_and_one_by_post_are_one_series() -> None:
+    registry = CollectorRegistry()
+    metrics = Metrics(registry)
+    for verb in ("get", "create"):
+        asked = Attributes(verb, "", "v1", "pods", "exec", "a", "p")
+        metrics.opened("rest", asked)
+        metrics.count("rest", verb, address_of(asked), 101, 0.1)
+    lines = generate_latest(registry).decode().splitlines()
+    counts = [line for line in lines if "CONNECT" in line and "_seconds" not in line]
+    assert [line.split()[-1] for line in counts] == ["2.0", "2.0"]

@@ -17,7 +17,7 @@ from typing import Final
 import orjson
 from wsproto.connection import SERVER, ConnectionState
 from wsproto.connection import Connection as WebSocket
-from wsproto.events import BytesMessage, CloseConnection, Event, Message, Ping
+from wsproto.events import BytesMessage, CloseConnection, Event, Message, Ping, Pong
 from wsproto.frame_protocol import CloseReason
 
 from wherry.api.errors import InternalError
@@ -36,7 +36,12 @@ _STDIN, _STDOUT, _STDERR, _ERROR, _RESIZE = range(5)
 _CLOSE: Final = 255
 _CHUNK: Final = 64 * 1024
 _GOODBYE_S: Final = 5.0
+_SILENT_S: Final = 10.0
 _BROKE_OFF: Final = InternalError("the connection to the node ended before the command")
+_UNREAD_INPUT: Final = InternalError(
+    "the command has ended without reading all its input, and then containerd reports no exit "
+    "code; let it read the rest, as with `cat > /dev/null`"
+)
 
 
 class Translator:
@@ -99,7 +104,13 @@ class Translator:
     async def _copy_output(self, client: Tunnel, agent: Connection) -> bytes:
         """Send the client all output; return the command's Status, b"" if none came."""
         outputs, unaccepted, status = self._outputs(), set(self._streams.values()), b""
-        while outputs and (data := await _read(agent)):
+        while outputs and (data := await _read(agent)) != b"":
+            if data is None:
+                is_stuck = agent.writer.transport.get_write_buffer_size() > 0
+                if is_stuck and list(outputs.values()) == [_ERROR]:
+                    return orjson.dumps(_UNREAD_INPUT.to_status())
+                await self._keep_alive(client, agent)
+                continue
             for frame in self._codec.frames(data):
                 channel = outputs.get(frame.word)
                 if frame.word == spdy.SYN_REPLY:
@@ -127,7 +138,6 @@ class Translator:
                         return
                     if isinstance(event, Ping):
                         await self._send(client, event.response())
-                        await _write(agent, self._ping())
                     elif isinstance(event, Message):
                         sent = event.data.encode() if isinstance(event.data, str) else event.data
                         piece = begun + sent
@@ -144,21 +154,29 @@ class Translator:
             return spdy.Frame(self._streams[piece[0]], piece[1:])
         return None
 
-    def _ping(self) -> spdy.Frame:
-        """Return a ping for the node, which ends a connection that is idle for four hours."""
+    async def _keep_alive(self, client: Tunnel, agent: Connection) -> None:
+        """Show both sides that a silent command's connection is in use.
+
+        containerd ends one that is idle for four hours. It is pinged only while it is silent: a
+        ping that arrives after it has closed makes the kernel drop the output that is still unsent.
+        The client's own pings may wait behind input that the command does not read yet.
+        """
         self._pings += 1
-        return spdy.Frame(spdy.PING, ((2 * self._pings + 1) % 2**32).to_bytes(4))
+        agent.writer.write(spdy.Frame(spdy.PING, (2 * self._pings + 1).to_bytes(4)).encode())
+        await self._send(client, Pong())
 
     async def _send(self, client: Tunnel, event: Event) -> None:
         if self._socket.state is ConnectionState.OPEN:
             await client.write(self._socket.send(event))
 
 
-async def _read(agent: Connection) -> bytes:
+async def _read(agent: Connection) -> bytes | None:
+    """Return the node's next bytes; b"" at the connection's end, None after `_SILENT_S`."""
     try:
-        return await agent.reader.read(_CHUNK)
-    except OSError:
-        return b""
+        async with asyncio.timeout(_SILENT_S) as silence:
+            return await agent.reader.read(_CHUNK)
+    except OSError:  # TimeoutError is one
+        return None if silence.expired() else b""
 
 
 async def _write(agent: Connection, frame: spdy.Frame | None) -> None:

@@ -78,7 +78,7 @@ async def _join(
                     await client.write(data)
             up.cancel()
     finally:
-        downstream.close()
+        downstream.transport.abort()  # `close` would wait for a server that has stopped reading
 
 
 async def _send(client: Tunnel, downstream: asyncio.StreamWriter) -> None:

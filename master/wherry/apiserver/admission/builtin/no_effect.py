@@ -191,7 +191,8 @@ def _of_pod(kind: Kind, obj: Object, view: View) -> Iterator[str]:
         if _looks_for_kubelet(container):
             yield (
                 f"{path}.containers[{index}]: Longhorn looks for a process named kubelet or k3s, "
-                "and finds none; set the chart's value csi.kubeletRootDir=/var/lib/kubelet"
+                "and finds none; set the chart's value csi.kubeletRootDir=/var/lib/kubelet, or the "
+                "variable KUBELET_ROOT_DIR"
             )
     for key, value in (spec.get("nodeSelector") or {}).items():
         lacking = f"{path}.nodeSelector[{key}]: no node has the value {value!r}"
@@ -207,7 +208,9 @@ def _looks_for_kubelet(container: Object) -> bool:
     words = [*(container.get("command") or ()), *(container.get("args") or ())]
     if "longhorn-manager" not in words or "deploy-driver" not in words:
         return False
-    variables = (each.get("name") for each in container.get("env") or ())
+    variables = (
+        e.get("name") for e in container.get("env") or () if e.get("value") or "valueFrom" in e
+    )
     has_flag = any(word.startswith("--kubelet-root-dir") for word in words)
     return not has_flag and "KUBELET_ROOT_DIR" not in variables
 
