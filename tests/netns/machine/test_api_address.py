@@ -236,6 +236,18 @@ def running(argv: list[str], log: Path) -> Iterator[None]:
             os.killpg(process.pid, signal.SIGTERM)
 
 
+def watched_master(made: Machines) -> str:
+    """Return the master to which HAProxy has led the watch; its health checks last only a moment."""
+
+    def lasting() -> list[str]:
+        ask = "ss -Htn state established dport = :6443"
+        first, second = ({*made.shell(CLIENT, ask).splitlines()} for _ in range(2))
+        ends = [line.split()[-1] for line in first & second]
+        return [name for name in MASTERS if f"{made.address(name)}:6443" in ends]
+
+    return until(lambda: len(found := lasting()) == 1 and found[0], "one connection")
+
+
 @pytest.mark.release
 @pytest.mark.needs("haproxy")
 def test_the_manuals_load_balancer(tmp_path: Path) -> None:
@@ -254,6 +266,7 @@ def test_the_manuals_load_balancer(tmp_path: Path) -> None:
             for name in MASTERS:
                 faults = Faults(made, lambda name=name: name, *flags)
                 survives(made, faults.power_off, faults.restart)
-                survives(made, faults.freeze_api_server, faults.thaw)
                 for _ in range(6):  # each master has its turn
                     until(lambda: writes(made), "kubectl")
+            faults = Faults(made, lambda: watched_master(made))
+            survives(made, faults.freeze_api_server, faults.thaw)
