@@ -10,6 +10,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.families import IpAddress
+from wherry.client.grpc_channel import RARE_PING_S
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
@@ -95,7 +96,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
     async def main(runtime: Runtime) -> None:
         _check_plugins(flags.cni_bin_dir)
-        api = flags.client.connect(runtime.rng)
+        api = flags.client.connect(runtime.rng, ping_s=RARE_PING_S)
         host = HostThread()
         kernel = NetlinkKernel(host)
         events = NetlinkEvents(host)

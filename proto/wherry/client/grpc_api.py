@@ -40,7 +40,7 @@ from wherry.client import warnings
 from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 from wherry.client.backoff import Backoff
 from wherry.client.grpc_batching import Outcome, WriteBatcher, outcomes
-from wherry.client.grpc_channel import Files, Link, Server
+from wherry.client.grpc_channel import PING_S, Files, Link, Server
 from wherry.client.grpc_failure import LostError, translate, was_too_slow
 from wherry.client.servers import Servers
 from wherry.wire.v1 import cluster_pb2 as pb
@@ -69,6 +69,7 @@ class GrpcApi:
         rng: For the first endpoint and jitter.
         timeout_s: How long a call may take, with all its attempts.
         batch_writes: Whether concurrent writes may share a call (`grpc_batching`).
+        ping_s: How often a quiet connection is checked, to notice a lost server.
     """
 
     def __init__(
@@ -82,8 +83,9 @@ class GrpcApi:
         rng: Random,
         timeout_s: float = 10.0,
         batch_writes: bool = False,
+        ping_s: float = PING_S,
     ) -> None:
-        self._servers = Servers(endpoints, lambda at: Server(at, Files(ca, cert, key)), rng)
+        self._servers = Servers(endpoints, lambda at: Server(at, Files(ca, cert, key), ping_s), rng)
         self._rng = rng
         self._timeout_s = timeout_s
         self._metadata: _Metadata = (("authorization", f"Bearer {token}"),) if token else ()

@@ -29,7 +29,10 @@ log = logging.getLogger(__name__)
 
 LOOK_S: Final = 1.0
 """A call checks whether the files were renewed, at most this often."""
-_PING_S: Final = 2.0
+PING_S: Final = 2.0
+RARE_PING_S: Final = 10.0
+"""For a client that may take longer to notice a lost server: each ping wakes all of gRPC's threads
+several times, which is most of an idle client's CPU time."""
 PONG_S: Final = 2.0
 SLOW_PONG_S: Final = 20.0
 _PONG_OPTIONS: Final = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms")
@@ -40,7 +43,6 @@ CONNECT_S: Final = 2.0
 MAX_CONNECT_S: Final = 16.0
 MOST_CONNECT_S: Final = MAX_CONNECT_S  # the name in 0.1.0
 _OPTIONS: Final = (
-    ("grpc.keepalive_time_ms", int(_PING_S * 1000)),
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
@@ -156,7 +158,8 @@ class Link:
 class Server:
     """The gRPC channel to one API server, opened on demand and replaced for new certificates."""
 
-    def __init__(self, address: str, files: Files) -> None:
+    def __init__(self, address: str, files: Files, ping_s: float = PING_S) -> None:
+        self._ping_s = ping_s
         self.address = address
         self._files = files
         self._link: Link | None = None
@@ -175,7 +178,13 @@ class Server:
         if self._link is None:
             credentials = self._files.credentials()
             connect = ("grpc.min_reconnect_backoff_ms", int(self._connect_s * 1000))
-            options = (*_OPTIONS, connect, *((o, int(self._pong_s * 1000)) for o in _PONG_OPTIONS))
+            ping = ("grpc.keepalive_time_ms", int(self._ping_s * 1000))
+            options = (
+                *_OPTIONS,
+                connect,
+                ping,
+                *((o, int(self._pong_s * 1000)) for o in _PONG_OPTIONS),
+            )
             self._link = Link(grpc.aio.secure_channel(self.address, credentials, options=options))
         self._link.enter()
         return self._link

@@ -11,6 +11,7 @@ import click
 from wherry.client.endpoints import FILE as ENDPOINTS_FILE
 from wherry.client.endpoints import is_endpoint
 from wherry.client.grpc_api import GrpcApi
+from wherry.client.grpc_channel import PING_S
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.flags import FILE, Flag
 
@@ -44,7 +45,7 @@ class ClientFlags:
         # Here, where it is one line: gRPC would go on trying with a key that does not fit.
         client_context(TlsFiles(self.cert_file, self.key_file, self.ca_file))
 
-    def connect(self, rng: Random) -> GrpcApi:
+    def connect(self, rng: Random, *, ping_s: float = PING_S) -> GrpcApi:
         """Return a client of the API servers."""
         return GrpcApi(
             self.apiserver,
@@ -53,6 +54,7 @@ class ClientFlags:
             key=self.key_file,
             rng=rng,
             batch_writes=True,
+            ping_s=ping_s,
         )
 
 

@@ -9,6 +9,7 @@ from wherry.api.errors import ConfigError
 from wherry.api.kinds import ENDPOINTS
 from wherry.api.objects import ObjectMeta, View
 from wherry.client.grpc_api import GrpcApi
+from wherry.client.grpc_channel import RARE_PING_S
 from wherry.client.informer import Informer
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.renewal import Renewal
@@ -100,6 +101,7 @@ def connect_as_node(machine: Machine, rng: Random) -> GrpcApi:
         cert=pairs.path(agent, "crt"),
         key=pairs.path(agent, "key"),
         rng=rng,
+        ping_s=RARE_PING_S,
     )
 
 
