@@ -172,8 +172,9 @@ class Translator:
 
 async def _read(agent: Connection) -> bytes | None:
     """Return the node's next bytes; b"" at the connection's end, None after `_SILENT_S`."""
+    silence = asyncio.timeout(_SILENT_S)
     try:
-        async with asyncio.timeout(_SILENT_S) as silence:
+        async with silence:
             return await agent.reader.read(_CHUNK)
     except OSError:  # TimeoutError is one
         return None if silence.expired() else b""
