@@ -18,14 +18,21 @@ PAGE = (ROOT / "docs/metrics.md").read_text()
 
 def test_the_api_server_and_the_agent_serve_the_metrics_of_their_machines(lab: Lab) -> None:
     get = Kubectl(debian_build(), lab.kubeconfig, "default")
+
+    def of_masters() -> str:  # only the leading scheduler counts pending pods
+        masters = [
+            each["addresses"][0] for each in get.json("endpointslice/kubernetes")["endpoints"]
+        ]
+        return "".join(
+            get(f"--server=https://{each}:6443", "get", "--raw", "/metrics") for each in masters
+        )
+
+    for line in ("etcd_server_has_leader 1", "scheduler_pending_pods", "wherry_store_refusing"):
+        until(lambda line=line: f"\n{line}" in of_masters(), line)
     node = "/api/v1/nodes/node-1/proxy/metrics"
-    for path, lines in {
-        "/metrics": ("etcd_server_has_leader 1", "scheduler_pending_pods", "wherry_store_refusing"),
-        node: ("coredns_cache_entries", 'wherry_process_ready{process="proxy"} 1', "kubelet_"),
-        f"{node}/slis": ("kubernetes_healthcheck",),
-    }.items():
-        for line in lines:
-            until(lambda path=path, line=line: f"\n{line}" in get("get", "--raw", path), line)
+    for line in ("coredns_cache_entries", 'wherry_process_ready{process="proxy"} 1', "kubelet_"):
+        until(lambda line=line: f"\n{line}" in get("get", "--raw", node), line)
+    assert "\nkubernetes_healthcheck" in get("get", "--raw", f"{node}/slis")
 
 
 @pytest.mark.release
