@@ -321,9 +321,8 @@ class Volumes:
         path.parent.mkdir(parents=True, exist_ok=True)
         desired, actual = text.encode(), None
         with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
-            actual = file.read(
-                len(desired) + 1
-            )  # a container can make the file as large as it likes
+            # A container can make the file as large as it likes.
+            actual = file.read(len(desired) + 1)
         if actual != desired:
             path.write_bytes(desired)
             path.chmod(0o644)
