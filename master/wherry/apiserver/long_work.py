@@ -14,8 +14,9 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
+from wherry.api import Object
 from wherry.kinds.custom.schema_rules import remembering
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 T = TypeVar("T")
 _THREAD: Final = ThreadPoolExecutor(1, "long-work")

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 import msgspec
@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from wherry.addons.multicluster.links import is_ready
 from wherry.addons.multicluster.token import MOST_ENDPOINTS, Token, parse
-from wherry.api import conditions, kinds
+from wherry.api import Json, conditions, kinds
 from wherry.api.duration import parse_duration
 from wherry.api.errors import AlreadyExistsError, ConfigError, ConflictError, NotFoundError
 from wherry.api.objects import Decoder, Meta, Node
@@ -43,7 +43,6 @@ from wherry.machine.plan import at
 FIRST_LISTEN_PORT: Final = 51830
 """The first UDP port for cluster links; the overlay's WireGuard uses 51820 and 51821."""
 _decode: Final = Decoder(ClusterLink)
-Json = dict[str, Any]
 
 
 def _name(_ctx: click.Context, _param: click.Parameter, name: str) -> str:

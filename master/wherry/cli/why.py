@@ -8,12 +8,13 @@ from typing import Any, Final
 
 import click
 
+from wherry.api import Json
 from wherry.api.discovery import find_kind
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
 from wherry.cli.access import load
 from wherry.client.clock import SystemClock
-from wherry.control.explanation import BROKEN, WAITING, Json, Ref, worst
+from wherry.control.explanation import BROKEN, WAITING, Ref, worst
 from wherry.explain.answer import format_text, to_json
 from wherry.explain.ask import ask, parse_object
 from wherry.explain.changes import format_moment

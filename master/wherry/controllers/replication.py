@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from wherry.api import Json
 from wherry.api.conditions import condition, to_json, with_condition, without
 from wherry.api.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER, Kind
 from wherry.api.objects import ObjectMeta, Pod
@@ -26,7 +27,6 @@ from wherry.control.framework import (
     Delete,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

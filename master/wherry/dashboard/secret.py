@@ -1,11 +1,11 @@
 """The two forms in which the dashboard shows a Secret: without values, and decoded. Pure."""
 
 import base64
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Json
 from wherry.api.objects.secret_copy import may_be_copy
 
-Json = dict[str, Any]
 HIDDEN: Final = "(hidden)"
 
 

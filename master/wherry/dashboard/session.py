@@ -9,6 +9,7 @@ from typing import Any, Final, Protocol, TypeVar
 import orjson
 from nicegui import ui
 
+from wherry.api import Json
 from wherry.api.errors import (
     BadRequestError,
     ForbiddenError,
@@ -20,7 +21,7 @@ from wherry.api.kinds import Kind
 from wherry.api.times import parse_time
 from wherry.dashboard.cluster import Cluster
 from wherry.dashboard.place import Place, object_path
-from wherry.dashboard.source import PASSING, Json, Query, Source, checked
+from wherry.dashboard.source import PASSING, Query, Source, checked
 from wherry.dashboard.widgets import box, failure, toast
 from wherry.explain.reader import CachedReader
 from wherry.explain.reader import Source as Evidence

@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 import orjson
 
+from wherry.api import Json
 from wherry.api.errors import (
     BadRequestError,
     ExpiredError,
@@ -28,7 +29,6 @@ from wherry.client.history import past_path
 from wherry.dashboard.cluster import Cluster
 from wherry.explain.rest_reader import bounded_request
 
-Json = dict[str, Any]
 TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 OBJECTS: Final = "application/json"
 POLL_S: Final = 5.0

@@ -4,11 +4,12 @@ from collections.abc import Iterator
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.conditions import find
 from wherry.api.kinds import CLUSTER_ROLE_BINDING, DEPLOYMENT, SECRET, Kind
 from wherry.api.objects.acme import ISSUER_ANNOTATION, MANAGED_CERTIFICATE, ManagedCertificate
 from wherry.api.products import CERT_MANAGER
-from wherry.control.explanation import BROKEN, FINE, WAITING, Json, Ref
+from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import references

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from wherry.control.explanation import FINE, HINT, Json, Ref, State, worst
+from wherry.api import Json
+from wherry.control.explanation import FINE, HINT, Ref, State, worst
 from wherry.explain.views import Event
 from wherry.process.text_table import format_columns
 

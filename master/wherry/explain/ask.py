@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.errors import BadRequestError, ConfigError, ForbiddenError, NotFoundError
 from wherry.api.kinds import (
     API_SERVICE,
@@ -31,7 +32,7 @@ from wherry.api.kinds import (
 from wherry.api.objects import Meta, Node, ObjectMeta, Service, View
 from wherry.api.objects.acme import MANAGED_CERTIFICATE, ManagedCertificate
 from wherry.api.objects.storage import PersistentVolumeClaim
-from wherry.control.explanation import BROKEN, FINE, HINT, Json, Ref, worst
+from wherry.control.explanation import BROKEN, FINE, HINT, Ref, worst
 from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
 from wherry.controllers.job.views import CronJob, Job
 from wherry.controllers.views import (

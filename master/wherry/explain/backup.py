@@ -5,13 +5,13 @@ from typing import Final
 
 import msgspec
 
-from wherry.api import local_path
+from wherry.api import Json, local_path
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import CLUSTER_ROLE_BINDING, NODE, PERSISTENT_VOLUME, Kind
 from wherry.api.objects import Meta, Node
 from wherry.api.objects.storage import PersistentVolumeClaim
 from wherry.api.volumes import backup
-from wherry.control.explanation import BROKEN, HINT, Json, Ref
+from wherry.control.explanation import BROKEN, HINT, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 

@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
+from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import INGRESS, NETWORK_POLICY, PERSISTENT_VOLUME_CLAIM, SERVICE, Kind
-from wherry.control.explanation import Json
 from wherry.explain import acme, roles
 from wherry.explain.answer import Answer
 from wherry.explain.backup import check_backup

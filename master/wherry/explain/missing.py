@@ -5,6 +5,7 @@ from contextlib import suppress
 from difflib import get_close_matches
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import (
     INGRESS_CLASS,
@@ -21,7 +22,7 @@ from wherry.api.objects.acme import MANAGED_CERTIFICATE
 from wherry.control.explanation import BROKEN, HINT, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import HARMLESS, Json, Reference, references
+from wherry.explain.references import HARMLESS, Reference, references
 
 _NO_CLASS: Final = "StorageClassNotFound"
 _BUILT_IN_BINDINGS: Final = ("system:", "wherry:")

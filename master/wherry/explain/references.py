@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.kinds import Kind
 
-Json = dict[str, Any]
 _CERT_MANAGER: Final = "cert-manager.io"
 _GATEWAY_API: Final = "gateway.networking.k8s.io"
 ISSUER: Final = Kind(_CERT_MANAGER, "v1", "Issuer", "issuers")

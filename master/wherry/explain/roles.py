@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 from typing import Final
 
+from wherry.api import Json
 from wherry.api import kinds as k
-from wherry.control.explanation import HINT, Json, Ref
+from wherry.control.explanation import HINT, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 

@@ -20,11 +20,12 @@ from typing import Final
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Meta
-from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Json, Ref
+from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Ref
 from wherry.explain import leader, mesh
 from wherry.explain.answer import Answer, evidence_lines, plain, ref_json, sentence, to_json, walk
 from wherry.explain.ask import judge

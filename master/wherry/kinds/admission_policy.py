@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.admission_rule import (
     CONDITIONS,
@@ -36,7 +36,7 @@ from wherry.kinds.rules.table import (
     said,
     under,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _NO_EXPRESSION = "expression is not specified"
 _EXCLUSIVE = "name and selector are mutually exclusive"

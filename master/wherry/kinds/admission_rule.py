@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.cel.admission import CONDITION, Compiler, Purpose
 from wherry.kinds.cel.errors import CompileError
@@ -15,7 +16,6 @@ from wherry.kinds.rules.table import (
     TEXT,
     UNIQUE,
     Few,
-    Object,
     Row,
     Rules,
     alone,

@@ -6,7 +6,7 @@ Source: kubernetes autoscaling `ValidateHorizontalPodAutoscaler`.
 from collections.abc import Sequence
 from typing import ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds import autoscaling_v1
 from wherry.kinds.columns import NONE, UNKNOWN, UNSET, Columns, Obj, columns
@@ -30,7 +30,7 @@ from wherry.kinds.rules.table import (
     at_most,
     one_of,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _SOURCES = {
     "ContainerResource": "containerResource",

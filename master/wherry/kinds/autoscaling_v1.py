@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import orjson
 
-Object = dict[str, Any]
+from wherry.api import Object
 
 METRICS: Final = "autoscaling.alpha.kubernetes.io/metrics"
 CURRENT_METRICS: Final = "autoscaling.alpha.kubernetes.io/current-metrics"

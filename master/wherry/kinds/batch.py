@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any, ClassVar
 from zoneinfo import ZoneInfo
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.api.times import parse_time
 from wherry.kinds.columns import (
@@ -35,7 +35,6 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
 from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Rules, one_of
-from wherry.kinds.strategy import Object
 from wherry.kinds.workload import Templated, check_labels_selected
 
 _UID_LABELS = ("controller-uid", "batch.kubernetes.io/controller-uid")

@@ -14,13 +14,13 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, ClassVar, Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, Obj, columns, format_duration
 from wherry.kinds.pem import certificates_fault, groups_of_request
 from wherry.kinds.resource import STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.strategy import Object, Strategy, keep
+from wherry.kinds.strategy import Strategy, keep
 
 APPROVED: Final = "Approved"
 DENIED: Final = "Denied"

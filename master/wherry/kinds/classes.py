@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import UNSET, columns, flag
 from wherry.kinds.pod.resources import validate_resources
@@ -11,7 +11,7 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.table import LABEL, REQUIRED, Rules
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _HIGHEST_OF_USERS = 1_000_000_000
 SYSTEM_CLASSES: Final[dict[str, int]] = {

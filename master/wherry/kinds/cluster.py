@@ -1,11 +1,11 @@
 """Validation and `kubectl get` columns of the kind Lease (coordination.k8s.io)."""
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.kinds.columns import columns
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules.defaulting import drop_unused
 from wherry.kinds.rules.table import NOT_NEGATIVE, Rules, at_least
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 
 class LeaseStrategy(Strategy):

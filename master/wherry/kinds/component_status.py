@@ -6,14 +6,12 @@ means that the component is down.
 """
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.times import parse_time
 from wherry.kinds.columns import Cell, Obj, columns, condition_of
 from wherry.kinds.resource import Resource
-
-Object = dict[str, Any]
 
 NAMESPACE: Final = "kube-system"
 STORE: Final = "etcd-0"

@@ -5,7 +5,7 @@ import binascii
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import Obj, columns, count
 from wherry.kinds.pem import key_pair_warnings
@@ -14,7 +14,7 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.table import Rules
 from wherry.kinds.schema.scalar import json_type
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 MAX_BYTES = 1 << 20
 """The size limit of all values of a ConfigMap or Secret together."""

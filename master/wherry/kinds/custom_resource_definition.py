@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.custom import formats, jsonpath, status
 from wherry.kinds.custom.schema_rules import Written, check_ahead, check_schema, everywhere, places
@@ -29,7 +29,7 @@ from wherry.kinds.rules.table import (
     one_of,
     under,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 from wherry.kinds.webhook import check_client_config, check_review_versions
 
 _MAX_STEPS: Final = 64

@@ -5,11 +5,11 @@ Source: kubernetes resource.k8s.io `validateRequestPolicy`.
 
 from math import ceil
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.schema.scalar import quantity
-from wherry.kinds.strategy import Object
 
 _MAX_VALUES = 10
 _BOTH = (

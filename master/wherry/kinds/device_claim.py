@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import orjson
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.cel.device import compile_selector
 from wherry.kinds.cel.errors import CompileError
@@ -30,7 +31,6 @@ from wherry.kinds.rules.table import (
     one_of,
     short,
 )
-from wherry.kinds.strategy import Object
 
 _MAX_ENTRIES = 32
 _MAX_BYTES = 10 * 1024

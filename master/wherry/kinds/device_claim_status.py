@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.api.objects.resource_claim import MAX_CONSUMERS, MAX_DEVICES, Allocation
 from wherry.kinds.device_claim import (
@@ -25,7 +26,6 @@ from wherry.kinds.rules import fields
 from wherry.kinds.rules.conditions import validate_conditions
 from wherry.kinds.rules.formats import parse_cidr, parse_ip
 from wherry.kinds.rules.table import LABEL, REQUIRED, TEXT, UNIQUE, Few, Rules, one_of, short
-from wherry.kinds.strategy import Object
 
 _UID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _UID_LENGTHS: Final = (32, 36, 38, 45)

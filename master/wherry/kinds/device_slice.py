@@ -6,6 +6,7 @@ Source: kubernetes resource.k8s.io `validateResourceSliceSpec`.
 from functools import partial
 from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.cel.device import parsed
 from wherry.kinds.cel.errors import ExpressionError
@@ -32,7 +33,6 @@ from wherry.kinds.rules.table import (
     one_of,
     short,
 )
-from wherry.kinds.strategy import Object
 
 _PLACES: Final = ("nodeName", "nodeSelector", "allNodes")
 _PER_DEVICE: Final = "perDeviceNodeSelection"

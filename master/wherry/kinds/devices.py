@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import UNSET, Obj, columns
 from wherry.kinds.device_claim import (
@@ -18,7 +18,7 @@ from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.table import STRUCT, Few, Rules
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _CLAIM = Defaults(within={"spec": CLAIM})
 

@@ -6,7 +6,7 @@ Source: kubernetes policy `ValidatePodDisruptionBudget`.
 from functools import partial
 from typing import ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import Cell, columns
 from wherry.kinds.resource import STATUS, Resource
@@ -16,7 +16,7 @@ from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.formats import check_int_or_percent
 from wherry.kinds.rules.selector import validate_label_selector
 from wherry.kinds.rules.table import NOT_NEGATIVE, Rules, one_of
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _COUNTS = ("disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods")
 _share = partial(check_int_or_percent, most_percent=100)

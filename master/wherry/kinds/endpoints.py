@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, UNSET, Obj, columns, shortened
 from wherry.kinds.resource import Resource
@@ -33,7 +33,7 @@ from wherry.kinds.rules.table import (
     name,
     one_of,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _PROTOCOL = one_of(*PROTOCOLS)
 

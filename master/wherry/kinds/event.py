@@ -8,12 +8,12 @@ update change only `series`. Source: kubernetes core `ValidateEventCreate`, `Val
 from collections.abc import Sequence
 from typing import Any, Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import Obj, age, name_of, titled
 from wherry.kinds.resource import Conversion, Resource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _TYPES = ("Normal", "Warning")
 _MAX_TEXT = 128

@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, Cell, Obj, columns, condition_of
 from wherry.kinds.flow_defaults import CATCH_ALL, LEVELS, SCHEMAS
@@ -24,7 +24,7 @@ from wherry.kinds.rules.table import (
     at_least,
     at_most,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _EXEMPT_NAME = "exempt"
 _POSITIVE = "must be positive"

@@ -3,9 +3,10 @@
 Source of names and numbers: apiserver `apis/flowcontrol/bootstrap`.
 """
 
-from typing import Any, Final
+from typing import Final
 
-Object = dict[str, Any]
+from wherry.api import Object
+
 CATCH_ALL: Final = "catch-all"
 _ALL = ["*"]
 

@@ -5,6 +5,7 @@ Source: kubernetes flowcontrol `ValidateFlowSchemaPolicyRulesWithSubjects`.
 
 from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.table import (
@@ -16,7 +17,6 @@ from wherry.kinds.rules.table import (
     Rules,
     alone,
 )
-from wherry.kinds.strategy import Object
 
 _SUBJECTS = {"ServiceAccount": "serviceAccount", "User": "user", "Group": "group"}
 _KINDS = tuple(sorted(_SUBJECTS))

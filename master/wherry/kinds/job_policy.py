@@ -6,12 +6,11 @@ Source: kubernetes batch `validatePodFailurePolicy` and `validateSuccessPolicy`.
 from collections.abc import Collection
 from typing import Any
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import not_negative
 from wherry.kinds.rules.table import QUALIFIED, TEXT, Few, Part, Required, Rules, one_of
-
-Object = dict[str, Any]
 
 _MAX_RULES = 20
 _MAX_CODES = 255

@@ -3,16 +3,15 @@
 Source: kubernetes batch `validateJobSpec`.
 """
 
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.job_policy import validate_failure_policy, validate_success_policy
 from wherry.kinds.pod.spec import validate_template
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_domain_path
 from wherry.kinds.rules.table import NOT_NEGATIVE, Rules
-
-Object = dict[str, Any]
 
 _MAX_INDEXED = 100_000
 """The bound of an indexed Job's `parallelism` and `maxFailedIndexes`. Above this many

@@ -7,14 +7,13 @@ inconsistent status can then be repaired bit by bit, and may lag behind a change
 Source: kubernetes batch `ValidateJobUpdateStatus`.
 """
 
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.job_policy import IndexesError, parse_indexes
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import not_negative
-
-Object = dict[str, Any]
 
 _CONDITIONS: Final = "status.conditions"
 _COMPLETE: Final = "Complete"

@@ -1,12 +1,12 @@
 """Defaults, validation and `kubectl get` columns of Namespace."""
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import columns
 from wherry.kinds.resource import ALL_VERBS, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.names import check_finalizer
-from wherry.kinds.strategy import Object, Strategy, keep
+from wherry.kinds.strategy import Strategy, keep
 
 NAME_LABEL = "kubernetes.io/metadata.name"
 _OURS = "kubernetes"

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, Obj, columns, selector_text, shortened
 from wherry.kinds.resource import STATUS, Resource
@@ -28,7 +28,7 @@ from wherry.kinds.rules.table import (
     short,
 )
 from wherry.kinds.service import balancers
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _CLASS_ANNOTATION = "kubernetes.io/ingress.class"
 _OLD_CLASS = (

@@ -5,7 +5,7 @@ Source: kubernetes core `ValidateNode` and `ValidateNodeUpdate`.
 
 from collections.abc import Sequence
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, UNKNOWN, Cell, Obj, columns, condition_of
 from wherry.kinds.pod.resources import check_whole
@@ -13,7 +13,7 @@ from wherry.kinds.resource import PROXY, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import drop_unused
 from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, amount_of, check_cidr, check_families
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 

@@ -7,7 +7,7 @@ Source: kubernetes `pkg/apis/certificates/validation`.
 
 from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.api.times import parse_time
 from wherry.kinds.certificate import check_signer, decode
@@ -17,7 +17,7 @@ from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.conditions import validate_conditions
 from wherry.kinds.rules.formats import check_file_name
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 PATHS: Final = ("credentialBundlePath", "keyPath", "certificateChainPath")
 """The fields of a projection that name files."""

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from ipaddress import ip_network
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause, ConfigError
 from wherry.api.families import IpNetwork, parse_ranges
 from wherry.kinds.columns import NONE, columns
@@ -19,7 +19,7 @@ from wherry.kinds.rules.formats import check_port, parse_ip
 from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Check, Rules, at_most, one_of
 from wherry.kinds.schema.definitions import TIME
 from wherry.kinds.schema.own import boolean, integer, own_schema, record, reference, string
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _OPTIONS = {
     "host-gw": (),

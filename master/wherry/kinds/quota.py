@@ -6,7 +6,7 @@ Source: kubernetes core `ValidateResourceQuota` and `ValidateLimitRange`.
 from fractions import Fraction
 from typing import Any, Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import Cell, Obj, columns
 from wherry.kinds.pod.resources import (
@@ -19,7 +19,7 @@ from wherry.kinds.pod.resources import (
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import amount_of, quantities
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 Parsed = dict[str, dict[str, Fraction]]
 _QUOTA: Final = STANDARD - {"storage"}

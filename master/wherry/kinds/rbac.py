@@ -3,7 +3,7 @@
 Source: kubernetes rbac `ValidateRole` and `ValidateRoleBinding`.
 """
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import Cell, Obj, columns
 from wherry.kinds.resource import Resource
@@ -20,7 +20,7 @@ from wherry.kinds.rules.table import (
     Rules,
     one_of,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _GROUP = "rbac.authorization.k8s.io"
 _NAMED = ("Group", "User")

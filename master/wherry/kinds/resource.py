@@ -9,11 +9,12 @@ from typing import Final
 
 import orjson
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.api.kinds import Kind
 from wherry.kinds.columns import GENERIC, Columns
 from wherry.kinds.custom.version import CustomVersion
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 ALL_VERBS: Final = (
     "create",

@@ -3,7 +3,7 @@
 Source: kubernetes core `ValidateService` and `SetDefaults_Service`.
 """
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, Obj, columns, labels_text
 from wherry.kinds.resource import ALL, PROXY, STATUS, Resource, Subresource
@@ -29,7 +29,7 @@ from wherry.kinds.service_address import (
     validate_addresses,
     validate_addresses_update,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _TYPES = ("ClusterIP", "ExternalName", "LoadBalancer", "NodePort")
 _POLICIES = ("Cluster", "Local")

@@ -5,15 +5,14 @@ IPv4 is the primary family of every cluster. What depends on whether the cluster
 """
 
 from collections.abc import Collection
-from typing import Any
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.api.families import IPV4, IPV6, family_of
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_ip, option, parse_ip
 from wherry.kinds.strategy import keep
 
-Object = dict[str, Any]
 _FAMILIES = (IPV4, IPV6)
 _PER_FAMILY = {"clusterIPs": "cluster IP", "ipFamilies": "IP family"}
 _POLICY = "spec.ipFamilyPolicy"

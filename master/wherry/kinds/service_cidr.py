@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
 from wherry.kinds.columns import NONE, Obj, columns
@@ -11,7 +11,7 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.address import canonical_cidr, canonical_ip
 from wherry.kinds.rules.formats import parse_cidr
 from wherry.kinds.rules.table import PRESENT, REQUIRED, SEGMENT, STRUCT, SUBDOMAIN, Rules
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 
 def _ranges(path: str, spec: Object) -> list[Cause]:

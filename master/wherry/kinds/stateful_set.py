@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, TEMPLATE, Obj, columns
 from wherry.kinds.pod.defaults import CLAIM_SPEC
@@ -17,7 +17,7 @@ from wherry.kinds.rules.formats import (
     not_negative,
 )
 from wherry.kinds.rules.table import LABEL, NOT_NEGATIVE, Required, Rules, one_of
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume_claim_spec import validate_claim_spec
 from wherry.kinds.workload import Workload, is_nothing, ready_of_wanted, validate_owned
 

@@ -6,7 +6,7 @@ They are CSIDriver, CSINode, CSIStorageCapacity, VolumeAttachment and VolumeAttr
 from collections.abc import Sequence
 from typing import ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, UNSET, Obj, columns, count, flag
 from wherry.kinds.pod.volume_source import check_driver_name
@@ -31,7 +31,7 @@ from wherry.kinds.rules.table import (
     at_least,
     one_of,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume import check_parameters, check_source
 from wherry.kinds.volume_claim_spec import check_access_modes
 

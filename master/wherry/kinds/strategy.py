@@ -7,14 +7,13 @@ types are right, nulls are gone.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Any, ClassVar
+from typing import ClassVar
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.table import Rules
-
-Object = dict[str, Any]
 
 
 class Strategy:

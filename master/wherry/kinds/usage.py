@@ -8,9 +8,9 @@ Source: kubernetes `pkg/quota/v1/evaluator/core`.
 
 from collections.abc import Iterable, Mapping, Sequence
 from fractions import Fraction
-from typing import Any, Final
+from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.api.objects.resource_claim import MAX_DEVICES
 from wherry.api.selectors import selector_from
@@ -18,7 +18,6 @@ from wherry.api.times import parse_time
 from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.schema.scalar import quantity
 
-Object = dict[str, Any]
 Usage = dict[str, str]
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
 _OF_PODS: Final = frozenset(

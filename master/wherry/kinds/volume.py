@@ -6,7 +6,7 @@ from math import floor
 from posixpath import normpath
 from typing import Any, ClassVar, Final
 
-from wherry.api import kinds, local_path
+from wherry.api import Object, kinds, local_path
 from wherry.api.errors import Cause
 from wherry.api.objects.storage import BETA_CLASS, IS_DEFAULT_CLASS
 from wherry.api.volumes.claim_hold import NEXT
@@ -33,7 +33,7 @@ from wherry.kinds.rules.table import (
     one_of,
     under,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume_claim_spec import (
     VOLUME_MODE,
     check_access_modes,

@@ -4,15 +4,15 @@ Source: kubernetes core `ValidatePersistentVolumeClaimSpec`.
 """
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.rules.selector import validate_label_selector
 from wherry.kinds.rules.table import SUBDOMAIN, Required, Row, Rules, one_of
 
-Object = dict[str, Any]
 _MODES = ("ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod")
 _CLASSIC_SOURCES = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))
 VOLUME_MODE: Final[Row] = ("volumeMode", one_of("Block", "Filesystem"))

@@ -3,7 +3,7 @@
 from typing import ClassVar
 from urllib.parse import urlsplit
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.admission_rule import (
     CONDITIONS,
@@ -31,7 +31,7 @@ from wherry.kinds.rules.table import (
     one_of,
     under,
 )
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _REVIEWS = ("v1", "v1beta1")
 _LOCAL = {

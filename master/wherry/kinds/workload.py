@@ -7,7 +7,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, ClassVar
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import SELECTOR, TEMPLATE, Obj, columns, labels_text, of_containers
 from wherry.kinds.pod.defaults import default_template
@@ -20,7 +20,7 @@ from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import check_int_or_percent, is_zero, not_negative
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
 from wherry.kinds.rules.table import NOT_NEGATIVE, PRESENT, REQUIRED, Check, Rules
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _TEMPLATES = "deprecated.daemonset.template.generation"
 _MORE = "cannot be greater than {}"

@@ -7,9 +7,10 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from wherry.agent.pod.isolation.sysctls import SAFE, dotted, parse_allowed
+from wherry.api import Object
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
-from wherry.stack.model import Keys, Object, present
+from wherry.stack.model import Keys, present
 from wherry.stack.names import is_label
 
 _PULL_POLICIES: Final = {

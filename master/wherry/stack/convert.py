@@ -9,6 +9,7 @@ from graphlib import CycleError, TopologicalSorter
 from pathlib import PurePosixPath
 from typing import Final
 
+from wherry.api import Object
 from wherry.stack import https, network
 from wherry.stack.container import container, pod_settings, seconds
 from wherry.stack.model import (
@@ -17,7 +18,6 @@ from wherry.stack.model import (
     ROLLBACK,
     STARTED,
     Keys,
-    Object,
     Project,
     Stack,
     Workload,

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import (
     ConfigError,
     ConflictError,
@@ -27,7 +27,7 @@ from wherry.api.exchange import PatchType
 from wherry.api.kinds import Kind
 from wherry.client.rest import RestApi
 from wherry.stack import nodes, storage
-from wherry.stack.model import ROLLBACK, STACK, Object, Stack, Workload
+from wherry.stack.model import ROLLBACK, STACK, Stack, Workload
 from wherry.stack.names import printable
 from wherry.stack.progress import (
     can_roll_back,

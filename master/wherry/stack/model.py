@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Any, Final
 
-Object = dict[str, Any]
+from wherry.api import Object
 
 STACK: Final = "wherry.io/stack"
 SERVICE: Final = "wherry.io/stack-service"

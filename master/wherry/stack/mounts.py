@@ -21,13 +21,13 @@ from collections.abc import Mapping
 from pathlib import PurePosixPath
 from typing import Final
 
+from wherry.api import Object
 from wherry.stack.model import (
     File,
     Folder,
     Keys,
     Local,
     Missing,
-    Object,
     Outside,
     Project,
     Stack,

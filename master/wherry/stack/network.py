@@ -10,7 +10,8 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from wherry.stack.model import SERVICE, STACK, File, Folder, Keys, Object, Project, Stack, present
+from wherry.api import Object
+from wherry.stack.model import SERVICE, STACK, File, Folder, Keys, Project, Stack, present
 from wherry.stack.names import is_label, object_name
 
 _DNS_NAME: Final = re.compile(r"[-a-z0-9_]{1,63}(\.[-a-z0-9_]{1,63})*")

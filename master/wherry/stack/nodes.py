@@ -11,10 +11,11 @@ from typing import Final
 import msgspec
 
 from wherry.agent.pod.isolation.sysctls import SAFE, dotted
+from wherry.api import Object
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.pod import NodeSelector
 from wherry.api.objects.storage import SELECTED_NODE
-from wherry.stack.model import SERVICE, Object, Stack, Workload, containers
+from wherry.stack.model import SERVICE, Stack, Workload, containers
 from wherry.stack.progress import counts, key, shown
 from wherry.stack.storage import REQUIRED, has_data_on_node, pinned_node
 

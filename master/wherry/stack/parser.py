@@ -17,9 +17,10 @@ from typing import Any, Final
 
 import yaml
 
+from wherry.api import Object
 from wherry.api.errors import ConfigError
 from wherry.stack.local import Readable
-from wherry.stack.model import Object, Project
+from wherry.stack.model import Project
 from wherry.system.text import read_text
 
 _TIMEOUT_S: Final = 120

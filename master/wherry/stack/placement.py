@@ -3,7 +3,8 @@
 import re
 from typing import Final
 
-from wherry.stack.model import SERVICE, Keys, Object, present
+from wherry.api import Object
+from wherry.stack.model import SERVICE, Keys, present
 
 _HOSTNAME: Final = "kubernetes.io/hostname"
 _LABELS: Final = {

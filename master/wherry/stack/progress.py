@@ -3,18 +3,9 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from wherry.api import Object
 from wherry.api.load_balancer import METALLB_PREFIXES, METALLB_SHARING
-from wherry.stack.model import (
-    COMPLETED,
-    DIGEST,
-    HEALTHY,
-    PULLED,
-    ROLLBACK,
-    SERVICE,
-    STARTED,
-    Object,
-    Stack,
-)
+from wherry.stack.model import COMPLETED, DIGEST, HEALTHY, PULLED, ROLLBACK, SERVICE, STARTED, Stack
 
 _LAST_COMPLETE: Final = "wherry.io/last-complete"
 _BACKING_OFF: Final = ("CrashLoopBackOff", "ImagePullBackOff", "ErrImagePull", "ErrImageNeverPull")

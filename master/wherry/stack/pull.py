@@ -12,10 +12,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.client.rest import RestApi
-from wherry.stack.model import PULLED, SERVICE, Object, Stack, Workload, containers
+from wherry.stack.model import PULLED, SERVICE, Stack, Workload, containers
 from wherry.stack.names import digest, printable
 from wherry.stack.nodes import candidates
 from wherry.stack.progress import statuses

@@ -14,7 +14,8 @@ from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Final
 
-from wherry.stack.model import Object, Stack, containers
+from wherry.api import Object
+from wherry.stack.model import Stack, containers
 from wherry.stack.mounts import is_of_system
 
 REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"

@@ -2,9 +2,10 @@
 
 from collections.abc import Iterable, Sequence
 
+from wherry.api import Object
 from wherry.kinds.pod.columns import pod_state
 from wherry.process.text_table import format_columns
-from wherry.stack.model import SERVICE, Object
+from wherry.stack.model import SERVICE
 from wherry.stack.progress import counts
 
 

@@ -15,8 +15,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from wherry.api import Object
 from wherry.api.load_balancer import CONDITION
-from wherry.stack.model import COMPLETED, HEALTHY, SERVICE, Object, Workload
+from wherry.stack.model import COMPLETED, HEALTHY, SERVICE, Workload
 from wherry.stack.progress import failure, key, pods_of, reached, shown, statuses
 
 SETTLE_S: Final = 10.0

@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 from urllib.parse import quote, urlencode
 
+from wherry.api import Object
 from wherry.api.discovery import AGGREGATED, PATHS, Served, find_kind, parse_served
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.exchange import PatchType
@@ -22,7 +23,7 @@ from wherry.client import kubeconfig as kubeconfigs
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.testing import manifests
-from wherry.testing.manifests import Object, Source
+from wherry.testing.manifests import Source
 
 T = TypeVar("T")
 MANAGER: Final = "wherry-test"

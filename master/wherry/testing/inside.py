@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from wherry.agent.runtime.hollow.rules import KIT_RULES, parse_rules
+from wherry.api import Json
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.registry.registry import Registry
@@ -22,7 +23,6 @@ from wherry.testing.loop import REAL, ClusterLoop
 from wherry.testing.processes import GRACE_S, Process
 from wherry.testing.stand_ins.handler import StandIn, StandIns
 
-Json = dict[str, Any]
 Call = tuple[socket.socket, str, Json]
 CALLS: Final = frozenset(
     {

@@ -6,11 +6,11 @@ from pathlib import Path
 from textwrap import dedent
 from typing import Any, Final
 
+from wherry.api import Object
 from wherry.api.errors import ConfigError
 from wherry.process.manifest import flatten, parse_manifest
 from wherry.system.text import read_text
 
-Object = dict[str, Any]
 Source = str | os.PathLike[str] | Mapping[str, Any] | Iterable[Mapping[str, Any]]
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _FIRST: Final = ("Namespace", "CustomResourceDefinition")

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import NotFoundError, StatusError, WherryError
 from wherry.api.kinds import Kind
 from wherry.api.times import format_micro_time
@@ -21,7 +21,6 @@ from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
 from wherry.kinds.catalogue import BUILT_IN
 
-Object = dict[str, Any]
 _LINES: Final = 30
 _GO_REASONS: Final = ("panic: ", "fatal error: ")
 """Beginnings of the line in which a Go program says why it dies; its long stack traces follow."""

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.kinds import Kind
 from wherry.api.objects.meta import LabelSelector, ObjectMeta
 from wherry.api.objects.view import View
@@ -16,7 +17,6 @@ GATEWAY_CLASS: Final = Kind(GROUP, "v1", "GatewayClass", "gatewayclasses", names
 GATEWAY: Final = Kind(GROUP, "v1", "Gateway", "gateways")
 HTTP_ROUTE: Final = Kind(GROUP, "v1", "HTTPRoute", "httproutes")
 REFERENCE_GRANT: Final = Kind(GROUP, "v1beta1", "ReferenceGrant", "referencegrants")
-Json = dict[str, Any]
 
 
 class Object(View, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from typing import Any
 
 import orjson
 
+from wherry.api import Json
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     AlreadyExistsError,
@@ -25,7 +26,6 @@ from wherry.api.selectors import parse_fields, parse_labels
 from wherry.api.times import format_time
 from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 
-Json = dict[str, Any]
 _STATUS_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
 """The metadata fields that a write of the status changes too, as for most kinds upstream."""
 

@@ -17,6 +17,7 @@ from typing import Any, Final
 import orjson
 from prometheus_client import Counter
 
+from wherry.api import Json
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     AlreadyExistsError,
@@ -44,7 +45,6 @@ from wherry.control.framework import (
     Delete,
     Emit,
     Finalize,
-    Json,
     Patch,
     Source,
     Telling,

@@ -11,12 +11,12 @@ Both are called whether or not the add-on is on, and return nothing for pods tha
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Literal, Protocol, Self
+from typing import Final, Literal, Protocol, Self
 
+from wherry.api import Json
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 
-Json = dict[str, Any]
 State = Literal["fine", "hint", "waiting", "broken"]
 FINE: Final = "fine"
 HINT: Final = "hint"

@@ -12,10 +12,9 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from wherry.api import Json
 from wherry.api.kinds import Kind
 from wherry.api.objects import Meta, ObjectMeta
-
-Json = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,9 @@
 """Builds controller actions: writes with a resourceVersion precondition, and Events. Pure."""
 
+from wherry.api import Json
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
-from wherry.control.framework import Delete, Emit, Json, Patch, reference
+from wherry.control.framework import Delete, Emit, Patch, reference
 
 
 def patch(kind: Kind, meta: ObjectMeta, body: Json, subresource: str = "") -> Patch:

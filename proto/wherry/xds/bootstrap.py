@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from wherry.api import mesh
-from wherry.xds.resource import ADS, Json, address, connection_manager, extension, protocol_options
+from wherry.api import Json, mesh
+from wherry.xds.resource import ADS, address, connection_manager, extension, protocol_options
 
 REGEX_SIZE: Final = 32768
 """The largest program of RE2 that Envoy accepts. Its default of 100 refuses common expressions."""

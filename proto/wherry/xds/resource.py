@@ -2,7 +2,8 @@
 
 from typing import Any, Final, NamedTuple, Self
 
-Json = dict[str, Any]
+from wherry.api import Json
+
 ENVOY: Final = "type.googleapis.com/envoy."
 SECRET: Final = ENVOY + "extensions.transport_sockets.tls.v3.Secret"
 CLUSTER: Final = ENVOY + "config.cluster.v3.Cluster"

@@ -9,9 +9,10 @@ import pytest
 
 from support import virtual_loop
 from support.virtual_loop import VirtualClock
+from wherry.api import Json
 from wherry.api.kinds import NODE
 from wherry.client.fake import FakeApi
-from wherry.control.framework import Emit, Json, Patch
+from wherry.control.framework import Emit, Patch
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.node.ipam import PodRange, allocate

@@ -28,7 +28,7 @@ from wherry.addons.acme.decide import (
     next_order_s,
 )
 from wherry.addons.acme.wishes import Ingress, claims, wishes
-from wherry.api import kinds
+from wherry.api import Json, kinds
 from wherry.api.clock import Clock
 from wherry.api.conditions import transition_time
 from wherry.api.errors import (
@@ -38,7 +38,7 @@ from wherry.api.errors import (
     UnavailableError,
     WherryError,
 )
-from wherry.api.gateway import GATEWAY, HTTP_ROUTE, Gateway, HttpRoute, Json, Object
+from wherry.api.gateway import GATEWAY, HTTP_ROUTE, Gateway, HttpRoute, Object
 from wherry.api.kinds import SECRET, Kind
 from wherry.api.objects import Meta, Service, View
 from wherry.api.objects.acme import (

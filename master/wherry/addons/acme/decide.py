@@ -15,8 +15,9 @@ from typing import Final
 from wherry.addons.acme.issuer import TRUSTED, Issuer, Solver
 from wherry.addons.acme.keys import Leaf, parse_leaf
 from wherry.addons.acme.wishes import Claim, Wish, rival
+from wherry.api import Json
 from wherry.api.conditions import find, transition_time
-from wherry.api.gateway import Json, Object
+from wherry.api.gateway import Object
 from wherry.api.objects.acme import CertificateStatus, LastOrder, ManagedCertificate
 from wherry.api.times import format_time, parse_time
 

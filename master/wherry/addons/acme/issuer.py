@@ -13,7 +13,8 @@ from typing import Any, Final
 import msgspec
 
 from wherry.addons.acme.keys import Account, parse_account
-from wherry.api.gateway import Json, Object
+from wherry.api import Json
+from wherry.api.gateway import Object
 from wherry.api.objects import View
 
 NAMESPACE: Final = "cert-manager"

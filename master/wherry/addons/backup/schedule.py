@@ -11,13 +11,13 @@ from typing import Final
 
 from wherry.addons.backup.catalogue import Retention
 from wherry.addons.backup.views import NOT_COVERED, TaskError, World, uncovered
-from wherry.api import local_path
+from wherry.api import Json, local_path
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BACKUP_TASK, BackupTask, task_body, time_of
-from wherry.control.framework import Create, Delete, Json, Patch
+from wherry.control.framework import Create, Delete, Patch
 
 DAY_S: Final = 86_400
 AT_ONCE: Final = {"Backup": 2, "Restore": 4, "List": 2}

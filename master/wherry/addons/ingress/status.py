@@ -12,8 +12,9 @@ from wherry.addons.ingress.http_route import RouteState
 from wherry.addons.ingress.plan import Plan
 from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Port
 from wherry.addons.ingress.views import CONTROLLER
+from wherry.api import Json
 from wherry.api.conditions import transition_time
-from wherry.api.gateway import GATEWAY, GATEWAY_CLASS, GROUP, HTTP_ROUTE, Json, Object
+from wherry.api.gateway import GATEWAY, GATEWAY_CLASS, GROUP, HTTP_ROUTE, Object
 from wherry.api.kinds import CONFIG_MAP, INGRESS, SERVICE, Kind
 from wherry.api.objects.service import ServicePort
 from wherry.api.objects.view import null_free

@@ -26,11 +26,10 @@ from wherry.addons.mesh.views import (
     VIRTUAL_SERVICE,
     Filled,
 )
-from wherry.api import kinds, mesh
+from wherry.api import Json, kinds, mesh
 from wherry.api.gateway import HTTP_ROUTE, RouteSpec
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
-from wherry.xds.resource import Json
 
 _KEEP: Final = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
 _SHORT_NAME_AND_COLUMN: Final = {

@@ -13,8 +13,9 @@ from importlib.resources import files
 import orjson
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 
+from wherry.api import Json
 from wherry.wire.xds.discovery_pb2 import Packed, Resource
-from wherry.xds.resource import Json, Key
+from wherry.xds.resource import Key
 
 
 def version(content: Json) -> str:

@@ -4,9 +4,9 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from wherry.addons.mesh.settings import Options
-from wherry.api import mesh
+from wherry.api import Json, mesh
 from wherry.api.objects.service import ServicePort
-from wherry.xds.resource import ADS, ENVOY, Json, connection_manager, extension, protocol_options
+from wherry.xds.resource import ADS, ENVOY, connection_manager, extension, protocol_options
 
 TRACING: Final = "tracing"
 """The cluster of the collector."""

@@ -19,21 +19,11 @@ from wherry.addons.mesh.policy import Authentication, Authorization
 from wherry.addons.mesh.routes import table
 from wherry.addons.mesh.routes.parts import Target
 from wherry.addons.mesh.views import AUTHORIZATION_POLICY, VIRTUAL_SERVICE, Workload
-from wherry.api import kinds
+from wherry.api import Json, kinds
 from wherry.api.gateway import HTTP_ROUTE
 from wherry.api.kinds import Kind
 from wherry.api.objects import Service
-from wherry.control.explanation import (
-    BROKEN,
-    FINE,
-    Connection,
-    Destination,
-    Json,
-    Read,
-    Ref,
-    Route,
-    Step,
-)
+from wherry.control.explanation import BROKEN, FINE, Connection, Destination, Read, Ref, Route, Step
 
 _KINDS: Final = {kind.kind: kind for kind in DECODERS} | {
     "pod": kinds.POD,

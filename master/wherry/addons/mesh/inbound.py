@@ -16,8 +16,8 @@ from wherry.addons.mesh.objects import Objects
 from wherry.addons.mesh.policy import Authentication, Authorization
 from wherry.addons.mesh.settings import Options, options
 from wherry.addons.mesh.views import Workload
-from wherry.api import mesh
-from wherry.xds.resource import CLUSTER, INBOUND, LISTENER, ROUTES, Json, address, extension, typed
+from wherry.api import Json, mesh
+from wherry.xds.resource import CLUSTER, INBOUND, LISTENER, ROUTES, address, extension, typed
 
 PASSTHROUGH: Final = "passthrough"
 _SILENCE: Final = "2s"

@@ -6,7 +6,7 @@ from importlib.resources import files
 from typing import Any, Final
 
 from wherry.addons.mesh import definitions
-from wherry.api import kinds
+from wherry.api import Json, kinds
 from wherry.api.errors import NotFoundError
 from wherry.api.gateway import GROUP, HTTP_ROUTE
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
@@ -14,7 +14,7 @@ from wherry.api.objects import Meta
 from wherry.api.yaml_text import decode
 from wherry.client.api import Api
 from wherry.control.driver import fetch_all
-from wherry.control.framework import Action, Apply, Delete, Environment, Json, Result, Source
+from wherry.control.framework import Action, Apply, Delete, Environment, Result, Source
 from wherry.control.guarded import warning
 
 log = logging.getLogger(__name__)

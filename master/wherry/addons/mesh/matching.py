@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, unquote
 
 import re2
 
-from wherry.xds.resource import Json
+from wherry.api import Json
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,10 +17,10 @@ from wherry.addons.mesh.routes import parts, table
 from wherry.addons.mesh.routes.parts import Target
 from wherry.addons.mesh.settings import Options, options
 from wherry.addons.mesh.views import Subset, TrafficPolicy, Workload
-from wherry.api import mesh
+from wherry.api import Json, mesh
 from wherry.api.objects import Service
 from wherry.api.objects.service import Endpoint, ServicePort
-from wherry.xds.resource import ADS, CLUSTER, ENDPOINTS, LISTENER, ROUTES, Json, address, extension
+from wherry.xds.resource import ADS, CLUSTER, ENDPOINTS, LISTENER, ROUTES, address, extension
 
 Resources = Iterator[tuple[str, Json]]
 """Envoy resources, each as its type and its content."""

@@ -30,8 +30,7 @@ from wherry.addons.mesh.views import (
     When,
     Workload,
 )
-from wherry.api import mesh
-from wherry.xds.resource import Json
+from wherry.api import Json, mesh
 
 DRY_RUN: Final = "istio.io/dry-run"
 _ANY: Final = {"any": True}

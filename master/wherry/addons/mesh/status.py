@@ -27,11 +27,11 @@ from wherry.addons.mesh.views import (
     Config,
     Workload,
 )
-from wherry.api import mesh
+from wherry.api import Json, mesh
 from wherry.api.conditions import transition_time
 from wherry.api.gateway import HTTP_ROUTE, HttpRoute, Reference
 from wherry.api.kinds import CONFIG_MAP, Kind
-from wherry.control.framework import Emit, Json, Patch
+from wherry.control.framework import Emit, Patch
 from wherry.control.guarded import patch_status, warning
 
 CONTROLLER: Final = mesh.CONTROLLER

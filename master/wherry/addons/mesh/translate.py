@@ -11,8 +11,9 @@ from typing import Any, Final
 from wherry.addons.mesh import envoy, inbound, outbound, status
 from wherry.addons.mesh.objects import Objects, Topic
 from wherry.addons.mesh.settings import options
+from wherry.api import Json
 from wherry.api.kinds import Kind
-from wherry.xds.resource import CLUSTER, SECRET, Json, Key
+from wherry.xds.resource import CLUSTER, SECRET, Key
 
 _UNITS: Final = ("service", "pod", "address", "identity", "settings", "object")
 _BASE: Final = ("base",)

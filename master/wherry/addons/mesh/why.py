@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from wherry.api import kinds, mesh
+from wherry.api import Json, kinds, mesh
 from wherry.api.errors import ForbiddenError
-from wherry.control.explanation import WAITING, Connection, Json, Read, Ref, Route, Step
+from wherry.control.explanation import WAITING, Connection, Read, Ref, Route, Step
 
 
 def leave(connection: Connection, read: Read) -> Route | None:

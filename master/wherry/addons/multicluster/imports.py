@@ -32,6 +32,7 @@ from wherry.addons.multicluster.views import (
     ServiceImport,
     changed_conditions,
 )
+from wherry.api import Json
 from wherry.api.conditions import find
 from wherry.api.families import IPV4
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, NAMESPACE, SERVICE, Kind
@@ -47,7 +48,6 @@ from wherry.control.framework import (
     Caches,
     Delete,
     Environment,
-    Json,
     Result,
     Source,
     own_key,

@@ -27,7 +27,7 @@ from wherry.addons.multicluster.clusterset import (
 )
 from wherry.addons.multicluster.imports import concerned
 from wherry.addons.multicluster.views import SERVICE_EXPORT, NewCondition, changed_conditions
-from wherry.api import conditions, kinds
+from wherry.api import Json, conditions, kinds
 from wherry.api.objects import Node
 from wherry.api.objects.cluster_link import (
     CLUSTER_LINK,
@@ -49,7 +49,6 @@ from wherry.control.framework import (
     Action,
     Caches,
     Environment,
-    Json,
     Patch,
     Result,
     Source,

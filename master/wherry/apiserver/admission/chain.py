@@ -18,6 +18,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from wherry.api import Object
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
@@ -27,7 +28,6 @@ from wherry.apiserver.plan import Guard
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
 from wherry.kinds.resource import Resource
 
-Object = dict[str, Any]
 _CONFIGURATION_GROUP: Final = "admissionregistration.k8s.io"
 
 

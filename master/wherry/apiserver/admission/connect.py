@@ -2,7 +2,7 @@
 
 from urllib.parse import unquote
 
-from wherry.apiserver.admission.chain import Object
+from wherry.api import Object
 from wherry.apiserver.tunnel.proxy.rewrite import backend_path, split_path
 from wherry.apiserver.verbs import ApiRequest
 from wherry.http.message import Query

@@ -7,7 +7,8 @@ from typing import Any
 
 import orjson
 
-from wherry.apiserver.admission.chain import Attempt, Object
+from wherry.api import Object
+from wherry.apiserver.admission.chain import Attempt
 from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import Attributes, User
 from wherry.kinds.cel.admission import CONDITION, Compiler, Purpose

@@ -7,10 +7,10 @@ Exact. The webhook or policy then gets the objects in v1, the version that it kn
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt, Object
+from wherry.apiserver.admission.chain import Attempt
 from wherry.apiserver.admission.review import name_of
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, Literal
 
+from wherry.api import Object
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.apiserver.admission.builtin import certificates, defaults, storage
@@ -21,7 +22,7 @@ from wherry.apiserver.admission.builtin.pull_images import AlwaysPullImages
 from wherry.apiserver.admission.builtin.quota import ResourceQuota
 from wherry.apiserver.admission.builtin.runtime_class import RuntimeClass
 from wherry.apiserver.admission.builtin.service_account import ServiceAccount
-from wherry.apiserver.admission.chain import Chain, Object, Plugin
+from wherry.apiserver.admission.chain import Chain, Plugin
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.admission.pod_security.plugin import PodSecurity
 from wherry.apiserver.admission.policy.mutating import MutatingAdmissionPolicy

@@ -1,8 +1,8 @@
 """Builds the AdmissionRequest for webhooks and policies, and takes over their mutated object."""
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.admission.chain import Attempt, Object, Operation
+from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import User
 from wherry.kinds.resource import Resource

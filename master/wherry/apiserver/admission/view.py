@@ -1,15 +1,15 @@
 """`View`: the registry's interface by which admission plugins read other objects."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
+from wherry.api import Object
 from wherry.apiserver.access.authentication.authenticator import Lookup
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.cache.storage import Entry
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
 
-Object = dict[str, Any]
 T = TypeVar("T")
 
 

@@ -18,7 +18,7 @@ import orjson
 from prometheus_client import Metric
 from prometheus_client.registry import Collector
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     BadGatewayError,
@@ -32,7 +32,7 @@ from wherry.api.objects import ObjectMeta, Service
 from wherry.api.objects.aggregated import AGGREGATED_API, AggregatedApi, AggregatedResource
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.apiserver.aggregation import availability
-from wherry.apiserver.aggregation.availability import Availability, Object
+from wherry.apiserver.aggregation.availability import Availability
 from wherry.apiserver.aggregation.discovery import ApiResource, ApiResourceList, Discovered
 from wherry.apiserver.aggregation.front_proxy import HEADER_PREFIX, FrontProxyFlags, user_headers
 from wherry.apiserver.aggregation.publisher import keep_published

@@ -1,13 +1,12 @@
 """The condition Available of an APIService, with kube-aggregator's reasons and messages. Pure."""
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
+from wherry.api import Object
 from wherry.api.conditions import transition_time
 from wherry.api.objects import EndpointSlice, Service
 from wherry.apiserver.tunnel.proxy.target import of_slices
-
-Object = dict[str, Any]
 
 
 class Availability(NamedTuple):

@@ -7,17 +7,15 @@ delays discovery: its version is listed as `Stale`.
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any
 
 import msgspec
 import orjson
 
+from wherry.api import Object
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.documents.document import Document
 from wherry.apiserver.documents.openapi import OpenApi
 from wherry.kinds.catalogue import Catalogue
-
-Object = dict[str, Any]
 
 
 class ApiResource(msgspec.Struct, frozen=True, rename="camel"):

@@ -21,6 +21,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
+from wherry.api import Object
 from wherry.api.errors import (
     BadGatewayError,
     StatusError,
@@ -45,7 +46,6 @@ from wherry.apiserver.verbs import (
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.http.message import JSON
 
-Object = dict[str, Any]
 _ANSWER_S: Final = 4.0
 """How long an aggregated server may take: less than the 5 s for which `GrpcApi` waits."""
 _WATCH_S: Final = 120

@@ -22,6 +22,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from wherry.api import Object
 from wherry.apiserver.apply import entries, upgrade
 from wherry.apiserver.apply.entries import APPLY, UPDATE, Managed, Manager, Owned
 from wherry.apiserver.apply.fieldset import FieldSet, difference, intersection, union, without_trees
@@ -33,7 +34,6 @@ from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.resource import Conversion
 from wherry.kinds.schema import GVK
 
-Object = dict[str, Any]
 BEFORE_FIRST_APPLY = "before-first-apply"
 
 

@@ -12,7 +12,7 @@ import orjson
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import AlreadyExistsError, StatusError, TooManyRequestsError, WherryError
 from wherry.api.times import format_time
@@ -24,7 +24,6 @@ from wherry.apiserver.verbs import ApiRequest, Attributes, ListOptions, User
 from wherry.client.api import PatchType
 from wherry.kinds import flow_defaults as defaults
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.flow_defaults import Object
 from wherry.kinds.resource import Resource
 
 log = logging.getLogger(__name__)

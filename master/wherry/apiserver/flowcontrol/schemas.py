@@ -8,9 +8,10 @@ from functools import lru_cache
 
 import msgspec
 
+from wherry.api import Object
 from wherry.apiserver.access.authorization.memo import Memo
 from wherry.apiserver.verbs import Attributes, User
-from wherry.kinds.flow_defaults import CATCH_ALL, Object
+from wherry.kinds.flow_defaults import CATCH_ALL
 
 _USERS = 8192
 """Users whose rules are remembered; each node is one."""

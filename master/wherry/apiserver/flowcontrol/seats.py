@@ -16,8 +16,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
+from wherry.api import Object
 from wherry.apiserver.flowcontrol.schemas import Flow
-from wherry.kinds.flow_defaults import Object
 
 T = TypeVar("T")
 

@@ -25,11 +25,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, zip_longest
-from typing import Any
 
 import msgspec
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause, StatusError
 from wherry.api.families import IpNetwork, family_of
 from wherry.api.objects.service_cidr import ServiceCIDR, offers
@@ -48,8 +47,6 @@ IP_PREFIX = b"/registry/ranges/serviceips/"
 PORT_PREFIX = b"/registry/ranges/servicenodeports/"
 _GUESSES = 64
 _TAKEN = "provided port is already allocated"
-
-Object = dict[str, Any]
 
 
 class Taken:

@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 import orjson
 
+from wherry.api import Object
 from wherry.api.errors import AlreadyExistsError, Cause, InvalidError, NotFoundError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
@@ -29,7 +30,6 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.rules.names import check_finalizer
 from wherry.kinds.scale import SCALE_VIEW
 
-Object = dict[str, Any]
 Edit = Callable[[Object], Awaitable[Edited]]
 """Computes the changed object from the current one; called again after a conflict."""
 _APPLY_ATTEMPTS = 8

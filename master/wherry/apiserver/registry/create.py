@@ -9,12 +9,11 @@ on.
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
 
 import orjson
 from msgspec.structs import replace
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import AlreadyExistsError, BadRequestError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.builtin.quota import is_counted
@@ -30,7 +29,6 @@ from wherry.apiserver.verbs import ApiRequest, Written
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.system.name import generate_name, new_uid
 
-Object = dict[str, Any]
 _WEBHOOKS = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]
 _NAME_ATTEMPTS = 8
 """How many names are tried for `generateName`, as in kube-apiserver."""

@@ -8,9 +8,8 @@ the agent's delete with grace 0, once the containers are gone).
 """
 
 from dataclasses import dataclass
-from typing import Any
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time, parse_time
@@ -40,8 +39,6 @@ _PENDING = {
 _LAST_GENERATION = 2**63 - 1
 """The largest generation that Go can read; a client may have set it, and deletion must not
 increment it."""
-
-Object = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,16 +6,15 @@ The common writes need no copy: their preparation touches only the status, which
 I/O.
 """
 
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.kinds.resource import Resource
 from wherry.kinds.strategy import Strategy, keep
 from wherry.kinds.workload import Templated
 
-Object = dict[str, Any]
 _ALLOCATED: Final = ("clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy")
 """Service fields that Kubernetes' allocator fills in, so the writer does not own their defaults."""
 _APP_ARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"

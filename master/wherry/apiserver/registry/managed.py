@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import (
     BadRequestError,
     Cause,
@@ -33,7 +33,6 @@ from wherry.kinds.scale import SCALE_VIEW
 from wherry.kinds.schema import Refuse
 from wherry.kinds.schema.scalar import json_type
 
-Object = dict[str, Any]
 _IDENTITY = ("name", "namespace", "uid", "resourceVersion")
 _SIGNING_REQUEST: Final[dict[str, FieldSet]] = {
     "": {"f:spec": {}},

@@ -8,10 +8,11 @@ from typing import Any, TypeVar
 
 import orjson
 
+from wherry.api import Object
 from wherry.api.clock import Clock
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.admission.builtin.quota import Turns
-from wherry.apiserver.admission.chain import Chain, Object
+from wherry.apiserver.admission.chain import Chain
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.storage import Entry, with_revision
 from wherry.apiserver.registry.allocator import ServiceAddresses

@@ -10,8 +10,8 @@ Admission comes before validation because it may change the object; the registry
 """
 
 from collections.abc import Callable
-from typing import Any
 
+from wherry.api import Object
 from wherry.api.errors import BadRequestError, Cause, ConflictError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
@@ -22,8 +22,6 @@ from wherry.kinds.rules.names import validate_metadata, validate_metadata_update
 from wherry.kinds.rules.ratchet import ratcheted
 from wherry.kinds.schema import Refuse
 from wherry.kinds.strategy import keep
-
-Object = dict[str, Any]
 
 _SERVER_OWNED = (
     "uid",

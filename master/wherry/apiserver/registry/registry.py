@@ -10,7 +10,7 @@ from typing import Any
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.admission.chain import Attempt, Operation
@@ -47,8 +47,6 @@ from wherry.client.api import PatchType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
 from wherry.kinds.resource import Resource
 from wherry.store.kv import Store
-
-Object = dict[str, Any]
 
 
 class Registry:

@@ -6,6 +6,7 @@ from typing import Any
 import orjson
 from msgspec.structs import replace
 
+from wherry.api import Object
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.api.kinds import POD
 from wherry.apiserver import refusal
@@ -18,7 +19,6 @@ from wherry.apiserver.registry.parts import Parts, written
 from wherry.apiserver.registry.request import check_delete_preconditions
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, Page, Written
 
-Object = dict[str, Any]
 _DELETES_AT_ONCE = 64
 """How many objects of a collection are deleted concurrently, so that the store syncs once for
 all. Each deletion has its own revision: a resuming watcher would miss the rest of a shared one."""

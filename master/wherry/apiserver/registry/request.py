@@ -4,6 +4,7 @@ from typing import Any
 
 import orjson
 
+from wherry.api import Object
 from wherry.api.errors import (
     BadRequestError,
     ConflictError,
@@ -24,7 +25,6 @@ from wherry.kinds.rules import fields
 from wherry.kinds.schema import GVK, Problem, Refuse
 from wherry.kinds.schema.scalar import json_type
 
-Object = dict[str, Any]
 VIEWS = ("", "status", "approval", "ephemeralcontainers", "resize")
 """Subresources that are read as the object itself."""
 _CHANGEABLE = ("status", "scale", "finalize", "approval", "ephemeralcontainers", "resize")

@@ -15,7 +15,7 @@ from typing import Any, cast
 import msgspec
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     BadRequestError,
@@ -41,7 +41,6 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.component_status import NAMESPACE, component_statuses
 from wherry.kinds.resource import Conversion
 
-Object = dict[str, Any]
 _ATTEMPTS = 8
 """How often a write through another API version is tried, if other writes come between its read
 and write."""

@@ -22,11 +22,11 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import (
     AlreadyExistsError,
     NotFoundError,
@@ -60,8 +60,6 @@ _WHAT_FOR = {
     "system-node-critical": "For pods that their node does not work without.",
     "system-cluster-critical": "For pods that the cluster does not work without, on whichever node.",
 }
-
-Object = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

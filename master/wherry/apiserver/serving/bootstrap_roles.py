@@ -10,9 +10,9 @@ webhook that is down could refuse them, and without them no controller could sta
 import asyncio
 import logging
 from random import Random
-from typing import Any, Final
+from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.times import format_time
@@ -33,7 +33,6 @@ from wherry.store.kv import Compare, Put, Store, Target
 from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
-Object = dict[str, Any]
 _KINDS: Final = {kind.kind: kind for kind in RBAC_KINDS}
 
 

@@ -10,13 +10,12 @@ import asyncio
 import dataclasses
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 from urllib.parse import quote
 
 import orjson
 from msgspec.structs import replace
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.api.kinds import Kind
 from wherry.apiserver.access.gate import Gate, authorize
@@ -28,7 +27,6 @@ from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, User, Verbs, n
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.metrics import GROUP, NODE_METRICS, POD_METRICS
 
-Object = dict[str, Any]
 _NODE, _POD = BUILT_IN[kinds.NODE], BUILT_IN[kinds.POD]
 _MEASURED = {NODE_METRICS: _NODE, POD_METRICS: _POD}
 _AT_ONCE = 16

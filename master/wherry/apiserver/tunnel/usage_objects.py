@@ -2,13 +2,11 @@
 
 import math
 from collections.abc import Iterable, Mapping
-from typing import Any
 
+from wherry.api import Object
 from wherry.api.objects import ObjectMeta
 from wherry.api.times import format_time, parse_time
 from wherry.kinds.metrics import GROUP, VERSION
-
-Object = dict[str, Any]
 
 
 def node_metrics(meta: ObjectMeta, summary: Object) -> Object:

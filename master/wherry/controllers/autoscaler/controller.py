@@ -20,7 +20,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.api import kinds
+from wherry.api import Json, kinds
 from wherry.api.conditions import transition_time
 from wherry.api.errors import InvalidSelectorError, StatusError, UnavailableError
 from wherry.api.kinds import HORIZONTAL_POD_AUTOSCALER, POD, Kind
@@ -33,7 +33,6 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

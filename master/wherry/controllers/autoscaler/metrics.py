@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import partial
-from typing import Any
 
+from wherry.api import Json
 from wherry.controllers.autoscaler.adapters import Reading
 from wherry.controllers.autoscaler.replica_calculator import Proposal, Sample, samples
 from wherry.controllers.autoscaler.views import (
@@ -26,7 +26,6 @@ from wherry.controllers.autoscaler.views import (
 from wherry.controllers.views import to_dict
 from wherry.kinds.schema.scalar import quantity
 
-Json = dict[str, Any]
 Propose = Callable[[ResourceMetric, dict[str, Sample]], Proposal | str]
 """`replica_calculator.propose`, bound to the pods of one workload."""
 ProposeTotal = Callable[[MetricTarget, int], Proposal | str]

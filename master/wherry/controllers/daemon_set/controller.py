@@ -21,6 +21,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.api import Json
 from wherry.api.kinds import CONTROLLER_REVISION, DAEMON_SET, NODE, POD
 from wherry.api.objects import Node, Pod
 from wherry.control.framework import (
@@ -31,7 +32,6 @@ from wherry.control.framework import (
     Delete,
     Emit,
     Environment,
-    Json,
     Patch,
     Result,
     Source,

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import (
     Node,
@@ -20,7 +21,6 @@ from wherry.api.objects import (
     Taint,
     Toleration,
 )
-from wherry.control.framework import Json
 from wherry.controllers.views import DaemonSet
 from wherry.controllers.workload.history import POD_REVISION
 from wherry.controllers.workload.template import new_pod

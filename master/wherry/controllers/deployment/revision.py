@@ -10,8 +10,9 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from wherry.api import Json
 from wherry.api.kinds import DEPLOYMENT, REPLICA_SET
-from wherry.control.framework import Json, controller_reference
+from wherry.control.framework import controller_reference
 from wherry.controllers.views import Deployment, ReplicaSet, to_dict
 from wherry.controllers.workload.template import HASH_LABEL, of_template, template_hash
 

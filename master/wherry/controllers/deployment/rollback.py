@@ -20,10 +20,11 @@ The controller keeps nothing in memory, so it may die between any two writes:
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.conditions import condition, find, without
 from wherry.api.kinds import DEPLOYMENT, REPLICA_SET, Kind
 from wherry.api.objects import Condition, ObjectMeta, Pod
-from wherry.control.framework import Action, Emit, Json, Patch, Telling, reference
+from wherry.control.framework import Action, Emit, Patch, Telling, reference
 from wherry.controllers.deployment.revision import LAST_COMPLETE, ROLLED_BACK, find_new, revision_of
 from wherry.controllers.deployment.status import DONE, PROGRESSING, TIMED_OUT
 from wherry.controllers.views import Deployment, ReplicaSet

@@ -15,11 +15,12 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from wherry.api import Json
 from wherry.api.conditions import condition, find, to_json, with_condition, without
 from wherry.api.kinds import DEPLOYMENT
 from wherry.api.objects import Condition
 from wherry.api.times import parse_time
-from wherry.control.framework import Json, Patch
+from wherry.control.framework import Patch
 from wherry.controllers.deployment import rollout
 from wherry.controllers.views import Deployment, DeploymentStatus, ReplicaSet
 

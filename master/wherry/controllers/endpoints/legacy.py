@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.families import family_of
 from wherry.api.kinds import ENDPOINTS, POD, SERVICE
 from wherry.api.objects import Pod, Service
@@ -17,7 +18,6 @@ from wherry.control.framework import (
     Action,
     Create,
     Environment,
-    Json,
     Patch,
     Result,
     Source,

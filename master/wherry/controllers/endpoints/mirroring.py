@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE
 from wherry.api.objects import Service
 from wherry.api.objects.service import SERVICE_NAME_LABEL
@@ -23,7 +24,6 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

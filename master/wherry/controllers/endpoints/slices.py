@@ -15,6 +15,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.families import IPV4, family_of
 from wherry.api.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.objects import Node, Pod, Service
@@ -28,7 +29,6 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

@@ -16,13 +16,13 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Json
 from wherry.api.objects import Node, Service
 from wherry.api.quantity import cpu_millicores
 from wherry.controllers.workload.nodes import node_ready
 
-Json = dict[str, Any]
 ZONE: Final = "topology.kubernetes.io/zone"
 _ANNOTATIONS: Final = (
     "service.kubernetes.io/topology-aware-hints",

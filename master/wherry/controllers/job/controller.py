@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.api import Json
 from wherry.api.conditions import find, to_json
 from wherry.api.kinds import JOB, POD
 from wherry.api.objects import Condition, Pod
@@ -28,7 +29,6 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
 
+from wherry.api import Json
 from wherry.api.kinds import CRON_JOB, JOB
 from wherry.api.objects import ObjectReference
 from wherry.api.times import format_time, parse_time
@@ -25,7 +26,6 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

@@ -9,11 +9,12 @@ Source: kubernetes `pkg/controller/job/indexed_job_utils.go`, `backoff_utils.go`
 from collections.abc import Mapping
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.conditions import find
 from wherry.api.kinds import JOB, POD
 from wherry.api.objects import Pod
 from wherry.api.times import parse_time
-from wherry.control.framework import Json, Patch, controller_reference
+from wherry.control.framework import Patch, controller_reference
 from wherry.controllers.job.views import Job
 from wherry.controllers.workload.template import generate_name
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.api import conditions
+from wherry.api import Json, conditions
 from wherry.api.families import IPV4
 from wherry.api.kinds import (
     CONFIG_MAP,
@@ -39,7 +39,6 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
-    Json,
     Keys,
     Patch,
     Result,

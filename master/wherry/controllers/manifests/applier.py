@@ -33,6 +33,7 @@ from typing import Final
 import msgspec
 import orjson
 
+from wherry.api import Json
 from wherry.api.clock import Clock
 from wherry.api.errors import ConflictError, NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import CONFIG_MAP
@@ -40,7 +41,7 @@ from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.warnings import collected
-from wherry.control.framework import Json, reference
+from wherry.control.framework import reference
 from wherry.controllers.manifests.file import (
     CustomKinds,
     Identity,

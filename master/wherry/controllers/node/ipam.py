@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from ipaddress import ip_network
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.families import IpNetwork
 from wherry.api.kinds import NODE
 from wherry.control.framework import (
@@ -19,7 +20,6 @@ from wherry.control.framework import (
     Caches,
     Emit,
     Environment,
-    Json,
     Patch,
     Result,
     Source,

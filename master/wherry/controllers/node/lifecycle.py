@@ -28,6 +28,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.api import Json
 from wherry.api.conditions import find, to_json
 from wherry.api.kinds import LEASE, NODE, POD
 from wherry.api.objects import Condition, Lease, Node, Pod, Taint
@@ -38,7 +39,6 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

@@ -7,18 +7,10 @@ subresources are not checked. Source: kubernetes `pkg/controller/validatingadmis
 from collections.abc import Iterator
 from typing import Final
 
+from wherry.api import Json
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, VALIDATING_ADMISSION_POLICY
-from wherry.control.framework import (
-    NOTHING,
-    Environment,
-    Index,
-    Json,
-    Patch,
-    Result,
-    Source,
-    own_key,
-)
+from wherry.control.framework import NOTHING, Environment, Index, Patch, Result, Source, own_key
 from wherry.kinds.catalogue import BUILT_IN, get_schema
 from wherry.kinds.cel.admission import ANYTHING, Compiler
 from wherry.kinds.cel.errors import CompileError

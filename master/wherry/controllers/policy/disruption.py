@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.api import Json
 from wherry.api.conditions import find, transition_time
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import (
@@ -32,7 +33,6 @@ from wherry.control.framework import (
     Emit,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

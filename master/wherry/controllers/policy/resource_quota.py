@@ -11,6 +11,7 @@ Source: kubernetes `pkg/controller/resourcequota`.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.kinds import (
     CUSTOM_RESOURCE_DEFINITION,
     EVENT,
@@ -26,7 +27,6 @@ from wherry.control.framework import (
     Caches,
     Environment,
     Index,
-    Json,
     Patch,
     Result,
     Source,

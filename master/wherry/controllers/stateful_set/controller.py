@@ -20,6 +20,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.api import Json
 from wherry.api.kinds import CONTROLLER_REVISION, PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import Meta, ObjectMeta, Pod
 from wherry.control.framework import (
@@ -30,7 +31,6 @@ from wherry.control.framework import (
     Delete,
     Emit,
     Environment,
-    Json,
     Patch,
     Result,
     Source,

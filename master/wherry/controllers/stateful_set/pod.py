@@ -16,9 +16,10 @@ Source: kubernetes `pkg/controller/statefulset/stateful_set_utils.go`.
 from collections.abc import Iterator
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import ObjectMeta, OwnerReference, Pod
-from wherry.control.framework import Action, Json, controller_reference
+from wherry.control.framework import Action, controller_reference
 from wherry.controllers.views import ControllerRevision, StatefulSet, to_dict
 from wherry.controllers.workload.history import POD_REVISION, template_of
 from wherry.controllers.workload.ownership import set_owners

@@ -16,6 +16,7 @@ Source: kubernetes `pkg/controller/volume/persistentvolume`.
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
 from wherry.api.kinds import POD, STORAGE_CLASS
@@ -36,7 +37,6 @@ from wherry.control.framework import (
     Caches,
     Environment,
     Index,
-    Json,
     Result,
     Source,
     own_key,

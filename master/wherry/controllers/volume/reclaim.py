@@ -11,6 +11,7 @@ is gone. Source: kubernetes `syncVolume`.
 from collections.abc import Iterable
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
 from wherry.api.kinds import POD
@@ -31,7 +32,6 @@ from wherry.control.framework import (
     Delete,
     Environment,
     Index,
-    Json,
     Result,
     Source,
     Telling,

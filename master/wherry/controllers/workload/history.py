@@ -15,9 +15,10 @@ from typing import Any, Final
 
 import orjson
 
+from wherry.api import Json
 from wherry.api.kinds import CONTROLLER_REVISION, Kind
 from wherry.api.objects import ObjectMeta
-from wherry.control.framework import Action, Create, Json, Patch, controller_reference
+from wherry.control.framework import Action, Create, Patch, controller_reference
 from wherry.control.guarded import delete
 from wherry.controllers.views import ControllerRevision
 from wherry.controllers.workload.template import of_template, template_hash

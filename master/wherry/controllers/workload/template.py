@@ -6,9 +6,10 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.kinds import POD, Kind
 from wherry.api.objects import ObjectMeta
-from wherry.control.framework import Json, controller_reference
+from wherry.control.framework import controller_reference
 from wherry.kinds.catalogue import get_schema
 from wherry.kinds.schema.problem import Report
 

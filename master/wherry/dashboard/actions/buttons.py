@@ -8,6 +8,7 @@ from typing import Final
 from nicegui import ui
 from nicegui.elements.mixins.text_element import TextElement
 
+from wherry.api import Json
 from wherry.api.errors import WherryError
 from wherry.api.kinds import (
     CONTROLLER_REVISION,
@@ -28,7 +29,7 @@ from wherry.api.kinds import (
 from wherry.api.selectors import format_selector
 from wherry.dashboard.actions import plans, writes
 from wherry.dashboard.actions.merge import difference
-from wherry.dashboard.actions.plans import Drained, Json
+from wherry.dashboard.actions.plans import Drained
 from wherry.dashboard.actions.prompt import prompt
 from wherry.dashboard.controls import choice, entry, labelled, tick
 from wherry.dashboard.extension import Action, Subject

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.errors import BadRequestError
 from wherry.process.manifest import parse_manifest
 
-Json = dict[str, Any]
 MAX_OBJECTS: Final = 200
 _FIRST: Final = ("Namespace", "CustomResourceDefinition")
 

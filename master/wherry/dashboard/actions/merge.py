@@ -18,11 +18,11 @@ import difflib
 import json
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.errors import BadRequestError
 from wherry.api.yaml_text import encode_all
 from wherry.dashboard.actions.manifests import from_yaml
 
-Json = dict[str, Any]
 _OF_THE_SERVER: Final = (
     "managedFields",
     "resourceVersion",

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote
 
+from wherry.api import Json
 from wherry.api.errors import BadRequestError
 from wherry.api.exchange import PatchType
 from wherry.api.kinds import DEPLOYMENT, JOB, POD, Kind
 from wherry.api.times import format_time
 
-Json = dict[str, Any]
 REVISION: Final = "deployment.kubernetes.io/revision"
 _NOT_ROLLED_BACK: Final = frozenset(
     {

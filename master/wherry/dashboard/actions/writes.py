@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 
 import orjson
 
+from wherry.api import Json
 from wherry.api.errors import (
     BadRequestError,
     ConflictError,
@@ -23,7 +24,7 @@ from wherry.api.kinds import POD, SECRET, Kind
 from wherry.client.rest import RestApi
 from wherry.dashboard.actions import plans
 from wherry.dashboard.actions.merge import difference, editable, merge_edit
-from wherry.dashboard.actions.plans import Json, Plan, path_of
+from wherry.dashboard.actions.plans import Plan, path_of
 from wherry.dashboard.secret import decode_values, hide_values
 
 MANAGER: Final = "wherry-dashboard"

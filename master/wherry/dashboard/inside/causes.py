@@ -6,11 +6,11 @@ writes to one of them again or nothing has happened for `QUIET_S`.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
+from wherry.api import Json
 from wherry.api.history import Change
 
-Json = dict[str, Any]
 Actor = Literal["user", "controller", "scheduler", "agent"]
 TOGETHER_S: Final = 2.0
 """Writes of one user that follow each other so closely are one command."""

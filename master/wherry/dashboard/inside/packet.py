@@ -5,6 +5,7 @@ from functools import partial
 from itertools import groupby
 from typing import Final
 
+from wherry.api import Json
 from wherry.api.errors import BadRequestError, WherryError
 from wherry.api.kinds import POD, SERVICE, Kind
 from wherry.control.explanation import Ref, Step
@@ -12,7 +13,7 @@ from wherry.dashboard.actions.plans import command_line
 from wherry.dashboard.controls import choice, labelled
 from wherry.dashboard.extension import Page
 from wherry.dashboard.session import Session
-from wherry.dashboard.source import OBJECTS, Json, Query
+from wherry.dashboard.source import OBJECTS, Query
 from wherry.dashboard.widgets import (
     box,
     command,

@@ -8,13 +8,14 @@ from typing import Final
 
 import orjson
 
+from wherry.api import Json
 from wherry.api.errors import StatusError
 from wherry.api.history import Change
 from wherry.api.kinds import Kind
 from wherry.api.times import format_micro_time
 from wherry.client import history
 from wherry.dashboard.extension import Page
-from wherry.dashboard.inside.causes import Json, actor, commands, consequences, describe
+from wherry.dashboard.inside.causes import actor, commands, consequences, describe
 from wherry.dashboard.session import Session
 from wherry.dashboard.widgets import box, card, heading, link, state, text
 

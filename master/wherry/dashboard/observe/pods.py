@@ -2,13 +2,12 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
-from wherry.api import kinds
+from wherry.api import Json, kinds
 from wherry.api.kinds import Kind
 from wherry.api.selectors import format_selector
 
-Json = dict[str, Any]
 WORKLOADS: Final = (
     kinds.DEPLOYMENT,
     kinds.STATEFUL_SET,

@@ -5,11 +5,11 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final
 
+from wherry.api import Json
 from wherry.api.kinds import SECRET
 from wherry.dashboard.extension import Subject
 from wherry.dashboard.secret import HIDDEN, decode_values
 from wherry.dashboard.session import Session
-from wherry.dashboard.source import Json
 from wherry.dashboard.widgets import box, button, card, facts, text
 
 MAX_CHARACTERS: Final = 4000

@@ -4,11 +4,12 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final
 
+from wherry.api import Json
 from wherry.api.kinds import EVENT
 from wherry.dashboard.extension import Subject
 from wherry.dashboard.rows import epoch_s
 from wherry.dashboard.session import Session
-from wherry.dashboard.source import Json, escaped
+from wherry.dashboard.source import escaped
 from wherry.dashboard.views.overview import since
 from wherry.dashboard.widgets import badge, box, card, state, table
 

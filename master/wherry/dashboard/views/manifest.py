@@ -2,12 +2,12 @@
 
 from contextlib import aclosing
 
+from wherry.api import Json
 from wherry.api.kinds import SECRET
 from wherry.api.yaml_text import encode_all
 from wherry.dashboard.extension import Subject
 from wherry.dashboard.secret import decode_values, hide_values
 from wherry.dashboard.session import Session
-from wherry.dashboard.source import Json
 from wherry.dashboard.widgets import Yaml, box, button, card, icon, text
 
 

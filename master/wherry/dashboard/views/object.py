@@ -7,12 +7,13 @@ from typing import Final
 
 from nicegui import ui
 
+from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import Kind
 from wherry.dashboard import catalogue
 from wherry.dashboard.extension import Action, Subject, Tab, permitted
 from wherry.dashboard.session import Session, contained
-from wherry.dashboard.source import Json, escaped
+from wherry.dashboard.source import escaped
 from wherry.dashboard.views.changes import show_changes
 from wherry.dashboard.views.events import show_events
 from wherry.dashboard.views.kinds import title_of

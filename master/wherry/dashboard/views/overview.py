@@ -7,13 +7,14 @@ from typing import Any, Final
 
 import orjson
 
+from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import WherryError
 from wherry.dashboard.extension import Subject
 from wherry.dashboard.rows import Tone, columns_of, epoch_s, rows_of, tone_of
 from wherry.dashboard.secret import hide_values
 from wherry.dashboard.session import Session
-from wherry.dashboard.source import TABLE, Json, Query
+from wherry.dashboard.source import TABLE, Query
 from wherry.dashboard.views.data import show_data
 from wherry.dashboard.views.table import show_table
 from wherry.dashboard.views.tree import show_tree

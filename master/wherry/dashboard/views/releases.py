@@ -9,12 +9,12 @@ import msgspec
 
 from wherry.addons.helm.release import Record, Summary
 from wherry.addons.helm.views import BlockedError, Stored
+from wherry.api import Json
 from wherry.api.kinds import SECRET
 from wherry.dashboard.actions.plans import command_line
 from wherry.dashboard.extension import Page
 from wherry.dashboard.rows import Tone
 from wherry.dashboard.session import Session
-from wherry.dashboard.source import Json
 from wherry.dashboard.widgets import (
     Ago,
     Cell,

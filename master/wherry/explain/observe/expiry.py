@@ -12,10 +12,11 @@ from typing import Final
 import msgspec
 from cryptography import x509
 
+from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError
 from wherry.api.times import format_time
-from wherry.control.explanation import BROKEN, HINT, Json, Ref, State
+from wherry.control.explanation import BROKEN, HINT, Ref, State
 from wherry.explain.answer import Answer
 from wherry.explain.owners import WORKLOADS
 from wherry.explain.reader import CachedReader

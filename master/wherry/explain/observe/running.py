@@ -10,12 +10,13 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError
 from wherry.api.history import Change
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.times import format_time, parse_time
-from wherry.control.explanation import HINT, Json, Ref
+from wherry.control.explanation import HINT, Ref
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.observe import output
 from wherry.explain.observe.calls import NETWORK_ERROR, blocked_call

@@ -11,9 +11,10 @@ from typing import Any
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import Kind
-from wherry.control.explanation import Json, Read
+from wherry.control.explanation import Read
 from wherry.explain.reader import CachedReader
 
 

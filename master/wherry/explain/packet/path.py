@@ -17,6 +17,7 @@ from typing import Final
 
 from msgspec import structs
 
+from wherry.api import Json
 from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError
 from wherry.api.families import family_of
 from wherry.api.kinds import (
@@ -37,7 +38,6 @@ from wherry.control.explanation import (
     WAITING,
     Connection,
     Destination,
-    Json,
     Ref,
     State,
     Step,

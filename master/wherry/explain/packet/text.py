@@ -3,8 +3,9 @@
 import re
 from collections.abc import Iterator
 
+from wherry.api import Json
 from wherry.api.errors import ConfigError
-from wherry.control.explanation import BROKEN, FINE, Json
+from wherry.control.explanation import BROKEN, FINE
 from wherry.dns.address import parse_address
 from wherry.explain.answer import plain, ref_json, sentence
 from wherry.explain.packet.attempt import STAGE

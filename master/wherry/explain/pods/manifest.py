@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import Self
 
+from wherry.api import Json
 from wherry.api.kinds import POD
 from wherry.api.objects import ObjectMeta
-from wherry.control.explanation import Json
 from wherry.explain.reader import CachedReader
 
 

@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 from typing import Final, Self
 
-from wherry.control.explanation import Json
+from wherry.api import Json
 from wherry.explain.pods.manifest import Manifest
 
 _HANDLERS: Final = ("httpGet", "tcpSocket", "grpc", "exec")

@@ -15,10 +15,9 @@ from wherry.addons.ingress.cluster import Backend, Cluster
 from wherry.addons.ingress.ingress import translate_ingresses
 from wherry.addons.ingress.plan import plan
 from wherry.addons.ingress.table import Rule
-from wherry.api import gateway, kinds
+from wherry.api import Json, gateway, kinds
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.objects import ObjectMeta, Service, View
-from wherry.control.explanation import Json
 from wherry.explain.reader import CachedReader
 
 T = TypeVar("T")

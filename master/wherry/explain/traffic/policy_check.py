@@ -12,10 +12,11 @@ from typing import Final
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NAMESPACE, NETWORK_POLICY, POD, SERVICE, Kind
 from wherry.api.objects import LabelSelector, Meta, Service
-from wherry.control.explanation import BROKEN, HINT, Json, Ref
+from wherry.control.explanation import BROKEN, HINT, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.packet import policy
 from wherry.explain.packet.ends import End, address_of

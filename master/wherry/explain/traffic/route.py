@@ -8,10 +8,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import INGRESS, INGRESS_CLASS, SECRET, SERVICE, Kind
 from wherry.api.objects import Meta, ObjectMeta, Service
-from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Json
+from wherry.control.explanation import BROKEN, FINE, HINT, WAITING
 from wherry.explain.answer import Answer
 from wherry.explain.other import UNREPORTED, complaints, explain_any
 from wherry.explain.packet import policy

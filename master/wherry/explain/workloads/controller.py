@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from wherry.api import Json
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import (
     CRON_JOB,
@@ -24,15 +25,7 @@ from wherry.api.kinds import (
 )
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.selectors import parse_labels
-from wherry.control.framework import (
-    Action,
-    Controller,
-    Create,
-    Delete,
-    Json,
-    Patch,
-    Result,
-)
+from wherry.control.framework import Action, Controller, Create, Delete, Patch, Result
 from wherry.controllers.daemon_set.controller import DaemonSetController
 from wherry.controllers.deployment.controller import DeploymentController
 from wherry.controllers.job.controller import JobController

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.api.kinds import Kind
 from wherry.kinds.cel.validations import Validator
@@ -14,7 +15,7 @@ from wherry.kinds.custom.validation import ROOT, same, validate
 from wherry.kinds.custom.version import CustomVersion, priority, value_at
 from wherry.kinds.resource import SCALE, STATUS, Resource
 from wherry.kinds.rules import fields, names
-from wherry.kinds.strategy import Object, Strategy
+from wherry.kinds.strategy import Strategy
 
 _MAX_REPLICAS: Final = 2**31 - 1
 _BEFORE_RULES: Final = frozenset(

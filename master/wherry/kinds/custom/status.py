@@ -7,13 +7,13 @@ keeps the names that it had.
 
 import base64
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.times import format_time
 from wherry.kinds import pem
 from wherry.kinds.columns import has_condition
 
-Object = dict[str, Any]
 Verdict = tuple[bool, str, str]
 """Status, reason and message of a condition."""
 CLEANUP: Final = "customresourcecleanup.apiextensions.k8s.io"

@@ -6,10 +6,9 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
+from wherry.api import Object
 from wherry.kinds.custom.structural import EMBEDDED, INT_OR_STRING, Schema, Structural
 from wherry.kinds.schema.definitions import OBJECT_META
-
-Object = dict[str, Any]
 
 
 @dataclass(frozen=True, eq=False)

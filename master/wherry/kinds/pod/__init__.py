@@ -14,7 +14,7 @@ status, update which changes of an existing pod are allowed; reports: users and 
 columns        what `kubectl get pods` shows
 """
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.pod import defaults, spec, status, update
 from wherry.kinds.pod.annotations import (
@@ -31,7 +31,7 @@ from wherry.kinds.pod.scheduling import select_own_labels
 from wherry.kinds.pod.warnings import warn_of_pod
 from wherry.kinds.resource import ALL, PROXY, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields
-from wherry.kinds.strategy import Object, Strategy, keep
+from wherry.kinds.strategy import Strategy, keep
 
 __all__ = ["MIRROR", "PodStrategy"]
 _GRACE = "terminationGracePeriodSeconds"

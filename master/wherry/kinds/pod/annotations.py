@@ -4,14 +4,14 @@ Source: kubernetes core `ValidatePodSpecificAnnotations`.
 """
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.pod.security import each_container
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_descending
 
-Object = dict[str, Any]
 MIRROR: Final = "kubernetes.io/config.mirror"
 """The annotation that marks a mirror pod: the API's copy of a static pod."""
 APP_ARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"

@@ -7,8 +7,9 @@ in messages about a mount's other fields have no index.
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.pod.resources import validate_resources
 from wherry.kinds.pod.security import validate_container_security
@@ -38,7 +39,6 @@ from wherry.kinds.rules.table import (
     one_of,
 )
 
-Object = dict[str, Any]
 _RESIZE_RESOURCES = ("cpu", "memory")
 _RESIZE_POLICIES = ("NotRequired", "RestartContainer")
 _RESTART_POLICIES = ("Always", "Never", "OnFailure")

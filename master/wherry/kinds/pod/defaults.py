@@ -5,12 +5,11 @@ The tables follow the types; defaults that depend on two fields are in the funct
 
 import re
 from collections.abc import Iterator
-from typing import Any
 
+from wherry.api import Object
 from wherry.kinds.pod.resources import default_pod_level
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 
-Object = dict[str, Any]
 CONTAINER_LISTS = ("initContainers", "containers", "ephemeralContainers")
 _MODE = 0o644
 _WORD = "[a-zA-Z0-9]++(?:-++[a-zA-Z0-9]++)*+"

@@ -4,11 +4,8 @@ An object that an earlier release stored with such a field may keep it: otherwis
 would start a rollout, or be refused as a change of a pod's spec. Source: `DropDisabledPodFields`.
 """
 
-from typing import Any
-
+from wherry.api import Object
 from wherry.kinds.pod.defaults import containers
-
-Object = dict[str, Any]
 
 
 def drop_gated(spec: Object, old: Object) -> None:

@@ -3,8 +3,9 @@
 Source: parts of kubernetes `ValidatePodStatusUpdate`.
 """
 
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import in_range
@@ -20,7 +21,6 @@ from wherry.kinds.rules.table import (
     short,
 )
 
-Object = dict[str, Any]
 _DEVICES: Final = "allocatedResourcesStatus"
 _ID = Test(lambda id_: 0 <= id_ < 1 << 32, lambda path, id_: in_range(path, id_, 0, (1 << 31) - 1))
 """Accepts every Linux user or group id: an image may name one above 2^31, and its pod still

@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection, Mapping
 from fractions import Fraction
 from typing import Any, Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import amount_of, quantities
 from wherry.kinds.schema.scalar import quantity
 
-Object = dict[str, Any]
 CheckName = Callable[[str, str], list[Cause]]
 _CONTAINER = frozenset({"cpu", "memory", "ephemeral-storage"})
 COUNTED: Final = frozenset(

@@ -1,15 +1,15 @@
 """Scheduling fields of a pod: node selector, affinity, tolerations, topology spread."""
 
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import PREEMPTION, option
 from wherry.kinds.rules.selector import validate_label_selector
 from wherry.kinds.rules.table import NUMBER, STRUCT, Rules, Test
 
-Object = dict[str, Any]
 _OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt")
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

@@ -2,15 +2,14 @@
 
 import re
 from collections.abc import Iterator
-from typing import Any
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.pod.windows import WINDOWS_OPTIONS
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_descending, check_id, option
 from wherry.kinds.rules.table import Rules, one_of
 
-Object = dict[str, Any]
 _PROFILES = ("Localhost", "RuntimeDefault", "Unconfined")
 _PROC_MOUNTS = ("Default", "Unmasked")
 _SYSCTL_PART = r"[a-z0-9](?:[-_a-z0-9]*[a-z0-9])?"

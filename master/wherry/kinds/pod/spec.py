@@ -4,8 +4,8 @@ Source: kubernetes core `ValidatePodSpec`.
 """
 
 from collections.abc import Collection, Sequence
-from typing import Any
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.pod.annotations import validate_annotations, validate_profiles
 from wherry.kinds.pod.container import (
@@ -34,7 +34,6 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import check_ip, choice, in_range
 from wherry.kinds.rules.table import LABEL, QUALIFIED, SUBDOMAIN, TEXT, Rules, Test
 
-Object = dict[str, Any]
 _RESTART_POLICIES = ("Always", "OnFailure", "Never")
 _MAX_ACTIVE_DEADLINE = (1 << 31) - 1
 _DNS_POLICIES = ("ClusterFirstWithHostNet", "ClusterFirst", "Default", "None")

@@ -1,15 +1,15 @@
 """Validates and defaults updates of a pod's status (core `ValidatePodStatusUpdate`)."""
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.pod.reports import validate_extended_claim, validate_reports
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import check_ip
 from wherry.kinds.rules.table import Rules, Test, at_least
 
-Object = dict[str, Any]
 GATED: Final[Mapping[str, str]] = {
     "type": "PodScheduled",
     "status": "False",

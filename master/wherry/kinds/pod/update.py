@@ -1,11 +1,9 @@
 """Updates of a pod's spec, and which fields may change: core `ValidatePodUpdate`."""
 
-from typing import Any
-
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields
 
-Object = dict[str, Any]
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _MAX_SECONDS = (1 << 31) - 1
 _FORBIDDEN = (

@@ -4,8 +4,8 @@ Sources that a PersistentVolume can have as well stand in `volume_source`.
 """
 
 from collections.abc import Mapping
-from typing import Any
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.certificate import check_signer
 from wherry.kinds.pod.container import FILE_FIELDS, check_field_ref, check_resource_ref
@@ -34,7 +34,6 @@ from wherry.kinds.rules.table import (
 from wherry.kinds.trust_bundle import name_faults
 from wherry.kinds.volume_claim_spec import validate_claim_spec
 
-Object = dict[str, Any]
 _PROJECTED = (
     "secret",
     "configMap",

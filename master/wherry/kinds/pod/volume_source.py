@@ -2,8 +2,9 @@
 
 import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import check_no_backsteps
@@ -18,8 +19,6 @@ from wherry.kinds.rules.table import (
     Test,
     one_of,
 )
-
-Object = dict[str, Any]
 
 ORDER = (
     "emptyDir",

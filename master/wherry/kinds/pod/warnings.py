@@ -6,14 +6,14 @@ and `GetWarningsForPodTemplate` of upstream's `pkg/api/pod`.
 
 from collections.abc import Iterator
 from fractions import Fraction
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.kinds.pod.annotations import APP_ARMOR, SECCOMP, SECCOMP_OF
 from wherry.kinds.pod.volume_source import OLD_VOLUMES
 from wherry.kinds.rules import names
 from wherry.kinds.rules.formats import amount_of
 
-Object = dict[str, Any]
 _LISTS = ("initContainers", "containers", "ephemeralContainers")
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"

@@ -2,13 +2,13 @@
 
 import re
 from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.table import SUBDOMAIN, Rules
 
-Object = dict[str, Any]
 _NET_BIOS: Final = r'[^\\/:*?"<>|.][^\\/:*?"<>|]{0,14}'
 _DNS_LABEL: Final = "[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?"
 _NOT_IN_USERS: Final = '"/\\:;|=,+*?<>@[]'

@@ -2,9 +2,9 @@
 
 import re
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
-from wherry.kinds.strategy import Object
 
 _STATUSES = ("False", "True", "Unknown")
 _MAX_REASON = 1024

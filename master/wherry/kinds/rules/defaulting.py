@@ -6,9 +6,9 @@ Applying a table twice changes nothing the second time.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any
 
-Object = dict[str, Any]
+from wherry.api import Object
+
 Scalar = str | int | bool
 
 

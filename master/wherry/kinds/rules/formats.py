@@ -10,11 +10,10 @@ from collections.abc import Collection, Mapping, Sequence
 from fractions import Fraction
 from typing import Any, Final
 
+from wherry.api import Object
 from wherry.api.errors import Cause, InvalidQuantityError
 from wherry.api.quantity import parse_quantity
 from wherry.kinds.rules import fields, names
-
-Object = dict[str, Any]
 
 _USUAL_ENDPOINT: Final = re.compile(r"(10|100|172|192)(\.(25[0-5]|(2[0-4]|1[0-9]|[1-9]|)[0-9])){3}")
 """Matches common IPv4 endpoint addresses, which then need no parsing; that halves the cost of

@@ -1,12 +1,9 @@
 """Validates and compiles the `LabelSelector` fields of objects (`ValidateLabelSelector`)."""
 
-from typing import Any
-
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.api.selectors import LabelSelector, selector_from
 from wherry.kinds.rules import fields, names
-
-Object = dict[str, Any]
 
 
 def validate_label_selector(path: str, selector: Object) -> list[Cause]:

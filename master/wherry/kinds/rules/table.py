@@ -32,7 +32,6 @@ from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT
 
-Object = dict[str, Any]
 Check = Callable[[str, Any], list[Cause]]
 _Seen = set[tuple[str, Any]]
 """The fields and values of earlier list entries, by which `Unique` finds duplicates."""

@@ -8,6 +8,7 @@ from typing import Any, Final
 import jwt
 import orjson
 
+from wherry.api import Object
 from wherry.api.errors import InvalidError, NotFoundError
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, NODE, SECRET, Kind
 from wherry.api.namespace_content import CA_KEY, ROOT_CA
@@ -18,7 +19,6 @@ from wherry.machine.rotation.node import DONE, ORDER, PROBLEM
 from wherry.machine.rotation.steps import NodeProgress
 from wherry.pki.certificates import public_key_of
 
-Object = dict[str, Any]
 _PAGE: Final = 200
 _PROBLEM_MOST: Final = 500
 _ACCOUNT_SECRETS: Final = "type=kubernetes.io/service-account-token"

@@ -5,14 +5,14 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from functools import singledispatchmethod
 from itertools import count
-from typing import Any, Final
+from typing import Final
 
+from wherry.api import Json
 from wherry.api.errors import ConfigError, StatusError, WherryError
 from wherry.testing.cluster import Cluster
 from wherry.testing.command import protocol as calls
 from wherry.testing.faults.controls import Injection
 
-Json = dict[str, Any]
 Forks = Callable[[], AbstractContextManager[Cluster]]
 _OURS: Final = ("KUBECONFIG", calls.VARIABLE)
 """Variables that are not passed on to an operator, because they would give it the test's

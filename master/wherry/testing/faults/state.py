@@ -18,9 +18,9 @@ from fnmatch import fnmatchcase, translate
 from functools import lru_cache
 from typing import Any, Final
 
+from wherry.api import Object
 from wherry.testing.faults.fault import BACKGROUND, EDIT, Call, Change
 
-Object = dict[str, Any]
 Path = tuple[str, ...]
 Fields = dict[Path, str]
 """The leaves of an object, each as JSON."""

@@ -16,6 +16,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
+from wherry.api import Object
 from wherry.api.errors import (
     ExpiredError,
     StatusError,
@@ -48,7 +49,7 @@ from wherry.testing.faults.fault import (
 from wherry.testing.faults.operators import Operators
 from wherry.testing.faults.rival import Target
 from wherry.testing.faults.schedule import Hold, Rule, Schedule, number_of
-from wherry.testing.faults.state import Object, change, replaced_keys
+from wherry.testing.faults.state import change, replaced_keys
 from wherry.testing.faults.watch import TOO_OLD, Watch, initial_events
 
 BY_OPERATOR: Final = ContextVar("by_operator", default=False)

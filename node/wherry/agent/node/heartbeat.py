@@ -11,7 +11,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from random import Random
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 import orjson
@@ -31,6 +31,7 @@ from wherry.agent.node.objects import (
     same_conditions,
 )
 from wherry.agent.resources.allocatable import advertised
+from wherry.api import Json
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     AlreadyExistsError,
@@ -55,7 +56,6 @@ GRID_S: Final = 0.5
 calls."""
 
 Observe = Callable[[], Awaitable[NodeState]]
-Json = dict[str, Any]
 
 
 class Heartbeat:

@@ -6,18 +6,16 @@ Source: the kubelet's `nodestatus` setters.
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 from wherry.agent.resources.allocatable import Offer, quantities
 from wherry.agent.resources.machine import MachineInfo
 from wherry.agent.runtime.interface import Image, RuntimeFeatures, RuntimeHealth, RuntimeVersion
-from wherry.api import local_path, version
+from wherry.api import Json, local_path, version
 from wherry.api.conditions import transition_time
 from wherry.api.dialing import AGENT_IP
 from wherry.api.objects import Condition
 from wherry.api.times import format_micro_time, format_time
-
-Json = dict[str, Any]
 
 MAX_IMAGES: Final = 50
 LEASE_S: Final = 40

@@ -6,10 +6,11 @@ server and administrators need no review, so they get in while every master is d
 """
 
 import hashlib
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
+from wherry.api import Json
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     ForbiddenError,
@@ -20,8 +21,6 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.client.api import Api
 from wherry.http import Request
-
-Json = dict[str, Any]
 
 API_SERVER: Final = "system:apiserver"
 MASTERS: Final = "system:masters"

@@ -1,15 +1,12 @@
 """`/configz`: the agent's settings under the names of a KubeletConfiguration."""
 
-from typing import Any
-
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.thresholds import Amount
 from wherry.agent.node.resources import ResourceSettings
 from wherry.agent.resources.allocatable import quantities
 from wherry.agent.server.access import ALLOWED_S, AUTHENTICATED_S, REFUSED_S
+from wherry.api import Json
 from wherry.api.quantity import format_bytes
-
-Json = dict[str, Any]
 
 
 async def configz(agent: Agent, resources: ResourceSettings | None) -> Json:

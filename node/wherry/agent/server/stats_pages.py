@@ -11,8 +11,9 @@ from wherry.agent.spec.views import Pod
 from wherry.agent.stats import metrics
 from wherry.agent.stats.inspector import Inspector, Placed
 from wherry.agent.stats.model import CgroupStats
-from wherry.agent.stats.summary import Json, NodeStats, summary
+from wherry.agent.stats.summary import NodeStats, summary
 from wherry.agent.stats.usage import UsageMeter
+from wherry.api import Json
 from wherry.api.clock import Clock
 from wherry.api.objects import ObjectMeta
 

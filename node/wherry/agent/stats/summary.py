@@ -2,15 +2,13 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from wherry.agent.resources.machine import Filesystem, MachineInfo, Supply
 from wherry.agent.stats.model import CgroupStats, Interface, PodStats, RunningContainer, Space
 from wherry.agent.stats.usage import Usage
 from wherry.agent.storage.interface import VolumeUsage
+from wherry.api import Json
 from wherry.api.times import format_time
-
-Json = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.api import kinds, mesh
+from wherry.api import Json, kinds, mesh
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.control.framework import (
     NOTHING,
@@ -18,7 +18,6 @@ from wherry.control.framework import (
     Caches,
     Emit,
     Environment,
-    Json,
     Result,
     Source,
     own_key,

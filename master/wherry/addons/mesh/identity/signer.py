@@ -14,7 +14,7 @@ import msgspec
 
 from wherry.addons.mesh.identity import root as roots
 from wherry.addons.mesh.identity.root import Root
-from wherry.api import mesh
+from wherry.api import Json, mesh
 from wherry.api.kinds import CLUSTER_TRUST_BUNDLE, POD_CERTIFICATE_REQUEST, SECRET
 from wherry.api.objects import ObjectMeta, View
 from wherry.api.objects.certificate import CertificateRequest, TrustBundle
@@ -25,7 +25,6 @@ from wherry.control.framework import (
     Apply,
     Create,
     Environment,
-    Json,
     Result,
     Source,
     own_key,

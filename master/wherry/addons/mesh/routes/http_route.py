@@ -14,6 +14,7 @@ from wherry.addons.mesh.objects import Objects, reference_key
 from wherry.addons.mesh.routes import parts
 from wherry.addons.mesh.routes.parts import Target, Translation
 from wherry.addons.mesh.views import Strict
+from wherry.api import Json
 from wherry.api.gateway import (
     HTTP_ROUTE,
     BackendRef,
@@ -26,7 +27,6 @@ from wherry.api.gateway import (
     UrlModifier,
     Value,
 )
-from wherry.xds.resource import Json
 
 _FAILURE: Final = {"direct_response": {"status": 500}}
 _REDIRECTS: Final = {

@@ -13,11 +13,12 @@ import re2
 from wherry.addons.mesh.envoy import REPEATABLE, RETRY_HEADER
 from wherry.addons.mesh.objects import Objects, named
 from wherry.addons.mesh.views import DESTINATION_RULE, DestinationRule
+from wherry.api import Json
 from wherry.api.duration import parse_duration
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta, Service
 from wherry.xds.bootstrap import REGEX_SIZE
-from wherry.xds.resource import Json, extension
+from wherry.xds.resource import extension
 
 UNRESOLVED: Final = "unresolved"
 """A cluster that does not exist, for the share of a destination that does not."""

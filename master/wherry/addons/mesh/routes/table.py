@@ -9,10 +9,10 @@ from wherry.addons.mesh import envoy
 from wherry.addons.mesh.objects import Objects, service_parents
 from wherry.addons.mesh.routes import http_route, parts, virtual_service
 from wherry.addons.mesh.views import VIRTUAL_SERVICE, Config
+from wherry.api import Json
 from wherry.api.gateway import HTTP_ROUTE, Reference
 from wherry.api.objects import Service
 from wherry.api.objects.service import ServicePort
-from wherry.xds.resource import Json
 
 
 def why_no_listener(service: Service) -> str:

@@ -18,7 +18,8 @@ from wherry.addons.mesh.views import (
     Retries,
     StringMatch,
 )
-from wherry.xds.resource import Json, typed
+from wherry.api import Json
+from wherry.xds.resource import typed
 
 AUTHORITY: Final = ("host", ":authority")
 _VARIABLE: Final = (

@@ -8,15 +8,15 @@ Source: kubernetes `plugin/pkg/auth/authorizer/rbac/bootstrappolicy`.
 
 from collections.abc import Iterable, Iterator
 from importlib.resources import files
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
+from wherry.api import Object
 from wherry.apiserver.access.authorization.rule import Rule
 from wherry.pki.node import BOOTSTRAPPERS, HELPERS, HOLLOW_NODES, MASTERS, NODES, SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 
-Object = dict[str, Any]
 GROUP: Final = "rbac.authorization.k8s.io"
 AUTOUPDATE: Final = "rbac.authorization.kubernetes.io/autoupdate"
 OVERLAY_ROLE: Final = "wherry:overlay"

@@ -9,14 +9,14 @@ kubernetes `plugin/pkg/auth/authorizer/rbac`.
 """
 
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from wherry.api import Object
 from wherry.apiserver.access.authorization.memo import Memo
 from wherry.apiserver.access.authorization.rule import Rule, rules_of
 from wherry.apiserver.access.gate import Decision
 from wherry.apiserver.verbs import Attributes, User
 
-Object = dict[str, Any]
 _Key = tuple[str, str]
 """Namespace and name; a ClusterRole and a ClusterRoleBinding have the namespace ""."""
 _Subject = tuple[str, str, str]

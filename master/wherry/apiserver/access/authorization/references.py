@@ -6,9 +6,9 @@ Source: kubernetes `VisitPodSecretNames`, `VisitPodConfigmapNames`, `VisitPVSecr
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from wherry.api import Object
 from wherry.kinds.pod import MIRROR
 
-Object = dict[str, Any]
 Reference = tuple[str, str, str]
 """Resource, namespace and name."""
 CLAIMS: Final = "persistentvolumeclaims"

@@ -4,9 +4,9 @@ from typing import Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.device_claim_status import results_of

@@ -7,11 +7,11 @@ turns this off; upstream has the check in the registry, not in admission. Source
 
 from collections.abc import Iterable, Iterator
 from itertools import islice, product
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.apiserver import refusal
 from wherry.apiserver.access.authentication.tokens import quoted
 from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS
@@ -21,7 +21,6 @@ from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import Attributes
 from wherry.kinds.catalogue import BUILT_IN
 
-Object = dict[str, Any]
 _MAX_LINES: Final = 100
 
 

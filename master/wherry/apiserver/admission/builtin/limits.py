@@ -6,11 +6,11 @@ Source: kubernetes `plugin/pkg/admission/limitranger`.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
@@ -19,7 +19,6 @@ from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.usage import pod_total
 
-Object = dict[str, Any]
 Amounts = Mapping[str, str]
 ANNOTATION: Final = "kubernetes.io/limit-ranger"
 _LIMIT_RANGE: Final = BUILT_IN[kinds.LIMIT_RANGE]

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.api import kinds, mesh
+from wherry.api import Object, kinds, mesh
 from wherry.api.kinds import Kind
 from wherry.api.load_balancer import (
     METALLB_ADDRESSES,
@@ -21,7 +21,7 @@ from wherry.api.load_balancer import (
     is_metallb_class,
 )
 from wherry.api.products import LOCAL_PATH, METALLB, Product
-from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 

@@ -5,11 +5,11 @@ to `spec.podCIDR`. The rules for tokens are in `registry/subresources/token_requ
 Source: kubernetes `plugin/pkg/admission/noderestriction`.
 """
 
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.apiserver import refusal
 from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_of
 from wherry.apiserver.access.authorization.references import used_resources, values_at
@@ -21,7 +21,6 @@ from wherry.kinds.pod import MIRROR
 from wherry.pki.node import HELPERS, NODE_PREFIX
 from wherry.pki.request import parse_request
 
-Object = dict[str, Any]
 _OF_DRIVERS: Final = (kinds.CSI_NODE, kinds.RESOURCE_SLICE, kinds.PERSISTENT_VOLUME_CLAIM)
 _OVERLAY: Final = HELPERS["overlay"].user
 NODE_ONLY: Final = "wherry.io/node-only"

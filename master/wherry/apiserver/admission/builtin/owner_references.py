@@ -6,8 +6,8 @@ on the owner's `finalizers`. Kubernetes has the plugin off, OpenShift on.
 Source: kubernetes `plugin/pkg/admission/gc`.
 """
 
-from wherry.api import kinds
-from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.api import Object, kinds
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import Attributes
 

@@ -5,9 +5,9 @@ Source: kubernetes `plugin/pkg/admission/alwayspullimages`.
 
 from collections.abc import Iterator
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.kinds.rules import fields

@@ -18,12 +18,12 @@ controller's first count fails and is repeated. The creation of a quota also wri
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from typing import Any, Final
+from typing import Final
 from weakref import WeakValueDictionary
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
@@ -38,7 +38,6 @@ from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.usage import add, in_scope, missing, tracked, usage_of
 from wherry.store.kv import Compare, Put, Target
 
-Object = dict[str, Any]
 QUOTA: Final = BUILT_IN[kinds.RESOURCE_QUOTA]
 _MAY_GROW: Final = (kinds.PERSISTENT_VOLUME_CLAIM, kinds.POD, kinds.SERVICE)
 """The kinds whose quota usage can grow by an update."""

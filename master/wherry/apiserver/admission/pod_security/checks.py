@@ -4,7 +4,8 @@ from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from wherry.apiserver.admission.pod_security.pod import Object, Pod, dig, named, plural, quoted
+from wherry.api import Object
+from wherry.apiserver.admission.pod_security.pod import Pod, dig, named, plural, quoted
 
 Violations = Iterator[tuple[str, str]]
 _Check = Callable[[Pod], Violations]

@@ -7,9 +7,9 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.apiserver.admission.pod_security import checks
-from wherry.apiserver.admission.pod_security.pod import Object
 from wherry.kinds.rules import fields
 
 PREFIX: Final = "pod-security.kubernetes.io/"

@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-Object = dict[str, Any]
+from wherry.api import Object
 
 
 def dig(value: Any, *path: str) -> Any:

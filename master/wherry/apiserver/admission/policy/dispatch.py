@@ -5,10 +5,10 @@ from typing import Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import StatusError
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Attempt, DynamicPlugin, Object, Operation
+from wherry.apiserver.admission.chain import Attempt, DynamicPlugin, Operation
 from wherry.apiserver.admission.expressions import activation_of, expressions_of
 from wherry.apiserver.admission.matching import Matcher
 from wherry.apiserver.admission.policy import params

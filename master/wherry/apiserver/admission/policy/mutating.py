@@ -6,9 +6,9 @@ from typing import Any
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause, ForbiddenError, InvalidError, StatusError
-from wherry.apiserver.admission.chain import Attempt, Object, Operation
+from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.admission.policy.dispatch import Denial, Invocation, PolicyPlugin
 from wherry.apiserver.admission.review import admission_request, replace_object
 from wherry.apiserver.admission.view import View

@@ -6,9 +6,9 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import Cause, StatusError, error_from_status
-from wherry.apiserver.admission.chain import Attempt, Object
+from wherry.apiserver.admission.chain import Attempt
 from wherry.apiserver.admission.policy.dispatch import Denial, Invocation, PolicyPlugin
 from wherry.apiserver.admission.review import admission_request
 from wherry.apiserver.admission.view import View

@@ -17,9 +17,10 @@ from typing import Final
 
 import orjson
 
+from wherry.api import Object
 from wherry.api.errors import BadRequestError, ConflictError, UnavailableError
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt, Object
+from wherry.apiserver.admission.chain import Attempt
 from wherry.apiserver.admission.expressions import match_conditions
 from wherry.apiserver.admission.matching import Matcher
 from wherry.apiserver.admission.review import admission_request

@@ -10,10 +10,10 @@ from random import Random
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import StatusError
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Attempt, DynamicPlugin, Object
+from wherry.apiserver.admission.chain import Attempt, DynamicPlugin
 from wherry.apiserver.admission.review import replace_object
 from wherry.apiserver.admission.view import View
 from wherry.apiserver.admission.webhook.hook import Caller, Hook, Invocation, hooks_of

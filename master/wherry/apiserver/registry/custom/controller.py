@@ -9,10 +9,11 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.api import Object
 from wherry.api.errors import ConflictError, NotFoundError, StatusError
 from wherry.apiserver.cache.storage import Entry
 from wherry.apiserver.plan import Current, Guard, Plan
@@ -28,7 +29,6 @@ from wherry.kinds.resource import Resource
 from wherry.store.kv import Compare, Target
 
 log = logging.getLogger(__name__)
-Object = dict[str, Any]
 _SELF: Final = User("system:apiserver", ("system:masters",))
 _FAILED_S: Final = 5.0
 

@@ -11,10 +11,11 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
 from random import Random
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
+from wherry.api import Object
 from wherry.api.errors import UnavailableError
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.storage import decode, encode, with_revision
@@ -25,7 +26,6 @@ from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema.problem import Report
 from wherry.system.name import new_uid
 
-Object = dict[str, Any]
 _TIMEOUT_S: Final = 30
 _REVIEW_BYTES: Final = 1 << 20
 """A list is converted in parts of this size: webhooks limit the size of requests."""

@@ -10,10 +10,11 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
+from wherry.api import Object
 from wherry.api.errors import WherryError
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
@@ -28,7 +29,6 @@ from wherry.kinds.resource import Resource
 from wherry.store.kv import Event, KeyValue
 
 log = logging.getLogger(__name__)
-Object = dict[str, Any]
 RETRY_S: Final = 0.5
 _LINGER_S: Final = 1.0
 """How long watches outlive their kind, as upstream. An operator must see the definition go before it

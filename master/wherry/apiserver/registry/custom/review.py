@@ -1,16 +1,14 @@
 """ConversionReview: the request to a conversion webhook, and the checks of its answer. Pure."""
 
 from collections.abc import Sequence
-from typing import Any
 
 import msgspec
 
+from wherry.api import Object
 from wherry.api.errors import UnreadableError
 from wherry.api.objects import View
 from wherry.apiserver.bodies import json_body
 from wherry.kinds.rules import names
-
-Object = dict[str, Any]
 
 
 class _Result(View, frozen=True):

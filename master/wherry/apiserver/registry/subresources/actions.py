@@ -1,12 +1,11 @@
 """The subresources `binding`, `eviction` and `token`, which perform an action."""
 
 from collections.abc import Sequence
-from typing import Any
 
 import orjson
 from msgspec.structs import replace
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.plan import Current, Guard, Plan
@@ -20,7 +19,6 @@ from wherry.kinds.catalogue import normalize
 from wherry.kinds.schema import GVK
 from wherry.store.kv import Compare, Op, Put, Target
 
-Object = dict[str, Any]
 _SUCCESS = {"metadata": {}, "kind": "Status", "apiVersion": "v1", "status": "Success", "code": 201}
 
 

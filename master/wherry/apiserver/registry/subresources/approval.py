@@ -1,14 +1,10 @@
 """Conditions of CertificateSigningRequests: sets their times, and validates approvals. Pure."""
 
-from typing import Any
-
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.times import format_time
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.certificate import validate_approval
-
-Object = dict[str, Any]
 
 
 def decided(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:

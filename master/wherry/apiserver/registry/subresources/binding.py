@@ -1,15 +1,12 @@
 """Binding a pod to a node: a pure decision, as kube-apiserver's `assignPod`."""
 
-from typing import Any
-
+from wherry.api import Object
 from wherry.api.errors import BadRequestError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_uid, failed_precondition
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.rules import fields
-
-Object = dict[str, Any]
 
 
 def bound(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> Object:

@@ -5,8 +5,7 @@
 Source: core `ValidatePodEphemeralContainersUpdate`.
 """
 
-from typing import Any
-
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.registry import prepare
@@ -15,7 +14,6 @@ from wherry.kinds.pod import MIRROR
 from wherry.kinds.pod.gated import drop_gated
 from wherry.kinds.rules import fields
 
-Object = dict[str, Any]
 _PATH = "spec.ephemeralContainers"
 
 

@@ -11,10 +11,10 @@ budget and the pod, so a budget is never charged for a pod that stays.
 """
 
 from collections.abc import Iterable
-from typing import Any
 
 import msgspec
 
+from wherry.api import Object
 from wherry.api.conditions import transition_time
 from wherry.api.errors import (
     Cause,
@@ -29,7 +29,6 @@ from wherry.apiserver import refusal
 from wherry.apiserver.cache.storage import Entry
 from wherry.kinds.catalogue import BUILT_IN
 
-Object = dict[str, Any]
 BUDGETS = BUILT_IN[POD_DISRUPTION_BUDGET]
 _CAUSE = "DisruptionBudget"
 _REFUSAL = "Cannot evict pod as it would violate the pod's disruption budget."

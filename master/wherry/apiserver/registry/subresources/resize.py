@@ -6,8 +6,8 @@ The same holds for pod-level resources, which a resize may also add. Source: cor
 """
 
 from collections.abc import Iterator
-from typing import Any
 
+from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.registry import prepare
@@ -17,7 +17,6 @@ from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.rules import fields
 from wherry.kinds.strategy import keep
 
-Object = dict[str, Any]
 _LISTS = ("initContainers", "containers")
 _MUTABLE = ("cpu", "memory")
 

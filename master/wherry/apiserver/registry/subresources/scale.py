@@ -1,7 +1,6 @@
 """The scale subresource: `autoscaling/v1 Scale` as a view of a workload. Pure."""
 
-from typing import Any
-
+from wherry.api import Object
 from wherry.api.selectors import format_selector
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_address
@@ -10,7 +9,6 @@ from wherry.kinds.custom.version import value_at, with_value
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 
-Object = dict[str, Any]
 _SHOWN = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
 _PATHS = {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}
 """Where built-in kinds have their replica counts; a CustomResourceDefinition names its own

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     BadRequestError,
@@ -37,7 +37,6 @@ from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_token_lifetime
 from wherry.system.name import new_uid
 
-Object = dict[str, Any]
 _ACCOUNT: Final = BUILT_IN[kinds.SERVICE_ACCOUNT]
 _POD: Final = BUILT_IN[kinds.POD]
 _NODE: Final = BUILT_IN[kinds.NODE]

@@ -4,10 +4,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from wherry.api import Json
 from wherry.api.errors import WherryError
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim, StorageClass
-from wherry.control.framework import Caches, Environment, Index, Json, Result, Source
+from wherry.control.framework import Caches, Environment, Index, Result, Source
 
 
 class BackendError(WherryError):

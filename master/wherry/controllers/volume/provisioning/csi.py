@@ -5,21 +5,13 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError
 from wherry.api.kinds import CSI_NODE, NODE, SECRET, VOLUME_ATTACHMENT
 from wherry.api.objects.storage import CSISource, PersistentVolume, SecretReference
 from wherry.client.csi import CALL_TIMEOUT_S, capability, credentials
 from wherry.client.plugin import PluginError, connect
-from wherry.control.framework import (
-    NOTHING,
-    Caches,
-    Environment,
-    Index,
-    Json,
-    Result,
-    Source,
-    nobody,
-)
+from wherry.control.framework import NOTHING, Caches, Environment, Index, Result, Source, nobody
 from wherry.controllers.volume.provisioning import csi_parameters as parameters
 from wherry.controllers.volume.provisioning.backend import (
     BackendError,

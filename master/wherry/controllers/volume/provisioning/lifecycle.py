@@ -7,6 +7,7 @@ Source of annotations and messages: `external-provisioner` and `external-resizer
 from collections.abc import Iterable
 from typing import Any, Final
 
+from wherry.api import Json
 from wherry.api.kinds import DEPLOYMENT, NODE, STORAGE_CLASS
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
@@ -33,7 +34,6 @@ from wherry.control.framework import (
     Create,
     Delete,
     Environment,
-    Json,
     Result,
     Source,
     Telling,

@@ -12,9 +12,8 @@ from wherry.agent.pod.lifecycle.state import (
 )
 from wherry.agent.pod.lifecycle.termination import alive
 from wherry.agent.spec.views import Pod
+from wherry.api import Json
 from wherry.api.conditions import transition_time
-
-Json = dict[str, Any]
 
 OURS: Final = (
     "PodReadyToStartContainers",

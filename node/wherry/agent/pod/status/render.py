@@ -8,7 +8,7 @@ status package's condition generators.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 from wherry.agent.pod.lifecycle.plan import Snapshot
 from wherry.agent.pod.lifecycle.resize import pod_level_fields, resource_fields
@@ -25,9 +25,8 @@ from wherry.agent.runtime.interface import ContainerRecord, ContainerState, newe
 from wherry.agent.spec.resources import qos_class
 from wherry.agent.spec.views import Container, ContainerStatus, Pod
 from wherry.agent.storage.runtime_mounts import mount_statuses
+from wherry.api import Json
 from wherry.api.times import format_time
-
-Json = dict[str, Any]
 
 MAX_MESSAGE: Final = 4096
 LOST_EXIT_CODE: Final = 137
