@@ -77,7 +77,7 @@ SUITES: Final = (
     _tests("lab-helm-kills", "cluster/addons/helm/test_cluster_helm_kills"),
     _tests("lab-mesh", "cluster/addons/mesh/"),
     _tests("lab-multicluster", "cluster/addons/multicluster/"),
-    _tests("soak-alerts", "cluster/addons/alerts/"),
+    _tests("soak-alerts", "cluster/alerts/"),
     _soak("world"),
     _soak("store", "--seeds", "1000"),
     _soak("aged", packages=_MASTER),

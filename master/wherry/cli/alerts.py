@@ -9,8 +9,8 @@ from typing import Final
 import click
 import orjson
 
-from wherry.addons.alerts import notifier, secrets
-from wherry.addons.alerts.settings import NAMESPACE, SECRET, TEST_ANNOTATION
+from wherry.alerts import notifier, secrets
+from wherry.alerts.settings import NAMESPACE, SECRET, TEST_ANNOTATION
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.cli.access import load

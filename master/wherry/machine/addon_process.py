@@ -16,6 +16,7 @@ from wherry.api.clock import Clock
 from wherry.client.credentials import StaticCredentials
 from wherry.client.election import LeaderElector
 from wherry.client.kubeconfig import ClientConfig
+from wherry.machine.addons import package_of
 from wherry.machine.layout import addon_identity
 from wherry.machine.plan import PORTS, at
 from wherry.pki.tls import TlsFiles
@@ -85,7 +86,7 @@ async def _archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitab
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Run an add-on's controllers; 'wherry up --enable NAME' starts this on each master."""
     name = addon_identity(flags.name)
-    addon = importlib.import_module(f"wherry.addons.{flags.name}.master")
+    addon = importlib.import_module(f"{package_of(flags.name)}.master")
 
     async def main(runtime: Runtime) -> None:
         clock, rng = runtime.clock, runtime.rng

@@ -6,7 +6,8 @@
     wherry/addons/NAME/master.py          optional: `lead` runs on one master (`addon_process.py`)
 
 `wherry.addons` is a namespace package, so a folder may come from any entry of `sys.path`. No module
-of an add-on is imported here.
+of an add-on is imported here. The add-on `alerts` has the same files in `wherry/alerts`: it builds
+on `wherry.explain`, which imports other add-ons.
 """
 
 import json
@@ -33,6 +34,7 @@ from wherry.system.text import read_text
 log = logging.getLogger(__name__)
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*")
 """A valid name of an add-on, which must fit into the names of modules, files and API objects."""
+_OTHER_PACKAGES: Final = {"alerts": "wherry.alerts"}
 _ON: Final = "# `wherry up --enable {name}` writes this file at each start.\n"
 _ON_BEFORE: Final = "# `wherry up --{name}` writes this file at each start.\n"
 """The first line in releases that had only `--ingress`."""
@@ -73,13 +75,22 @@ def installed() -> dict[str, Path]:
 
     If two folders have the same name, the one that Python would import wins.
     """
-    spec = find_spec("wherry.addons")
-    found: dict[str, Path] = {}
-    for root in (spec.submodule_search_locations if spec else None) or ():
-        for manifests in Path(root).glob("*/manifests"):
+    found = {name: path for name in _OTHER_PACKAGES for path in _folders(package_of(name))}
+    for root in _folders("wherry.addons"):
+        for manifests in root.glob("*/manifests"):
             if _NAME.fullmatch(manifests.parent.name):
                 found.setdefault(manifests.parent.name, manifests.parent)
     return dict(sorted(found.items()))
+
+
+def package_of(name: str) -> str:
+    """Return the name of the Python package that holds the add-on `name`."""
+    return _OTHER_PACKAGES.get(name, f"wherry.addons.{name}")
+
+
+def _folders(package: str) -> list[Path]:
+    spec = find_spec(package)
+    return [Path(each) for each in (spec.submodule_search_locations if spec else None) or ()]
 
 
 def with_process() -> list[str]:

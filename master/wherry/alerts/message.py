@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.addons.alerts.decide import Due
+from wherry.alerts.decide import Due
 from wherry.api.times import format_time
 
 MAX_BODY: Final = 1800

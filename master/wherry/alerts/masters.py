@@ -11,8 +11,8 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.addons.alerts.decide import Cause
-from wherry.addons.alerts.message import shortened
+from wherry.alerts.decide import Cause
+from wherry.alerts.message import shortened
 from wherry.explain.answer import sentence
 
 SECRET: Final = "wherry-alerts-masters"  # noqa: S105  # a name

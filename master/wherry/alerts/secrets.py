@@ -9,7 +9,7 @@ from collections.abc import Mapping
 import msgspec
 import orjson
 
-from wherry.addons.alerts.settings import NAMESPACE
+from wherry.alerts.settings import NAMESPACE
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import SECRET
 from wherry.api.objects import ObjectMeta

@@ -8,14 +8,14 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.addons.alerts import destinations, masters, secrets, settings
-from wherry.addons.alerts.cause import SOURCE as OBJECTS
-from wherry.addons.alerts.decide import Cause
-from wherry.addons.alerts.metrics import exported
-from wherry.addons.alerts.notifier import SECRET as STATE
-from wherry.addons.alerts.notifier import Notifier
-from wherry.addons.alerts.objects import Objects
-from wherry.addons.alerts.settings import NAMESPACE, Settings, parse_settings
+from wherry.alerts import destinations, masters, secrets, settings
+from wherry.alerts.cause import SOURCE as OBJECTS
+from wherry.alerts.decide import Cause
+from wherry.alerts.metrics import exported
+from wherry.alerts.notifier import SECRET as STATE
+from wherry.alerts.notifier import Notifier
+from wherry.alerts.objects import Objects
+from wherry.alerts.settings import NAMESPACE, Settings, parse_settings
 from wherry.api.clock import Clock
 from wherry.api.errors import ConflictError, StatusError, UnavailableError
 from wherry.api.kinds import SECRET

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from support.alert_receivers import http_receiver
-from wherry.addons.alerts import masters, notifier, secrets
-from wherry.addons.alerts.decide import Cause
-from wherry.addons.alerts.settings import Settings
+from wherry.alerts import masters, notifier, secrets
+from wherry.alerts.decide import Cause
+from wherry.alerts.settings import Settings
 from wherry.api.errors import ConflictError, UnavailableError
 from wherry.client.fake import FakeApi
 from wherry.machine.status.report import Facts, Process, as_json, judge

@@ -11,11 +11,11 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from wherry.addons.alerts import decide, destinations, secrets
-from wherry.addons.alerts.decide import Alert, Cause
-from wherry.addons.alerts.destinations import Destination
-from wherry.addons.alerts.message import TEST, Message, format_message
-from wherry.addons.alerts.settings import Settings
+from wherry.alerts import decide, destinations, secrets
+from wherry.alerts.decide import Alert, Cause
+from wherry.alerts.destinations import Destination
+from wherry.alerts.message import TEST, Message, format_message
+from wherry.alerts.settings import Settings
 from wherry.api.clock import Clock
 from wherry.api.errors import ConflictError, StatusError, UnavailableError
 from wherry.client.api import Api

@@ -16,10 +16,10 @@ from itertools import count
 from random import Random
 from typing import Final
 
-from wherry.addons.alerts.cause import cause_of, title_of
-from wherry.addons.alerts.decide import Cause
-from wherry.addons.alerts.mirror import Mirror, MirrorReader
-from wherry.addons.alerts.settings import Settings
+from wherry.alerts.cause import cause_of, title_of
+from wherry.alerts.decide import Cause
+from wherry.alerts.mirror import Mirror, MirrorReader
+from wherry.alerts.settings import Settings
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.kinds import ENDPOINT_SLICE

@@ -1,6 +1,6 @@
 """Which words of a Secret are hidden in alerts."""
 
-from wherry.addons.alerts.cause import secret_words
+from wherry.alerts.cause import secret_words
 
 
 def test_the_password_of_each_url_is_hidden():

@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from wherry.addons.alerts.decide import Cause
-from wherry.addons.alerts.message import shortened
+from wherry.alerts.decide import Cause
+from wherry.alerts.message import shortened
 from wherry.api.kinds import POD, SECRET
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, evidence_lines, plain, sentence, walk

@@ -8,7 +8,7 @@ from prometheus_client import REGISTRY
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from wherry.addons.alerts.decide import Cause
+from wherry.alerts.decide import Cause
 
 
 class _Causes(Collector):

@@ -11,7 +11,7 @@ import urllib.request
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.addons.alerts.message import Message, without_markup
+from wherry.alerts.message import Message, without_markup
 
 TIMEOUT_S: Final = 15.0
 _SHOW_TEXT: Final = frozenset(

@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
-from wherry.addons.alerts import decide
-from wherry.addons.alerts.decide import MAX_ALERTS, MAX_MESSAGES, WINDOW_S, Cause
-from wherry.addons.alerts.message import MAX_BODY, format_message, shortened, without_markup
-from wherry.addons.alerts.settings import FOR_S, Settings, parse_settings
+from wherry.alerts import decide
+from wherry.alerts.decide import MAX_ALERTS, MAX_MESSAGES, WINDOW_S, Cause
+from wherry.alerts.message import MAX_BODY, format_message, shortened, without_markup
+from wherry.alerts.settings import FOR_S, Settings, parse_settings
 
 
 def cause(key, body="why"):
