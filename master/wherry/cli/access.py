@@ -1,11 +1,34 @@
-"""Finds the kubeconfig for a command: as kubectl does, or else this machine's admin kubeconfig."""
+"""The flags by which commands find their cluster: a kubeconfig, or a data directory."""
 
 import os
+from collections.abc import Callable
 from pathlib import Path
+from typing import Annotated, Final, TypeVar
+
+import click
 
 from wherry.client import kubeconfig
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine.directory import default_directory
+from wherry.process.flags import DIRECTORY
+
+_KUBECONFIG: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
+_KUBECONFIG_HELP: Final = "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config, or this master's]"
+_CONTEXT_HELP: Final = "Context of the kubeconfig.  [default: the current one]"
+_DATA_DIR_HELP: Final = (
+    "That of 'wherry up' on this machine.  [default: ~/.wherry, /var/lib/wherry for root]"
+)
+Kubeconfig = Annotated[Path | None, _KUBECONFIG, _KUBECONFIG_HELP]
+Context = Annotated[str, _CONTEXT_HELP]
+DataDir = Annotated[Path | None, DIRECTORY, _DATA_DIR_HELP]
+data_dir_option: Final = click.option("--data-dir", type=DIRECTORY, help=_DATA_DIR_HELP)
+F = TypeVar("F", bound=Callable[..., object])
+
+
+def cluster_options(function: F) -> F:
+    """Give a command `--kubeconfig` and `--context`."""
+    context = click.option("--context", default="", help=_CONTEXT_HELP)
+    return click.option("--kubeconfig", type=_KUBECONFIG, help=_KUBECONFIG_HELP)(context(function))
 
 
 def load(path: Path | None, context: str) -> ClientConfig:

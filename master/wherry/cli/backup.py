@@ -6,24 +6,19 @@ from typing import Annotated
 
 import click
 
-from wherry.api.errors import ConfigError
 from wherry.api.quantity import format_size
+from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.advice import for_machine
 from wherry.machine.backup.save import save
 from wherry.machine.directory import default_directory
-from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
+from wherry.process.flags import FILE, Flag, with_flags
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
     """The flags of `wherry backup`, which select the data directory and extra files to save."""
 
-    data_dir: Annotated[
-        Path | None,
-        DIRECTORY,
-        "That of 'wherry up' on this master.  [default: ~/.wherry, /var/lib/wherry for root]",
-    ] = None
+    data_dir: DataDir = None
     include: Annotated[
         tuple[Path, ...], FILE, "A further file to save; repeat for several.", Flag(metavar="FILE")
     ] = ()
@@ -39,10 +34,7 @@ def command(flags: Flags) -> None:
     """
     file = Path(click.get_current_context().params["file"]).resolve()
     directory = (flags.data_dir or default_directory()).absolute()
-    try:
-        contents = save(file, directory, flags.include, int(SystemClock().now()), _warn)
-    except ConfigError as error:
-        raise ConfigError(for_machine(str(error), directory)) from error
+    contents = save(file, directory, flags.include, int(SystemClock().now()), _warn)
     click.echo(f"Saved master {contents.name} to {file} ({format_size(file.stat().st_size)}).")
     for path in contents.named:
         click.echo(f"It includes {path}.")

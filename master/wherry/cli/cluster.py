@@ -34,7 +34,7 @@ from wherry.api.objects.cluster_link import (
     LinkSpec,
 )
 from wherry.api.times import format_time
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
@@ -52,14 +52,6 @@ def _name(_ctx: click.Context, _param: click.Parameter, name: str) -> str:
 
 
 _peer: Final = click.argument("name", callback=_name)
-_kubeconfig: Final = click.option(
-    "--kubeconfig",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
-)
-_context: Final = click.option(
-    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-)
 
 
 @click.group("cluster", context_settings={"show_default": True})
@@ -97,8 +89,7 @@ def command() -> None:
     metavar="SECONDS",
     help="How long --token waits for the connection; 0 does not wait.",
 )
-@_kubeconfig
-@_context
+@cluster_options
 def link(
     name: str,
     token: str | None,
@@ -130,8 +121,7 @@ def link(
 
 @command.command()
 @_peer
-@_kubeconfig
-@_context
+@cluster_options
 def unlink(name: str, kubeconfig: Path | None, context: str) -> None:
     """Remove the link to the cluster NAME, with its tunnel and its imported Services."""
 

@@ -17,7 +17,7 @@ from typing import Final
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 
 DEFAULT_PORT: Final = 6480
 
@@ -30,15 +30,7 @@ DEFAULT_PORT: Final = 6480
     help=f"Port on 127.0.0.1; 0 takes a free one.  [default: {DEFAULT_PORT}, or a free one]",
 )
 @click.option("--no-browser", is_flag=True, help="Only print the URL.")
-@click.option(
-    "--kubeconfig",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    default=None,
-    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
-)
-@click.option(
-    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-)
+@cluster_options
 def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context: str) -> None:
     """Show the cluster in a browser: what is wrong and why, now and in the past.
 

@@ -5,7 +5,6 @@ import sys
 from collections import deque
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Annotated, Final, Literal
 
 import click
@@ -15,7 +14,7 @@ from wherry.api.discovery import AGGREGATED, PATHS, find_kind, parse_served
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.history import Change, Gap, Span, parse_moment
 from wherry.api.kinds import Kind
-from wherry.cli.access import load
+from wherry.cli.access import Context, Kubeconfig, load
 from wherry.client import history
 from wherry.client.rest import RestApi
 from wherry.explain.ask import parse_object
@@ -59,12 +58,8 @@ class Flags:
         "short: one line for each change, with its fields. json: one object for each.",
         Flag("-o", "--output"),
     ] = "diff"
-    kubeconfig: Annotated[
-        Path | None,
-        click.Path(exists=True, dir_okay=False, path_type=Path),
-        "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
-    ] = None
-    context: Annotated[str, "Context of the kubeconfig.  [default: the current one]"] = ""
+    kubeconfig: Kubeconfig = None
+    context: Context = ""
 
 
 @click.command("history", context_settings={"show_default": True})

@@ -7,6 +7,7 @@ from typing import Final
 import click
 
 from wherry.api.errors import UnavailableError
+from wherry.cli.access import cluster_options
 from wherry.cli.access import load as load_kubeconfig
 from wherry.machine.image_archive import image_names, send_to_nodes, uncompressed
 
@@ -21,8 +22,7 @@ def command() -> None:
 @command.command()
 @click.argument("file", type=_FILE)
 @click.option("--node", multiple=True, help="Only to this node; repeat for several.")
-@click.option("--kubeconfig", type=_FILE, help="As kubectl's.")
-@click.option("--context", default="", help="Context of the kubeconfig.")
+@cluster_options
 def load(file: Path, node: tuple[str, ...], kubeconfig: Path | None, context: str) -> None:
     """Load an archive of `docker save`, plain or gzipped, into all nodes."""
     config = load_kubeconfig(kubeconfig, context)

@@ -58,7 +58,7 @@ def command(
             service_cidr = str(known.flags.get("service-cidr", service_cidr))
     masters = masters or (Host("master-1", "127.0.0.1"),)
     nodes, sans = tuple(map(parse_host, node)), parse_sans(tls_san)
-    shared = str(known.flags.get("api-address", ""))
+    shared = known.api_address
     cluster = Cluster(directory, masters, nodes, service_cidr, port, hollow, sans, shared)
     now_s = SystemClock().now()
     written = initialise(cluster, now_s=now_s, renew=renew)

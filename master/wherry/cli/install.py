@@ -19,23 +19,27 @@ from typing import NoReturn
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli import up_settings
 from wherry.client.clock import SystemClock
-from wherry.machine.backup.contents import Flags as Settings
+from wherry.machine import life_cycle
+from wherry.machine.backup import runtime_settings
 from wherry.machine.certificates.obtain import TIMEOUT_S
-from wherry.machine.install import checks, paths, settings, steps, texts, upgrade
+from wherry.machine.install import checks, paths, steps, texts, upgrade
 from wherry.machine.install.commands import as_root, find
 from wherry.machine.install.facts import Facts, Wanted
 from wherry.machine.install.observe import observe, observe_installed, read_record
 from wherry.machine.install.perform import Performer
 from wherry.machine.install.plan import plan
 from wherry.machine.install.record import Record
+from wherry.machine.install.wanted import wanted as wanted_from
 from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.run import join
 from wherry.machine.join.server import parse_address
+from wherry.machine.life_cycle import Stage
 from wherry.machine.recovery import master as recovered
 from wherry.machine.recovery.file import Recovery, parse_location, shown
 from wherry.machine.recovery.volumes import restore_volumes
+from wherry.machine.settings.flags import parse
+from wherry.machine.settings.values import NOT_KEPT, Values, as_list
 from wherry.process.config_file import read_config
 from wherry.system.text import read_text
 
@@ -129,12 +133,13 @@ def command(
     """Install or upgrade Wherry on this machine, with real containers.
 
     It takes the flags of 'wherry up', as --address, --role, --enable ingress and --disable, and
-    keeps them in /etc/wherry/config.yaml for later runs. An empty value removes a setting.
+    keeps them in /etc/wherry/config.yaml for later runs. An empty value removes a setting, and
+    --disable ADD-ON removes an add-on.
     """
     if rollback:
         _roll_back()
-    given = up_settings.parse(up_flags)
-    if refused := [flag for flag in settings.NOT_KEPT if flag in given]:
+    given = parse(up_flags)
+    if refused := [flag for flag in NOT_KEPT if flag in given]:
         raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
     token = _token(server, token, token_file)
     recovery = _recovery(recovery_file, server, has_flags=keep_nodes or force)
@@ -144,8 +149,8 @@ def command(
     daily_backup = daily_backup and _directory(daily_backup)
     clock = SystemClock()
 
-    def examine(given: Settings, *, joining: bool) -> tuple[Wanted, Facts]:
-        wanted = up_settings.wanted(given, joining=joining)
+    def examine(given: Values, *, joining: bool) -> tuple[Wanted, Facts]:
+        wanted = wanted_from(given, joining=joining)
         wanted = replace(wanted, mirror=registry_mirror, firewall=firewall, snapshot=snapshot)
         wanted = replace(wanted, daily_backup=daily_backup)
         wanted = wanted if trial else replace(wanted, trial=None)
@@ -163,7 +168,7 @@ def command(
             if fetches:
                 performer.perform(recovered.restic_steps(wanted, facts))
                 recovered.restore_master(recovery, wanted, facts, given, click.echo, force=force)
-            performer.perform(recovered.settings_steps(wanted.data_dir))
+            performer.perform(runtime_settings.put_back(wanted.data_dir))
             wanted, facts = examine(given, joining=False)
             _check(wanted, facts, ignore_check, said)
         elif not dry_run and (restored := recovered.runtime_steps(wanted, facts)):
@@ -186,7 +191,7 @@ def command(
             asyncio.run(
                 restore_volumes(recovery, wanted.data_dir, click.echo, keep_nodes=keep_nodes)
             )
-            (wanted.data_dir / recovered.UNFINISHED).unlink()
+            life_cycle.end(wanted.data_dir, Stage.RECOVERING)
     click.echo("\n".join(_greeting(wanted)))
 
 
@@ -227,7 +232,7 @@ def _recovery(file: Path | None, server: str | None, *, has_flags: bool) -> Reco
     return recovery
 
 
-def _for_recovery(given: Settings) -> Settings:
+def _for_recovery(given: Values) -> Values:
     """Return `given` with both roles, master and node: the saved master may have run no pods."""
     return {**given, "role": ["master", "node"]}
 
@@ -259,12 +264,12 @@ def _check(wanted: Wanted, facts: Facts, ignored: tuple[str, ...], said: set[str
         )
 
 
-def _join(directory: Path, token: str, server: str, given: Settings, timeout_s: float) -> None:
+def _join(directory: Path, token: str, server: str, given: Values, timeout_s: float) -> None:
     join(
         directory,
         token,
         server,
-        roles=tuple(settings.as_list(given.get("role"))) or ("node",),
+        roles=tuple(as_list(given.get("role"))) or ("node",),
         name=str(given.get("name", "")),
         address=str(given.get("address", "")),
         timeout_s=max(TIMEOUT_S, timeout_s),

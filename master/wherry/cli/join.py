@@ -4,11 +4,11 @@ from pathlib import Path
 
 import click
 
-from wherry.machine.advice import for_machine
 from wherry.machine.certificates.obtain import TIMEOUT_S
 from wherry.machine.directory import installed_directory
 from wherry.machine.install import paths
-from wherry.machine.join.run import join, set_proxy_mode
+from wherry.machine.join.run import join
+from wherry.machine.settings.files import set_flag
 
 
 @click.command("join", context_settings={"show_default": True})
@@ -73,7 +73,7 @@ def command(
     report = join(
         directory, token, server, roles=roles, name=name, address=address, timeout_s=timeout_s
     )
-    click.echo(for_machine(report, directory))
+    click.echo(report)
     if proxy_mode:
-        set_proxy_mode(directory, proxy_mode)
+        set_flag(directory, "proxy-mode", proxy_mode)
         click.echo(f"'wherry up' will use --proxy-mode {proxy_mode}")

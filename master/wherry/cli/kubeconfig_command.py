@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 
+from wherry.cli.access import data_dir_option
 from wherry.client.kubeconfig import user_files
 from wherry.machine.directory import default_directory
 from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
@@ -17,12 +18,7 @@ def command() -> None:
 
 @command.command("merge")
 @click.argument("name", default="wherry")
-@click.option(
-    "--data-dir",
-    type=click.Path(file_okay=False, path_type=Path),
-    default=None,
-    help="The cluster's, on a master.  [default: ~/.wherry, /var/lib/wherry for root]",
-)
+@data_dir_option
 def merge_command(name: str, data_dir: Path | None) -> None:
     """Add the cluster to kubectl's kubeconfig as context NAME, and make it the current context."""
     path = file_to_change(user_files(os.environ, Path.home()), name)

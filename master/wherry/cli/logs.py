@@ -26,7 +26,7 @@ from wherry.api.log_search import (
     format_nano_time,
 )
 from wherry.api.times import parse_time
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.log_search import search
@@ -83,14 +83,7 @@ def _moment(_context: click.Context, _flag: click.Parameter, text: str) -> int:
     show_default=True,
     help="With pod and container, as one object on each line, or the text alone.",
 )
-@click.option(
-    "--kubeconfig",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
-)
-@click.option(
-    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-)
+@cluster_options
 def command(
     object_: str,
     namespace: str,

@@ -10,7 +10,7 @@ from wherry.api.times import format_time
 from wherry.machine.backup.restore import restore
 from wherry.machine.directory import default_directory, installed_directory
 from wherry.machine.install import paths
-from wherry.machine.last_start import known_start
+from wherry.machine.settings.last_start import last_settings
 from wherry.process.flags import DIRECTORY, FILE, with_flags
 from wherry.store.tools.old_cluster import FORCE_HELP
 
@@ -50,7 +50,7 @@ def command(flags: Flags) -> None:
     if done.kept:
         click.echo(f"What it replaces is kept in {' and '.join(map(str, done.kept))}.")
     start = f"wherry up --data-dir {directory}"
-    was_installed = known_start(directory).flags.get("runtime-endpoint") == paths.OWN_ENDPOINT
+    was_installed = last_settings(directory).runtime_endpoint == paths.OWN_ENDPOINT
     if was_installed and directory != (installed_directory() or paths.DATA):
         start = f"sudo wherry install --data-dir {directory}"
     elif was_installed or directory == installed_directory():

@@ -4,7 +4,6 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from pathlib import Path
 from random import SystemRandom
 from typing import Annotated, Literal
 
@@ -12,19 +11,19 @@ import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
+from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.advice import for_machine
 from wherry.machine.directory import default_directory
 from wherry.machine.rotation.run import Options, Rotation, opened
 from wherry.machine.rotation.steps import Credential, Step
-from wherry.process.flags import DIRECTORY, Flag, with_flags
+from wherry.process.flags import Flag, with_flags
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
     """The flag that all `wherry rotate` commands share: the master's data directory."""
 
-    data_dir: Annotated[Path | None, DIRECTORY, "That of 'wherry up' on this master."] = None
+    data_dir: DataDir = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,16 +127,13 @@ def _run(flags: Flags, work: Callable[[Rotation], Awaitable[None]]) -> None:
     directory = (flags.data_dir or default_directory()).absolute()
     logging.disable(logging.WARNING)  # the clients warn of each restart that the rotation makes
 
-    def say(text: str) -> None:
-        click.echo(for_machine(text, directory))
-
     async def main() -> None:
-        async with opened(directory, say, clock=SystemClock(), rng=SystemRandom()) as rotation:
+        async with opened(
+            directory, click.echo, clock=SystemClock(), rng=SystemRandom()
+        ) as rotation:
             await work(rotation)
 
     try:
         asyncio.run(main())
-    except ConfigError as error:
-        raise ConfigError(for_machine(str(error), directory)) from error
     except KeyboardInterrupt:
         raise ConfigError("interrupted; the same command continues the rotation") from None

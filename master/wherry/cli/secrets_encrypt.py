@@ -10,10 +10,11 @@ import click
 from wherry.api.kinds import SECRET
 from wherry.apiserver.encryption.config import Encryption
 from wherry.apiserver.encryption.providers import describe
+from wherry.cli.access import DataDir
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.directory import default_directory
 from wherry.machine.reencryption import check_files, check_objects
-from wherry.process.flags import DIRECTORY, FILE, with_flags
+from wherry.process.flags import FILE, with_flags
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,7 +22,7 @@ class Flags:
     """The flags that locate the EncryptionConfiguration, the data directory and the snapshots."""
 
     encryption_provider_config: Annotated[Path, FILE, "The file that the API servers run with."]
-    data_dir: Annotated[Path | None, DIRECTORY, "That of 'wherry up' on this master."] = None
+    data_dir: DataDir = None
     snapshot_dir: Annotated[
         Path | None,
         click.Path(exists=True, file_okay=False, path_type=Path),

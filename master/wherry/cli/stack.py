@@ -16,7 +16,7 @@ import click
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.api.yaml_text import encode_all
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.stack import parser
@@ -54,14 +54,6 @@ _timeout: Final = click.option(
     default=900,
     metavar="SECONDS",
     help="How long to wait for a service.",
-)
-_cluster: Final = _all(
-    click.option(
-        "--kubeconfig", type=_FILE, help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]"
-    ),
-    click.option(
-        "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-    ),
 )
 _project: Final = _all(
     click.option(
@@ -114,7 +106,7 @@ def command() -> None:
     help="Allow this service's mounts to get other storage. No data is copied.",
 )
 @_timeout
-@_cluster
+@cluster_options
 def deploy(
     dry_run: bool,
     detach: bool,
@@ -170,7 +162,7 @@ def convert_(**project: Any) -> None:
 
 
 @command.command()
-@_cluster
+@cluster_options
 def ls(kubeconfig: Path | None, context: str) -> None:
     """List the stacks, including removed ones whose PersistentVolumeClaims still exist."""
     click.echo(stacks(_with_api(kubeconfig, context, lambda api: find(api, _LISTED))))
@@ -178,7 +170,7 @@ def ls(kubeconfig: Path | None, context: str) -> None:
 
 @command.command()
 @_name
-@_cluster
+@cluster_options
 def ps(name: str, kubeconfig: Path | None, context: str) -> None:
     """List the pods of a stack."""
     pods = _with_api(kubeconfig, context, lambda api: find(api, [kinds.POD], name))
@@ -191,7 +183,7 @@ def ps(name: str, kubeconfig: Path | None, context: str) -> None:
 @_name
 @click.option("--volumes", is_flag=True, help="Also delete its claims, and so their data.")
 @_timeout
-@_cluster
+@cluster_options
 def rm(name: str, volumes: bool, timeout: float, kubeconfig: Path | None, context: str) -> None:
     """Remove a stack. Its namespace is kept, and so are its claims unless --volumes is given."""
     _with_api(

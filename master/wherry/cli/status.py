@@ -3,15 +3,14 @@
 import asyncio
 import json
 import sys
-from dataclasses import dataclass, replace
-from pathlib import Path
+from dataclasses import dataclass
 from typing import Annotated, Literal
 
 import click
 
 from wherry.api.errors import ConfigError
+from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.advice import for_machine
 from wherry.machine.directory import default_directory, own_directory
 from wherry.machine.status.gather import gather
 from wherry.machine.status.report import (
@@ -21,18 +20,14 @@ from wherry.machine.status.report import (
     worst,
 )
 from wherry.machine.status.rows import Level, Row
-from wherry.process.flags import DIRECTORY, Flag, with_flags
+from wherry.process.flags import Flag, with_flags
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
     """The flags of `wherry status`: the data directory to examine, and the output format."""
 
-    data_dir: Annotated[
-        Path | None,
-        DIRECTORY,
-        "That of 'wherry up' on this machine.  [default: ~/.wherry, /var/lib/wherry for root]",
-    ] = None
+    data_dir: DataDir = None
     output: Annotated[
         Literal["text", "json"], "For people or programs.", Flag("-o", "--output")
     ] = "text"
@@ -59,7 +54,7 @@ def command(flags: Flags) -> None:
         )
         rows, text = [Row("directory", Level.UNKNOWN, why)], f"UNKNOWN: {why}"
     else:
-        rows = [replace(row, text=for_machine(row.text, directory)) for row in judge(facts)]
+        rows = judge(facts)
         text = format_report(str(directory), rows)
     if flags.output == "json":
         text = json.dumps(as_json(str(directory), rows, facts), indent=2)

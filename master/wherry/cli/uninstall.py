@@ -5,7 +5,6 @@ from pathlib import Path
 
 import click
 
-from wherry.cli import up_settings
 from wherry.client.clock import SystemClock
 from wherry.machine.install import paths, provisioned, steps
 from wherry.machine.install.commands import as_root
@@ -13,6 +12,7 @@ from wherry.machine.install.observe import observe_installed, read, read_record
 from wherry.machine.install.perform import Performer
 from wherry.machine.install.plan import first_record
 from wherry.machine.install.removal import plan_removal
+from wherry.machine.install.wanted import wanted as wanted_from
 from wherry.machine.masters.leave import leave, set_store_aside
 
 
@@ -36,7 +36,7 @@ def command(purge: bool, keep_member: bool, dry_run: bool) -> None:
         record, first = read_record(), list[steps.Step]()
         if record is None and provisioned.unit_flags(read(paths.UNIT)) is not None:
             # Scripts of an earlier release have set this host up: its settings are in the unit.
-            wanted = up_settings.wanted({})
+            wanted = wanted_from({})
             record = first_record(observe_installed(wanted.data_dir), wanted.data_dir, wanted.node)
             first.append(steps.Remember(record))
             if wanted.settings and not purge:

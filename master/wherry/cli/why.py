@@ -12,7 +12,7 @@ from wherry.api import Json
 from wherry.api.discovery import find_kind
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 from wherry.client.clock import SystemClock
 from wherry.control.explanation import BROKEN, WAITING, Ref, worst
 from wherry.explain.answer import format_text, to_json
@@ -108,15 +108,7 @@ class _Flags:
     default="text",
     help="For people or programs.",
 )
-@click.option(
-    "--kubeconfig",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    default=None,
-    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
-)
-@click.option(
-    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-)
+@cluster_options
 def command(**given: Any) -> None:
     """Explain the state of an object, what would help, and which component acts next.
 

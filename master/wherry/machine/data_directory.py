@@ -10,6 +10,10 @@ from typing import Final
 
 ARCHIVE_FOLDER: Final = ".wherry-archive"
 """Holds the masters' archive while it is sent or fetched, and is then removed as a whole."""
+DIVERGED: Final = "store.diverged-*"
+"""The data that the store has set aside, because its history was not the cluster's."""
+FORMER_MASTERS: Final = "former-masters.yaml"
+"""On a restored master: the other masters of the cluster that it has left, as `cluster.yaml`."""
 LAST_RESTORE: Final = "last-restore.json"
 """Lists the files that restores have written for flags and for `wherry backup --include`."""
 
@@ -103,13 +107,14 @@ ENTRIES: Final = (
     ),
     Entry(
         "before-restore-* store.before-restore-* store.before-recovery-* store.before-rejoin-* "
-        "store.diverged-*",
+        f"{DIVERGED}",
         "what a restore or a recovery has replaced; only a purge deletes them",
     ),
     Entry("before-upgrade.tar", "the backup that the last [upgrade](upgrades.md) has saved"),
     Entry("lock store.restoring restore.unfinished", reserved=True),
-    Entry("join.unfinished recovery.unfinished store.recovering store.rejoining"),
+    Entry("join.unfinished recovery.unfinished store.recovering store.rejoining restore.unstarted"),
     Entry("containerd dns overlay proxy run restic-cache store.sock* apiservers stores masters"),
+    Entry(FORMER_MASTERS),
     Entry(f"last-start.json last-backup.json {LAST_RESTORE} {ARCHIVE_FOLDER} .*.[0-9]*.tmp"),
     Entry(".before-upgrade.tar.*.wherry-part"),
 )

@@ -5,7 +5,8 @@ from pathlib import Path
 
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
-from wherry.machine.install.record import parse_record
+from wherry.machine.install.record import Record, parse_record
+from wherry.machine.remedy import Manager, Service
 
 
 def own_directory() -> Path:
@@ -29,12 +30,18 @@ def default_directory() -> Path:
     return own
 
 
-def installed_directory(record: Path = paths.RECORD) -> Path | None:
-    """Return the data directory that `wherry install` has recorded; None without a readable record."""
+def installed_record(file: Path | None = None) -> Record | None:
+    """Return what `wherry install` has recorded; None without a readable record."""
     try:
-        return Path(parse_record(record.read_bytes()).data_dir)
+        return parse_record((file or paths.RECORD).read_bytes())
     except (OSError, ConfigError):
         return None
+
+
+def installed_directory(file: Path | None = None) -> Path | None:
+    """Return the installation's data directory; None without a readable record."""
+    record = installed_record(file)
+    return Path(record.data_dir) if record else None
 
 
 def is_installed(directory: Path) -> bool:
@@ -45,3 +52,10 @@ def is_installed(directory: Path) -> bool:
         and paths.LAUNCHER.exists()
         and installed.resolve() == directory.resolve()
     )
+
+
+def service_of(directory: Path) -> Service:
+    """Return the `wherry up` of `directory`, with who starts it."""
+    if not is_installed(directory):
+        return Service(Manager.OWNER, str(directory))
+    return Service(Manager.SYSTEMD if paths.UNIT.exists() else Manager.INSTALLER, str(directory))

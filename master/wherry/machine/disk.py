@@ -31,13 +31,16 @@ def why_unwritable(probe: WriteProbe) -> str | None:
     try:
         probe.check()
     except OSError as error:
-        return _explain(probe.directory, error)
+        return f"{_cause(probe.directory, error)}; {_remedy(error)}"
     return None
 
 
-def _explain(directory: Path, error: OSError) -> str:
-    remedy = _REMEDIES.get(error.errno or 0, "check its owner, its permissions and its disk")
-    return f"cannot write {directory}: {error.strerror}; {remedy}"
+def _cause(directory: Path, error: OSError) -> str:
+    return f"cannot write {directory}: {error.strerror}"
+
+
+def _remedy(error: OSError) -> str:
+    return _REMEDIES.get(error.errno or 0, "check its owner, its permissions and its disk")
 
 
 async def when_writable(directory: Path, write: Callable[[], T]) -> T:
@@ -58,13 +61,13 @@ async def when_writable(directory: Path, write: Callable[[], T]) -> T:
                 raise ConfigError(
                     f"cannot use {error.filename or directory}: {error.strerror}"
                 ) from error
-            if (why := _explain(directory, cause)) != said:
+            if (why := _cause(directory, cause)) != said:
                 said = why
-                log.warning("%s; the start goes on then", why)
+                log.warning("%s; %s; the start goes on then", why, _remedy(cause))
             await asyncio.sleep(RETRY_S)
         else:
             if said:
-                log.warning("resolved: %s", said.partition(";")[0])
+                log.warning("resolved: %s", said)
             return result
 
 

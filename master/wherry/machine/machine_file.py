@@ -51,11 +51,6 @@ def format_machine(machine: JoinedMachine) -> bytes:
     return (_HEAD + yaml.safe_dump(values, sort_keys=False)).encode()
 
 
-def with_flag(data: bytes, flag: str, value: str) -> bytes:
-    """Return the `machine.yaml` content `data` with `flag` set to `value`."""
-    return (_HEAD + yaml.safe_dump({**_values(data), flag: value}, sort_keys=False)).encode()
-
-
 def parse_machine(data: bytes) -> JoinedMachine | None:
     """Parse `machine.yaml`; return None if it is empty or was not written by Wherry."""
     try:

@@ -8,7 +8,9 @@ import logging
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
+from wherry.machine.directory import service_of
 from wherry.machine.masters.lists import read_masters
+from wherry.machine.remedy import SetFlags
 
 log = logging.getLogger(__name__)
 
@@ -36,9 +38,9 @@ def own_name(directory: Path, given: str, host_name: str, address: str, *, maste
         stored = likely = _of_node(directory, wanted)
         remedy = f"for a new node run 'wherry join' with --name {wanted}"
     if given and stored not in ("", given):
+        back = SetFlags(service_of(directory), {"name": stored})
         raise ConfigError(
-            f"{directory} belongs to the machine {stored}, not to {given}: start it with "
-            f"--name {stored}; {remedy}"
+            f"{directory} belongs to the machine {stored}, not to {given}: {back}; {remedy}"
         )
     if given or likely in ("", host_name):
         return wanted

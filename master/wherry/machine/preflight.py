@@ -10,11 +10,13 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
+from wherry.machine.directory import service_of
 from wherry.machine.layout import Host
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import Machine, listeners
 from wherry.machine.ranges import CLUSTER_CIDR, Ranges
+from wherry.machine.remedy import SetFlags
 from wherry.machine.up.address import has_address
 
 log = logging.getLogger(__name__)
@@ -94,10 +96,11 @@ def _other_address(machine: Machine) -> str:
         return (
             "this machine does not have that address, and no route shows another: check its network"
         )
+    new = SetFlags(service_of(machine.directory), {"address": "NEW-IP"})
     change = (
         "run 'wherry join' again with the new --address, and restart"
         if machine.is_worker
-        else "start it with the new --address (see 'wherry docs machines')"
+        else f"{new} (see 'wherry docs machines')"
     )
     return f"this machine does not have that address: give it back, or {change}"
 
@@ -120,10 +123,9 @@ def check_ranges(machine: Machine) -> None:
     if was is None or machine.ephemeral:
         return
     if was.dual_stack != Ranges(machine.cluster_cidr).dual_stack:
-        raise ConfigError(
-            "dual stack cannot be switched on or off in an existing cluster: start it with "
-            f"--cluster-cidr {was.pods} --service-cidr {was.services}"
-        )
+        flags = {"cluster-cidr": was.pods, "service-cidr": was.services}
+        back = SetFlags(service_of(machine.directory), flags)
+        raise ConfigError(f"dual stack cannot be switched on or off in an existing cluster: {back}")
     if was.pods != machine.cluster_cidr:
         log.warning("--cluster-cidr was %s; pod IPs still follow NetworkConfig config", was.pods)
 

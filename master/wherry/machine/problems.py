@@ -69,6 +69,6 @@ class Problems:
         begun, ended = news(self._printed, now)
         self._printed = now
         for sentence in ended:
-            log.warning("resolved: %s", sentence.partition(";")[0])
+            log.warning("resolved: %s", sentence)
         for sentence in begun:
             log.warning("%s", sentence)

@@ -199,7 +199,7 @@ class Overlay:
             message = (
                 f"containerd takes the CNI configuration {used!r} instead of {CNI_FILE}: "
                 "unless it delegates to ours, pods get addresses that other nodes cannot reach; "
-                "remove that file, or start 'wherry up' with --disable overlay"
+                "remove that file, or switch Wherry's pod network off with --disable overlay"
             )
             self._report(Finding("ForeignCNIConfig", message))
         self._cni_used = used

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import MISSING, Field, fields, is_dataclass
 from pathlib import Path
 from types import UnionType
-from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import click
 
@@ -31,6 +31,7 @@ from wherry.api.duration import parse_duration
 FILE: Final = click.Path(dir_okay=False, path_type=Path)
 DIRECTORY: Final = click.Path(file_okay=False, path_type=Path)
 PORT: Final = click.IntRange(0, 65535)
+T = TypeVar("T")
 
 
 class Flag:
@@ -63,7 +64,7 @@ def with_flags(kind: type) -> Callable[[Callable[..., None]], Callable[..., None
     def decorate(function: Callable[..., None]) -> Callable[..., None]:
         @functools.wraps(function)
         def command(*args: Any, **values: Any) -> None:
-            function(*args, flags=_build(kind, values))
+            function(*args, flags=from_parameters(kind, values))
 
         for option in reversed(list(_options(kind))):
             option(command)
@@ -72,11 +73,14 @@ def with_flags(kind: type) -> Callable[[Callable[..., None]], Callable[..., None
     return decorate
 
 
-def _build(kind: Any, values: Mapping[str, Any]) -> Any:
-    types = get_type_hints(kind)
+def from_parameters(kind: type[T], values: Mapping[str, Any]) -> T:
+    """Build the dataclass `kind` from the parameters that click has parsed."""
+    types: dict[str, Any] = get_type_hints(kind)
     return kind(
         **{
-            name: _build(of, values) if is_dataclass(of) else values[name]
+            name: from_parameters(of, values)
+            if hasattr(of, "__dataclass_fields__")
+            else values[name]
             for name, of in types.items()
         }
     )

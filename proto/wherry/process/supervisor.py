@@ -80,8 +80,8 @@ class Child:
     ending the supervisor."""
     inherits: Sequence[int] = ()
     """File descriptors that the child inherits, and keeps open as long as it lives."""
-    outdates_users: Callable[[str], bool] | None = None
-    """Tells by its last line that what other children have read from it is void. They are killed
+    outdates_users: Callable[[], bool] | None = None
+    """Tells after a refusal that what other children have read from it is void. They are killed
     and started again, and so are their users; its own end is then no failure."""
 
 
@@ -231,7 +231,7 @@ class Supervisor:
                 if life.restart.is_set():
                     continue
                 said = life.log.last_line if life.log else "see above"
-                if code == CONFIG_CODE and child.outdates_users and child.outdates_users(said):
+                if code == CONFIG_CODE and child.outdates_users and child.outdates_users():
                     log.warning("%s", said)
                     self._outdate_users(child.name)
                     await _first(stopping, asyncio.sleep(backoff.next_s()))

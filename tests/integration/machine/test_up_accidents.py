@@ -77,7 +77,7 @@ def test_a_directory_has_one_wherry_up_and_one_name(tmp_path: Path) -> None:
         assert running.health_ports["store"] == ports_from(port)["store-health"]
         process.kill()
     # At once: the children of the killed one are still stopping.
-    assert "start it with --name first" in refusal(directory, port, "--name", "second")
+    assert "start 'wherry up' with --name=first" in refusal(directory, port, "--name", "second")
     assert settings(directory)[directory / "cluster.yaml"] == before[directory / "cluster.yaml"]
     with started(directory, port, "--address", "127.0.0.2"):  # and the host name is not "first"
         words = ["store", "member", "list", "--socket", str(directory / "store.sock")]
@@ -158,7 +158,7 @@ def test_the_problem_of_a_process_outlasts_its_silence(caplog: pytest.LogCapture
         why.clear()
         async with await health.serve(port):
             await problems.look()
-        assert caplog.messages[1:] == ["resolved: the disk is full"]
+        assert caplog.messages[1:] == [f"resolved: {caplog.messages[0]}"]
 
     asyncio.run(main())
 

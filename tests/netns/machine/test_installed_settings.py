@@ -152,6 +152,6 @@ def test_a_detected_address_is_detected_again_and_a_chosen_one_is_kept(machines:
     assert yaml.safe_load(sh(master, f"cat {CONFIG}"))["address"] == "192.168.56.31"
     move(master, "192.168.56.31", "192.168.56.41")
     sh(master, "systemctl restart wherry")
-    advice = "run 'sudo wherry install' with the new --address"
+    advice = "run 'sudo wherry install --address=NEW-IP'"
     until(lambda: advice in master.attempt("wherry", "status").stdout, "the advice", timeout_s=120)
     assert "ready at https://192.168.56.41" in sh(master, "wherry install --address 192.168.56.41")

@@ -14,9 +14,10 @@ from wherry.machine.backup.contents import Contents
 from wherry.machine.backup.files import Collection
 from wherry.machine.backup.restore_plan import restored
 from wherry.machine.init import Cluster, initialise
-from wherry.machine.last_start import known_start, write_last_start
 from wherry.machine.layout import Host
 from wherry.machine.plan import PORTS, Machine, plan, ports_from
+from wherry.machine.settings import flags as settings
+from wherry.machine.settings.last_start import known_start, write_last_start
 from wherry.pki.certificates import identity
 
 HOST = Host("m", "127.0.0.1")
@@ -160,8 +161,7 @@ def test_masters_whose_certificates_are_older_than_the_process_of_ingress_start(
 
 
 def test_a_backup_and_its_restore_keep_the_names(tmp_path: Path) -> None:
-    with command.make_context("up", ["--data-dir", str(tmp_path), "--enable=tiny,plain"]):
-        write_last_start(tmp_path, HOST, ready=True)
+    write_last_start(tmp_path, settings.parse(["--enable=tiny,plain"]), HOST, ready=True)
     saved = Contents(
         release="",
         saved_at=0,

@@ -20,13 +20,14 @@ from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.machine import lock
-from wherry.machine.backup.contents import LAST_START, UNFINISHED, Flags, LastStart
+from wherry.machine.backup.contents import LAST_START, LastStart
 from wherry.machine.backup.files import names_input
 from wherry.machine.backup.restore_plan import first_revision
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import read_masters, write_masters
+from wherry.machine.settings.values import Values
 from wherry.store.mvcc.entry import NOBODY, NOSPACE, Alarm, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.mvcc.state_machine import MvccState
@@ -60,7 +61,7 @@ def state(directory: Path) -> MvccState:
     return state_of(inspect(directory / "store"))[1]
 
 
-def started(directory: Path, flags: Flags) -> None:
+def started(directory: Path, flags: Values) -> None:
     start = LastStart(flags, str(directory), str(directory.parent))
     (directory / LAST_START).write_bytes(msgspec.json.encode(start))
 
@@ -220,7 +221,7 @@ def lose_log(master: Path) -> None:
         (lose_log, "cannot save the store"),
         (lambda master: write(master / "pki/ca.key", ""), "do not belong together"),
         (lambda master: write(master / "pki/sa.key", ""), "missing or empty"),
-        (lambda master: write(master / UNFINISHED, ""), "did not come to its end"),
+        (lambda master: write(master / "restore.unfinished", ""), "did not come to its end"),
         (lambda master: (master / "store").rename(master / "away"), "run this on a master"),
         (
             lambda master: started(master, {"kube-apiserver-arg": ["audit-policy-file=gone"]}),
@@ -272,9 +273,9 @@ def test_a_restore_that_fails_leaves_no_new_cluster_and_harms_no_old_one(master,
             with_files_up_to(1000, "restore", file, "--data-dir", directory)
     assert tree(master).keys() - before.keys() == {lock.FILE_NAME}
     assert before.items() <= tree(master).items()
-    assert (new / UNFINISHED).exists()
+    assert (new / "restore.unfinished").exists()
     run("restore", file, "--data-dir", new)
-    assert not (new / UNFINISHED).exists()
+    assert not (new / "restore.unfinished").exists()
 
 
 def test_a_restore_over_a_damaged_log_keeps_everything(master, file):

@@ -11,7 +11,7 @@ from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.client.clock import SystemClock
-from wherry.machine.backup.contents import LAST_START, UNFINISHED, LastStart
+from wherry.machine.backup.contents import LAST_START, LastStart
 from wherry.machine.backup.restore import restore
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.layout import Host
@@ -52,7 +52,7 @@ def test_a_half_restored_master_sends_no_nightly_archive(master: Path) -> None:
     async def send(_file: Path) -> str:
         pytest.fail("it would become the newest backup")
 
-    (master / UNFINISHED).touch()
+    (master / "restore.unfinished").touch()
     with pytest.raises(ConfigError, match="'wherry restore' did not come to its end"):
         asyncio.run(archive(master, SystemClock(), send))
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from support.network.fakes import FakeIptables
 from wherry.api.errors import ConfigError
 from wherry.api.mesh import PILOT_PORT
-from wherry.cli import install, up, up_settings
+from wherry.cli import install, up
 from wherry.host.ruleset import parse_save
 from wherry.kinds.schema import prose
 from wherry.machine import preflight
@@ -25,7 +25,6 @@ from wherry.machine.install import (
     paths,
     provisioned,
     rules,
-    settings,
     software,
     texts,
 )
@@ -36,6 +35,10 @@ from wherry.machine.install.facts import Facts, Installed, Software, Wanted
 from wherry.machine.install.plan import plan
 from wherry.machine.install.record import Node, Record, digest, format_record, parse_record
 from wherry.machine.install.removal import plan_removal
+from wherry.machine.install.wanted import wanted as wanted_from
+from wherry.machine.settings.flags import parse
+from wherry.machine.settings.installed import adopted, complete
+from wherry.machine.settings.values import format_settings, merge
 from wherry.process.config import parse_flags
 from wherry.store.tools import recovery, rejoin
 
@@ -200,8 +203,8 @@ def test_an_upgrade_rewrites_its_own_files_and_keeps_the_owners() -> None:
 
 def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
     unit = OLD_UNIT.replace(" --name m ", " --name m --ingress \\\n --tls-san 'a b' ")
-    kept = settings.adopted(up_settings.parse(provisioned.unit_flags(unit)))
-    assert settings.complete(kept, address="10.0.2.15", joined=None) == {
+    kept = adopted(parse(provisioned.unit_flags(unit)))
+    assert complete(kept, address="10.0.2.15", joined=None) == {
         "role": ["master", "node"],
         "runtime": "cri",
         "name": "m",
@@ -234,8 +237,8 @@ def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
     ],
 )
 def test_settings_are_kept_and_read_back_by_up(kept, given, result) -> None:
-    assert settings.merge(kept, up_settings.parse(given.split())) == result
-    text = settings.format_settings(result, "name: a  # the owner's\n")
+    assert merge(kept, parse(given.split())) == result
+    text = format_settings(result, "name: a  # the owner's\n")
     assert text.startswith("# the owner's\n")
     read = parse_flags(up.command, text, home="/")
     assert {name.replace("_", "-"): value for name, value in read.items()} == result
@@ -243,7 +246,7 @@ def test_settings_are_kept_and_read_back_by_up(kept, given, result) -> None:
 
 def test_a_joined_machine_leaves_name_and_address_to_its_machine_file() -> None:
     joined = {"role": ["node"], "name": "n", "address": "192.168.1.11"}
-    assert not joined.keys() & settings.complete(joined, address="10.0.2.15", joined=joined).keys()
+    assert not joined.keys() & complete(joined, address="10.0.2.15", joined=joined).keys()
 
 
 @pytest.mark.parametrize(
@@ -387,9 +390,7 @@ def test_a_directory_whose_files_a_purge_would_take_is_refused(names, record, re
 
 
 def test_an_add_ons_port_gets_a_firewall_rule(tmp_path):
-    wanted = up_settings.wanted(
-        {"data-dir": str(tmp_path), "address": "192.168.1.10", "enable": ["mesh"]}
-    )
+    wanted = wanted_from({"data-dir": str(tmp_path), "address": "192.168.1.10", "enable": ["mesh"]})
     steps = plan(wanted, replace(FACTS, firewall=firewall.Firewall("ufw")))
     assert [s for s in steps if isinstance(s, do.ChangeFirewall) and str(PILOT_PORT) in s.rule.text]
 

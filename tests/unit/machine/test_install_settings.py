@@ -13,10 +13,9 @@ from click.testing import CliRunner
 from support import ROOT
 from wherry.agent.images.registries import HEADER
 from wherry.api.errors import ConfigError
-from wherry.cli import up, up_settings
+from wherry.cli import up
 from wherry.controllers.load_balancer.allocation import HOST_PORTS
 from wherry.machine import addons, lock, ports
-from wherry.machine.advice import for_service
 from wherry.machine.backup.contents import LastStart
 from wherry.machine.backup.last_restore import note_restored
 from wherry.machine.install import paths, steps
@@ -24,11 +23,13 @@ from wherry.machine.install.checks import check
 from wherry.machine.install.facts import Facts, Installed, Software
 from wherry.machine.install.record import Record
 from wherry.machine.install.removal import plan_removal
+from wherry.machine.install.wanted import wanted as wanted_from
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
 from wherry.machine.ownership import other_files, own_files
 from wherry.machine.plan import PORTS, Machine, plan
+from wherry.machine.settings.flags import parse
 from wherry.machine.up.address import choose_address
 
 JOINED = """\
@@ -43,7 +44,7 @@ kube-apiserver-arg: [encryption-provider-config=/e.yaml]
 
 
 def wanted(directory: Path, flags: str = ""):
-    return up_settings.wanted(up_settings.parse([f"--data-dir={directory}", *flags.split()]))
+    return wanted_from(parse([f"--data-dir={directory}", *flags.split()]))
 
 
 def write(directory: Path, *names: str) -> None:
@@ -116,14 +117,19 @@ def test_an_address_is_detected_again_once_it_is_gone(tmp_path, last, now):
     assert choose_address(tmp_path, ["127.0.0.1:6444"]) == now
 
 
-def test_no_message_tells_the_owner_of_an_installation_to_start_wherry_up():
+def test_only_remedies_tell_the_owner_to_start_wherry_up():
+    """On an installed machine, such a sentence names a command that is refused."""
     advises = re.compile(r"(?i)(start|stop) 'wherry up'|start it: wherry up|to 'wherry up' as")
-    sources = (p for p in (ROOT / "master/wherry/machine").rglob("*.py") if p.name != "advice.py")
-    nodes = (node for path in sources for node in ast.walk(ast.parse(path.read_text())))
-    texts = [str(node.value) for node in nodes if isinstance(node, ast.Constant)]
-    messages = list(filter(advises.search, texts))
-    assert len(messages) > 10
-    assert [text for text in map(for_service, messages) if advises.search(text)] == []
+    roots = (ROOT / root for root in ("master", "node", "overlay", "proto"))
+    found = {
+        path.name
+        for root in roots
+        for path in root.rglob("*.py")
+        if advises.search(text := path.read_text())
+        for node in ast.walk(ast.parse(text))
+        if isinstance(node, ast.Constant) and advises.search(str(node.value))
+    }
+    assert found == {"remedy.py"}
 
 
 def test_real_pods_are_remembered_after_a_start_without_them(tmp_path):

@@ -18,7 +18,6 @@ from wherry.machine.join.new_token import token_secret
 from wherry.machine.layout import Host
 from wherry.machine.machine_file import JoinedMachine, parse_machine
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.machine.masters.lists import UNFINISHED
 from wherry.pki.certificates import identity
 from wherry.pki.request import belongs, signed_by
 from wherry.store.members.membership import MemberInfo
@@ -98,7 +97,7 @@ def check_joined(cluster: JoinCluster, directory: Path) -> None:
     assert remembered == ClusterFile((M1, M2), FLAGS)
     machine = parse_machine((directory / "machine.yaml").read_bytes())
     assert machine == JoinedMachine(M2, (), ROLES, FLAGS)
-    assert not (directory / UNFINISHED).exists()
+    assert not (directory / "join.unfinished").exists()
 
 
 def test_a_machine_gets_all_that_a_master_needs(tmp_path: Path) -> None:
@@ -128,7 +127,7 @@ def test_switched_off_at_every_file_the_next_run_completes_it(tmp_path: Path) ->
                 )
             except SwitchedOff:
                 begun = any(path.is_file() for path in directory.rglob("*"))
-                assert begun == (directory / UNFINISHED).exists(), "'wherry up' must refuse"
+                assert begun == (directory / "join.unfinished").exists(), "'wherry up' must refuse"
                 await joining(cluster, directory, token).run(ROLES, "m2", M2.address)
                 check_joined(cluster, directory)
             else:
@@ -168,7 +167,7 @@ def test_what_is_refused_leaves_a_directory_that_does_not_start(
         with pytest.raises(ConfigError, match=said):
             await joining(cluster, tmp_path, token, stores=stores).run(ROLES, name, address)
         assert not (tmp_path / "machine.yaml").exists()
-        assert (tmp_path / UNFINISHED).exists() == (tmp_path / "pki").exists()
+        assert (tmp_path / "join.unfinished").exists() == (tmp_path / "pki").exists()
         await joining(cluster, tmp_path, token).run(ROLES, "m2", M2.address)
         check_joined(cluster, tmp_path)
 

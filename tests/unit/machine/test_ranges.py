@@ -64,5 +64,5 @@ def test_dns_follows_the_service_range_and_still_answers_older_pods() -> None:
 def test_a_master_keeps_its_families(tmp_path: Path) -> None:
     write_masters(tmp_path, ClusterFile((HOST,), DUAL.flags))
     check_ranges(machine(tmp_path, DUAL))
-    with pytest.raises(ConfigError, match=f"start it with --cluster-cidr {DUAL.pods}"):
+    with pytest.raises(ConfigError, match=f"start 'wherry up' with --cluster-cidr={DUAL.pods}"):
         check_ranges(machine(tmp_path, Ranges()))

@@ -19,7 +19,7 @@ from wherry.machine.init import Cluster, initialise
 from wherry.machine.install.facts import Facts, Software, Wanted
 from wherry.machine.layout import Host
 from wherry.machine.recovery.file import Recovery, parse_location, shown
-from wherry.machine.recovery.master import UNFINISHED, needs_store
+from wherry.machine.recovery.master import needs_store
 from wherry.machine.recovery.nightly import archive
 
 HOST = Host("m", "127.0.0.1")
@@ -81,12 +81,12 @@ def test_an_archive_that_cannot_bring_the_cluster_back_is_no_success(master):
 
 def test_a_store_is_restored_once_and_over_no_other_cluster(master):
     for marker in ("", "another"):
-        (master / UNFINISHED).write_text(marker)
+        (master / "recovery.unfinished").write_text(marker)
         with pytest.raises(ConfigError, match="needs an empty machine"):
             needs_store(RECOVERY, master)
-    (master / UNFINISHED).write_text(RECOVERY.cluster)
+    (master / "recovery.unfinished").write_text(RECOVERY.cluster)
     assert not needs_store(RECOVERY, master)
-    (master / contents.UNFINISHED).touch()
+    (master / "restore.unfinished").touch()
     assert needs_store(RECOVERY, master)
 
 

@@ -68,7 +68,11 @@ def answering(*answers: bool) -> dict[str, object]:
     ("change", "code", "said"),
     [
         ({"holder": "", "processes": []}, 2, "stopped: start 'wherry up --data-dir /d'"),
-        ({"holder": "", "processes": [], "unfinished": "wherry restore"}, 2, "run it again"),
+        (
+            {"holder": "", "processes": [], "unfinished": "wherry restore", "usable": False},
+            2,
+            "run it again",
+        ),
         ({"processes": []}, 1, "lists no processes"),
         ({"processes": [Process("dns", "port taken")]}, 2, "port taken; see /d/logs/dns.log"),
         ({"processes": [Process("agent", "", {"share": "it is dead"})]}, 1, "it is dead"),
@@ -151,8 +155,16 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
             0,
             "version 1",
         ),
-        ({"settings": Comparison([Difference("enable", "differs", "mend")])}, 1, "differs; mend"),
-        ({"settings": Comparison([Difference("encryption", "a", "b", critical=True)])}, 2, "a; b"),
+        (
+            {"settings": Comparison([Difference("enable", "differs", ("mend",))])},
+            1,
+            "differs; mend",
+        ),
+        (
+            {"settings": Comparison([Difference("encryption", "a", ("b",), critical=True)])},
+            2,
+            "a; b",
+        ),
         ({"settings": Comparison(failure="gone")}, 1, "not compared: gone"),
         ({"missing": ["sa.key"]}, 2, "/d/pki/sa.key is missing"),
         (STOPPED | {"last_exit": Exit("killed")}, 2, "lost power; run 'wherry up --name=m1'"),

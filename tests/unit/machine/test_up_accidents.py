@@ -151,7 +151,7 @@ def test_a_master_keeps_its_name_under_another_host_name(
 def test_a_node_keeps_its_name(tmp_path: Path) -> None:
     initialise(Cluster(tmp_path, (M1,), (M2,)), now_s=NOW_S)
     assert own_name(tmp_path, "", "new", M2.address, master=False) == "m2"
-    with pytest.raises(ConfigError, match="belongs to the machine m2, not to new: start it with"):
+    with pytest.raises(ConfigError, match=r"machine m2, not to new: start .* with --name=m2"):
         own_name(tmp_path, "new", "new", M2.address, master=False)
 
 

@@ -13,8 +13,9 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.audit.policy import Policy
 from wherry.apiserver.encryption.config import Encryption
-from wherry.machine.machine_file import parse_machine, with_flag
+from wherry.machine.machine_file import parse_machine
 from wherry.machine.masters.cluster_file import parse_cluster_file
+from wherry.machine.settings.files import set_flag
 from wherry.process.config_file import parse_config, read_config
 from wherry.scheduler.config.configuration import decode, published, read_document
 from wherry.scheduler.config.profiles import profiles_of
@@ -90,7 +91,9 @@ def registries(path: Path) -> object:
 
 
 def machine(path: Path) -> object:
-    found = parse_machine(with_flag(path.read_bytes(), "proxy-mode", "nftables"))
+    file = path.rename(path.with_name("machine.yaml"))
+    set_flag(path.parent, "proxy-mode", "nftables")
+    found = parse_machine(file.read_bytes())
     return found.host.name, found.roles, found.flags
 
 
@@ -116,7 +119,7 @@ FILES: dict[str, tuple[str, Callable[[Path], Any], Any]] = {
     "machine": (
         "role: master\nname: 007\naddress: 10.0.0.1\nports-from: 21000\ntls-san:\n",
         machine,
-        ("007", ("master",), {"ports-from": 21000, "proxy-mode": "nftables"}),
+        ("007", ("master",), {"ports-from": "21000", "proxy-mode": "nftables"}),
     ),
 }
 

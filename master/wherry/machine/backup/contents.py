@@ -4,17 +4,14 @@ from typing import Final
 
 import msgspec
 
+from wherry.machine.settings.values import Values
+
 FORMAT: Final = 1
 LAST_START: Final = "last-start.json"
-UNFINISHED: Final = "restore.unfinished"
-"""The marker file of a running `wherry restore`; a start meanwhile would begin another cluster,
-or mix two."""
 BEFORE_UPGRADE: Final = "before-upgrade.tar"
 """The archive that `wherry install` saves. It has keys, so it is not among the snapshots."""
 OUTSIDE: Final = "files"
 """/etc/wherry/encryption.yaml is saved as files/etc/wherry/encryption.yaml."""
-Flags = dict[str, str | bool | list[str]]
-"""Flags of `wherry up` as the keys and values of its `--config`."""
 
 
 class LastStart(msgspec.Struct, frozen=True, rename="camel"):
@@ -26,7 +23,7 @@ class LastStart(msgspec.Struct, frozen=True, rename="camel"):
         working_directory: The base of relative paths in `flags`.
     """
 
-    flags: Flags
+    flags: Values
     directory: str
     working_directory: str
 
@@ -51,7 +48,7 @@ class Contents(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     name: str
     address: str
     directory: str
-    flags: Flags
+    flags: Values
     all_flags: bool
     named: dict[str, str]
     referring: tuple[str, ...]

@@ -11,8 +11,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.backup.contents import OUTSIDE, Flags, LastStart
+from wherry.machine.backup.contents import OUTSIDE, LastStart
 from wherry.machine.data_directory import SAVED
+from wherry.machine.directory import service_of
+from wherry.machine.remedy import DropFlag
+from wherry.machine.settings.values import Values
 from wherry.process.config_file import parse_config
 
 _INPUT: Final = re.compile(
@@ -52,7 +55,7 @@ class Collection:
         for name in SAVED:
             if (directory / name).exists():
                 self._take(directory / name, name, "")
-        self.flags: Flags = {
+        self.flags: Values = {
             flag: [self._argument(flag, each) for each in value]
             if flag.endswith("-arg") and isinstance(value, list)
             else value
@@ -70,7 +73,8 @@ class Collection:
         path = _absolute(self._working_directory, value)
         if key in _OPTIONAL and not self._now_at(path)[0].exists():
             return text
-        why = f", which --{flag} {key} names: put it back, or start 'wherry up' without that flag"
+        drop = DropFlag(service_of(self._directory))
+        why = f", which --{flag} {key} names: put it back, or {drop}"
         name = self.add(path, why)
         if key in _REFERRING and name in self.files and name not in self.referring:
             self.referring.append(name)

@@ -5,7 +5,8 @@
     3  the new store, beside the old one
     4  what is replaced goes to DIR/before-restore-N, the old store to DIR/store.before-restore-N
     5  keys, tokens, settings; machine.yaml with the saved flags; the new store gets its name
-    6  DIR/restore.unfinished is removed
+    6  on an installed machine, the flags move on to its config.yaml
+    7  DIR/restore.unfinished is removed
 
 A run that was killed is completed by the next one. Nothing else in the directory is touched.
 """
@@ -25,14 +26,15 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
-from wherry.machine.backup.contents import UNFINISHED
 from wherry.machine.backup.last_restore import note_restored
 from wherry.machine.backup.old_masters import refuse_majority
 from wherry.machine.backup.restore_plan import Restored, first_revision, is_outside, restored
 from wherry.machine.data_directory import REPLACED
 from wherry.machine.init import PRIVATE, parse_host
 from wherry.machine.layout import Host
+from wherry.machine.life_cycle import Stage, begin, end, is_in
 from wherry.machine.plan import at
+from wherry.machine.settings.files import adopt, settings_file
 from wherry.process.files import atomic_write, sync_directory
 from wherry.store.members import membership
 from wherry.store.rpc.pin import pin_file, write_pin
@@ -85,14 +87,14 @@ def restore(
     origin = rebuild.Origin(state, header.index, header.term)
     with lock.locked(directory, "wherry restore"):
         try:
-            kept = _replace(directory, plan, origin, host)
+            kept, moved = _replace(directory, plan, origin, host)
         except OSError as error:
             why = os.strerror(error.errno) if error.errno else error
             raise ConfigError(
                 f"cannot restore to {directory}: {why}; nothing that was there is lost: see to "
                 "the disk, and run 'wherry restore' again"
             ) from error
-    notes = (*plan.notes, *_about_address(host))
+    notes = (*plan.notes, *(f"Settings: {note}." for note in moved), *_about_address(host))
     return Outcome(host, state.live_count, saved.saved_at, notes, kept)
 
 
@@ -109,13 +111,15 @@ def _holds(path: Path, data: bytes) -> bool:
         return False
 
 
-def _replace(directory: Path, plan: Restored, origin: rebuild.Origin, host: Host) -> list[Path]:
+def _replace(
+    directory: Path, plan: Restored, origin: rebuild.Origin, host: Host
+) -> tuple[list[Path], Sequence[str]]:
     """Replace the store and the files in `directory` with those of the backup.
 
-    Return the directories to which the old files and the old store were moved. These are steps 2 to
-    6 of the module's docstring.
+    Return the directories to which the old files and the old store were moved, and the notes
+    about settings. These are steps 2 to 7 of the module's docstring.
     """
-    store, marker = directory / "store", directory / UNFINISHED
+    store = directory / "store"
     for path in (store, *(directory / name for name in REPLACED)):
         if path.is_mount():
             raise ConfigError(
@@ -125,9 +129,8 @@ def _replace(directory: Path, plan: Restored, origin: rebuild.Origin, host: Host
     with ExitStack() as stack:
         if store.is_dir():
             stack.enter_context(held(store))
-        intact = store.exists() and not marker.exists()
-        marker.touch()
-        sync_directory(directory)
+        intact = store.exists() and not is_in(directory, Stage.RESTORING)
+        begin(directory, Stage.RESTORING)
         building = directory / "store.restoring"
         cluster = f"{SystemRandom().getrandbits(64):016x}"  # the old members refuse it, and it them
         try:
@@ -135,15 +138,19 @@ def _replace(directory: Path, plan: Restored, origin: rebuild.Origin, host: Host
         except BaseException:
             rebuild.clear(building)
             if intact:  # a directory without a store stays marked: `up` would begin a cluster
-                marker.unlink()
+                end(directory, Stage.RESTORING)
             raise
         aside, old_store = _free_names(directory)
         _put_files(directory, plan.files, aside)
         rebuild.exchange(building, store, old_store)
         write_pin(pin_file(directory / "store.sock"), cluster)
-    marker.unlink()
-    sync_directory(directory)
-    return [path for path in (aside, old_store) if path.exists()]
+    begin(directory, Stage.RESTORED)
+    if (settings := settings_file(directory)).parent != directory:
+        _make(aside)
+        atomic_write(aside / settings.name, settings.read_bytes(), mode=PRIVATE)
+    notes = adopt(directory)
+    end(directory, Stage.RESTORING)
+    return [path for path in (aside, old_store) if path.exists()], notes
 
 
 def _build(path: Path, origin: rebuild.Origin, host: Host, peer_port: int, cluster: str) -> None:

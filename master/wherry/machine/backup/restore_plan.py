@@ -11,11 +11,12 @@ import yaml
 
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
-from wherry.machine.backup.contents import LAST_START, OUTSIDE, Contents, Flags, LastStart
+from wherry.machine.backup.contents import LAST_START, OUTSIDE, Contents, LastStart
 from wherry.machine.data_directory import RESERVED
 from wherry.machine.layout import Host
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
+from wherry.machine.settings.values import Values
 
 _LEAST_BUMP: Final = 1_000_000_000
 _NOT_CARRIED: Final = frozenset({"data-dir", "master", "apiserver", "ephemeral"})
@@ -96,8 +97,8 @@ def restored(
     return Restored(found, cluster.ports["peer"], tuple(notes))
 
 
-def _flags(saved: Contents, host: Host, moves: Mapping[str, str]) -> Flags:
-    flags: Flags = {}
+def _flags(saved: Contents, host: Host, moves: Mapping[str, str]) -> Values:
+    flags: Values = {}
     for flag, value in saved.flags.items():
         if flag in _NOT_CARRIED or (flag == "ipv6-address" and host.address != saved.address):
             continue

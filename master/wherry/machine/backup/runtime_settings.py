@@ -6,14 +6,15 @@ writes only in the data directory, so the files wait in `files/etc/wherry` for `
 
 from pathlib import Path
 
-from wherry.machine import lock
-from wherry.machine.backup.contents import OUTSIDE, Flags
+from wherry.machine.backup.contents import OUTSIDE
 from wherry.machine.install import paths, steps
+from wherry.machine.life_cycle import Stage, is_in
+from wherry.machine.settings.flags import Settings
 
 
-def to_save(flags: Flags) -> list[Path]:
-    """Return the containerd settings to back up; [] unless `flags` select Wherry's containerd."""
-    if flags.get("runtime-endpoint") != paths.OWN_ENDPOINT:
+def to_save(settings: Settings) -> list[Path]:
+    """Return the containerd settings to back up; [] unless the machine runs Wherry's containerd."""
+    if settings.runtime_endpoint != paths.OWN_ENDPOINT:
         return []
     places = (paths.CERTS, paths.DROP_INS, paths.CONTAINERD_CONFIG)
     return [path for path in places if path.exists()]
@@ -26,7 +27,7 @@ def put_back(directory: Path) -> list[steps.Step]:
     copied: it has the old machine's paths and cgroup driver.
     """
     found: list[steps.Step] = []
-    if lock.last_holder(directory).command != "wherry restore":
+    if not is_in(directory, Stage.RESTORED):
         return found
     for folder in (paths.CERTS, paths.DROP_INS):
         saved = directory / f"{OUTSIDE}{folder}"

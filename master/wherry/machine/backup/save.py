@@ -14,11 +14,14 @@ from typing import Final
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
-from wherry.machine.backup.contents import UNFINISHED, Contents
+from wherry.machine.backup.contents import Contents
 from wherry.machine.backup.files import Collection
 from wherry.machine.backup.last_backup import LastBackup, write_last_backup
-from wherry.machine.last_start import known_start, read_last_start
+from wherry.machine.directory import service_of
+from wherry.machine.life_cycle import refuse_unusable
 from wherry.machine.masters.lists import read_masters
+from wherry.machine.remedy import Stop
+from wherry.machine.settings.last_start import known_start, last_settings, read_last_start
 from wherry.pki.request import belongs
 from wherry.process.config_file import Warn
 from wherry.store.raft.disk import CorruptError
@@ -105,8 +108,7 @@ def write_backup(
 
 def check_master(directory: Path) -> None:
     """Raise `ConfigError` if `directory` has no store, or a restore into it is unfinished."""
-    if (directory / UNFINISHED).exists():
-        raise ConfigError(f"'wherry restore' did not come to its end in {directory}: run it again")
+    refuse_unusable(directory)
     if not (directory / "store").is_dir():
         raise ConfigError(
             f"{directory} has no store: run this on a master, with the --data-dir of its "
@@ -126,7 +128,7 @@ def _collect(file: Path, directory: Path, include: Sequence[Path], warn: Warn) -
     found = Collection(directory, known_start(directory))
     for path in include:
         found.add(path.resolve(), ", which --include names")
-    for path in runtime_settings.to_save(found.flags):
+    for path in runtime_settings.to_save(last_settings(directory)):
         found.add(path, ", which holds settings of containerd")
         del found.named[str(path)]  # no restore points the agent's flag at the copy
     _check_keys(directory, found.files, warn)
@@ -145,7 +147,7 @@ async def _write(
         release=importlib.metadata.version("wherry"),
         saved_at=now_s,
         name=name,
-        address=str(found.flags.get("address") or addresses.get(name, "127.0.0.1")),
+        address=last_settings(directory).address or addresses.get(name, "127.0.0.1"),
         directory=found.started_in,
         flags=found.flags,
         all_flags=read_last_start(directory) is not None,
@@ -217,7 +219,7 @@ async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, _Parts
     except UnavailableError as error:
         raise UnavailableError(
             f"the store of {directory} runs and does not answer ({error}): try again when it has "
-            "started, or stop 'wherry up' first"
+            f"started, or {Stop(service_of(directory))} first"
         ) from error
     finally:
         await client.close()

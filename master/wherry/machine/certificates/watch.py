@@ -15,9 +15,11 @@ from typing import Final
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.machine.certificates.dates import SET_CLOCK, mismatch, span
+from wherry.machine.directory import service_of
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.masters.lists import read_api_servers
 from wherry.machine.plan import Machine, at, plan
+from wherry.machine.remedy import SetFlags
 from wherry.pki.tls import TlsFiles, client_context
 
 log = logging.getLogger(__name__)
@@ -156,9 +158,10 @@ class Peers:
             shown = {door: one for door, one in zip(doors, found, strict=True) if one}
         self.problem = _judge(shown, self._clock.now())
         if machine.is_worker and doors and not shown:
+            moved = {"apiserver": "HOST:PORT"}
             self.problem = (
                 f"no API server answers at {', '.join(doors)}; start a master, or if its address "
-                "has changed give the new one to 'wherry up' as --apiserver HOST:PORT"
+                f"has changed, {SetFlags(service_of(machine.directory), moved)}"
             )
 
 

@@ -85,7 +85,7 @@ class Performer:
             case steps.Remember(record):
                 self._remember(record)
             case steps.RememberPrevious(previous):
-                self._remember(replace(self._record, previous=previous))
+                self._remember(replace(self._record, previous=previous, upgrading=True))
             case steps.SaveSnapshot(file):
                 self._save_snapshot(file)
             case steps.StandbyDns(arguments):
@@ -218,7 +218,7 @@ class Performer:
     def _go_back(self, step: steps.WaitReady, failure: StartFailedError) -> NoReturn:
         if not step.otherwise:
             raise ConfigError(f"{failure}\n{step.advice}".strip()) from failure
-        self._say(f"going back: {str(failure).splitlines()[0].removesuffix(':')}")
+        self._say(f"going back: {failure.cause}")
         try:
             self.perform(step.otherwise)
         except ConfigError as error:
@@ -253,13 +253,12 @@ class Performer:
             look = readiness.judge(answers, running.problems, began)
             if look.failed:
                 log = tail(read(self._data / "logs" / f"{look.failed}.log"))
-                raise StartFailedError(
-                    f"{running.problems[look.failed].partition('; it is')[0]}:\n{log}"
-                )
+                last = log.rstrip().rpartition("\n")[2].strip()
+                raise StartFailedError(f"{look.failed} keeps failing: {last}", log)
             if not look.waiting:
                 break
             for name in filter(self._services.has_failed, names):
-                raise StartFailedError(f"{name} has ended:\n{self._services.last_lines(name)}")
+                raise StartFailedError(f"{name} has ended", self._services.last_lines(name))
             if self._clock.monotonic() > deadline:
                 raise ConfigError(
                     f"not ready after {self._timeout_s:g} s ({look.waiting}); it keeps trying: see "
@@ -270,6 +269,8 @@ class Performer:
         self._standby.close()
         if step.trial:
             run_trial(step.trial, self._warn)
+        if self._record.upgrading:
+            self._remember(replace(self._record, upgrading=False))
         for problem in running.problems.values():
             self._warn(problem)
 

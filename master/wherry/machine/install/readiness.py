@@ -23,6 +23,10 @@ _OF_PODS: Final = ("overlay", "dns")
 class StartFailedError(ConfigError):
     """A service or process started by the installer has failed; waiting longer would not help."""
 
+    def __init__(self, cause: str, output: str = "") -> None:
+        super().__init__(f"{cause}:\n{output}" if output else cause)
+        self.cause = cause
+
 
 @dataclass(frozen=True, slots=True)
 class Verdict:

@@ -33,6 +33,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
         data_dir: The `--data-dir` of `wherry up`.
         node: None on a machine that runs no pods, and after `wherry uninstall`.
         previous: The copy of Wherry that ran before the last upgrade; "" if there is none.
+        upgrading: An upgrade has begun, and neither version has been seen ready since.
         files: The digests of the contents that Wherry wrote, by path. Any other content is the
             administrator's.
         directories: The directories that did not exist before the installation.
@@ -48,6 +49,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     data_dir: str
     node: Node | None = None
     previous: str = ""
+    upgrading: bool = False
     files: dict[str, tuple[str, ...]] = {}
     directories: tuple[str, ...] = ()
     packages: tuple[str, ...] = ()

@@ -66,7 +66,7 @@ class Systemd:
         try:
             run("systemctl", "restart", name)
         except ConfigError as error:
-            raise StartFailedError(f"{name} does not start:\n{self.last_lines(name)}") from error
+            raise StartFailedError(f"{name} does not start", self.last_lines(name)) from error
 
     def stop(self, name: str) -> None:
         """Stop and disable the unit."""

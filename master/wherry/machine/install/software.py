@@ -9,7 +9,6 @@ dependency whose version is not the tested one. If it cannot, the copy keeps the
 import hashlib
 import json
 import os
-import re
 import shutil
 import sys
 import sysconfig
@@ -18,6 +17,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from importlib import metadata
 from pathlib import Path, PurePath
 from typing import Final
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 import wherry
 from wherry.api.errors import ConfigError
@@ -202,26 +204,30 @@ def _versions(directory: Path) -> dict[str, str]:
 
 
 def _name(requirement: str) -> str:
-    return re.sub(r"[-_.]+", "-", re.split(r"[^\w.-]", requirement)[0]).lower()
+    return canonicalize_name(Requirement(requirement).name)
 
 
 def _for_extras(requirements: Iterable[str], extras: Sequence[str]) -> list[str]:
-    """Return the `requirements` that belong to `extras`, without their environment markers.
+    """Return the `requirements` that apply on this machine with `extras`, without their markers.
 
     The extra "" selects the package's base requirements.
     """
     found = []
-    for requirement in requirements:
-        extra = re.search(r"""extra\s*==\s*["']([^"']+)""", requirement)
-        if (extra[1] if extra else "") in extras:
-            found.append(requirement.partition(";")[0].strip())
+    for requirement in map(Requirement, requirements):
+        marker, requirement.marker = requirement.marker, None
+        if marker is None or marker.evaluate({"extra": ""}):
+            wanted = "" in extras
+        else:
+            wanted = any(marker.evaluate({"extra": extra}) for extra in extras)
+        if wanted:
+            found.append(str(requirement))
     return found
 
 
 def _closure(requirements: Sequence[str]) -> list[str]:
     """Return the names of the installed Python packages that `requirements` need, transitively.
 
-    Packages that are not installed, such as those for another platform, are skipped.
+    Packages that are not installed are skipped.
     """
     seen: set[str] = set()
     todo = list(requirements)
@@ -234,8 +240,7 @@ def _closure(requirements: Sequence[str]) -> list[str]:
             continue
         if needs.read_text("RECORD"):  # a distribution's own packages list no files
             seen.add(requirement)
-            extras = re.findall(r"[\w.-]+", requirement.partition("[")[2].partition("]")[0])
-            todo += _for_extras(needs.requires or [], ["", *extras])
+            todo += _for_extras(needs.requires or [], ["", *Requirement(requirement).extras])
     return sorted({_name(requirement) for requirement in seen})
 
 

@@ -49,17 +49,16 @@ from wherry.machine.join.master_files import (
 )
 from wherry.machine.join.name_check import refuse_taken_name
 from wherry.machine.layout import Host
+from wherry.machine.life_cycle import Stage, end, is_in, marker
 from wherry.machine.machine_file import JoinedMachine, format_machine, parse_machine
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.machine.masters.lists import UNFINISHED
 from wherry.machine.masters.membership import masters_of, why_not_join, why_unhealthy
 from wherry.machine.masters.stores import Stores
-from wherry.machine.ranges import SERVICE_CIDR
 from wherry.machine.shared.handover import parse_handover
 from wherry.pki.node import why_no_node_name
 from wherry.pki.tls import TlsFiles
-from wherry.process.files import atomic_write, sync_directory
+from wherry.process.files import atomic_write
 from wherry.store.raft.record import identity
 from wherry.store.tools.files import ReadOnly
 
@@ -101,7 +100,7 @@ class JoinMaster:
         An empty `name` or `address` matches the one that the machine has.
         """
         machine = parse_machine(self._read(machine_file.FILE_NAME))
-        if machine is None or (self._directory / UNFINISHED).exists():
+        if machine is None or is_in(self._directory, Stage.JOINING):
             return False
         wanted = (tuple(roles), name or machine.host.name, address or machine.host.address)
         found = (machine.roles, machine.host.name, machine.host.address)
@@ -137,8 +136,7 @@ class JoinMaster:
         remembered = ClusterFile(masters, cluster.flags)
         self._write(self._directory / cluster_file.FILE_NAME, format_cluster(remembered))
         self._write(self._directory / machine_file.FILE_NAME, format_machine(machine))
-        (self._directory / UNFINISHED).unlink(missing_ok=True)
-        sync_directory(self._directory)
+        end(self._directory, Stage.JOINING)
         return machine
 
     def _read(self, name: str) -> bytes:
@@ -178,11 +176,15 @@ class JoinMaster:
         have = self._read("pki/ca.crt")
         if have and not self._is_pinned(have):
             raise ConfigError(
-                f"{self._directory} belongs to another cluster: move it aside, or choose another --dir"
+                f"{self._directory} belongs to another cluster, or has missed a 'wherry rotate ca': "
+                f"move {self._directory / 'pki'} aside and join again, or choose another --dir. The "
+                "rest of the directory may hold volumes, and can stay"
             )
         self._check_store(files.get(STORE_ID, b"").decode(errors="replace").strip())
         (self._directory / "pki").mkdir(parents=True, exist_ok=True, mode=0o700)
-        self._write(self._directory / UNFINISHED, b"'wherry join' has not finished here.\n")
+        self._write(
+            marker(self._directory, Stage.JOINING), b"'wherry join' has not finished here.\n"
+        )
         if STORE_ID not in files:  # the token of an earlier release: the first answer counts
             (self._directory / STORE_ID).unlink(missing_ok=True)
         for name, data in files.items():
@@ -212,7 +214,7 @@ class JoinMaster:
 
     def _issue(self, host: Host, cluster: ClusterFile, sans: tuple[str, ...]) -> None:
         """Issue this master's certificates, as `wherry up` does from then on."""
-        cidr = str(cluster.flags.get("service-cidr", SERVICE_CIDR))
+        cidr = cluster.service_cidr
         port = cluster.ports["secure"]
         own = Cluster(self._directory, (host,), (host,), cidr, port, sans=sans)
         initialise(own, now_s=self._clock.now())

@@ -12,11 +12,13 @@ from typing import Any
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
+from wherry.machine.directory import service_of
 from wherry.machine.join.join_token import JoinToken, parse_token
 from wherry.machine.join.node import Join, read_or_empty
 from wherry.machine.join.server import RestServer, parse_address
-from wherry.machine.machine_file import FILE_NAME, JoinedMachine, parse_machine, with_flag
-from wherry.process.files import atomic_write
+from wherry.machine.machine_file import FILE_NAME, JoinedMachine, parse_machine
+from wherry.machine.remedy import Start
+from wherry.machine.settings.files import adopt
 
 
 def join(
@@ -66,15 +68,6 @@ def join(
     return report
 
 
-def set_proxy_mode(directory: Path, mode: str) -> None:
-    """Record `--proxy-mode` for the `wherry up` of a machine that has joined."""
-    file = directory / FILE_NAME
-    try:
-        atomic_write(file, with_flag(file.read_bytes(), "proxy-mode", mode))
-    except OSError as error:
-        raise ConfigError(f"cannot write {file}: {error.strerror}") from error
-
-
 def _join_node(directory: Path, node: Join, name: str, address: str) -> str:
     if node.complete(name, address):
         return f"{directory} is complete; nothing to do"
@@ -85,7 +78,7 @@ def _join_node(directory: Path, node: Join, name: str, address: str) -> str:
             "--dir, or remove the master first and then its store directory (see 'wherry docs masters')"
         )
     host = _run(node.run(name or _host_name(), address), directory).host
-    return f"{host.name} is a node now; start it: wherry up --data-dir {directory}"
+    return f"{host.name} is a node now; start it: {Start(service_of(directory))}"
 
 
 def _join_master(
@@ -107,7 +100,7 @@ def _join_master(
     _refuse_in_use(directory, name)
     host = _run(master.run(roles, name or _host_name(), address), directory).host
     return (
-        f"{host.name} can be a master now; start it: wherry up --data-dir {directory}\n"
+        f"{host.name} can be a master now; start it: {Start(service_of(directory))}\n"
         "its store gets everything first, and votes when all its processes are ready"
     )
 
@@ -125,6 +118,8 @@ def _host_name() -> str:
 
 def _run(joining: Coroutine[Any, Any, JoinedMachine], directory: Path) -> JoinedMachine:
     try:
-        return asyncio.run(joining)
+        machine = asyncio.run(joining)
+        adopt(directory)
     except OSError as error:
         raise ConfigError(f"cannot write {directory}: {error.strerror}") from error
+    return machine

@@ -15,6 +15,7 @@ import yaml
 
 from wherry.machine.layout import Host
 from wherry.machine.plan import PORTS, ports_from
+from wherry.machine.ranges import SERVICE_CIDR
 from wherry.process.config_file import parse_config
 
 log = logging.getLogger(__name__)
@@ -33,6 +34,16 @@ class ClusterFile:
 
     masters: tuple[Host, ...]
     flags: Mapping[str, str | int] = field(default_factory=dict)
+
+    @property
+    def service_cidr(self) -> str:
+        """Return the masters' `--service-cidr`."""
+        return str(self.flags.get("service-cidr", SERVICE_CIDR))
+
+    @property
+    def api_address(self) -> str:
+        """Return the masters' `--api-address`, "" if they have none."""
+        return str(self.flags.get("api-address", ""))
 
     @property
     def ports(self) -> dict[str, int]:

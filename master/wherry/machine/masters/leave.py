@@ -12,10 +12,10 @@ from random import SystemRandom
 from typing import Final
 
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.machine.last_start import known_start
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.own_name import name_in_store
 from wherry.machine.plan import at
+from wherry.machine.settings.last_start import last_settings
 from wherry.pki.tls import client_context
 from wherry.process.files import sync_directory
 from wherry.store.members.membership import NOT_FOUND, MemberError, MemberInfo, RemoveMember
@@ -39,7 +39,7 @@ async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -
         ConfigError: no majority answers, or the remaining masters would have none.
     """
     cluster = read_masters(directory)
-    name = name_in_store(directory / "store") or known_start(directory).flags.get("name")
+    name = name_in_store(directory / "store") or last_settings(directory).name
     others = [master for master in cluster.masters if master.name != name]
     socket = directory / "store.sock"
     if not name or not (directory / "store").is_dir() or not (others or socket.exists()):

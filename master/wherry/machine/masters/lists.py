@@ -2,17 +2,12 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
 
 from wherry.client.endpoints import format_endpoints, parse_endpoints
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
 from wherry.machine.plan import Machine
 from wherry.process.files import atomic_write
-
-UNFINISHED: Final = "join.unfinished"
-"""The marker file of a running `wherry join --role master`; a start meanwhile would begin
-another cluster."""
 
 
 def read_masters(directory: Path) -> ClusterFile:

@@ -7,11 +7,11 @@ from random import Random
 from typing import Final, Protocol
 
 from wherry.api.errors import UnavailableError
-from wherry.machine.last_start import known_start
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
 from wherry.machine.plan import at
+from wherry.machine.settings.last_start import last_settings
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc.client import StoreClient
@@ -99,7 +99,7 @@ async def masters_to_ask(directory: Path, cluster: ClusterFile) -> AsyncIterator
 
     A restored master has the cluster's certificates, so its API server would accept a request.
     """
-    name, own = known_start(directory).flags.get("name"), _cluster_id(directory)
+    name, own = last_settings(directory).name, _cluster_id(directory)
     pki = directory / "pki"
     tls = TlsFiles(pki / "admin.crt", pki / "admin.key", pki / "ca.crt")
     for master in sorted(cluster.masters, key=lambda master: master.name != name):

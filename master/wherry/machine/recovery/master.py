@@ -8,7 +8,6 @@ import asyncio
 import shutil
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -16,18 +15,17 @@ from wherry.addons.backup.catalogue import Snapshot
 from wherry.addons.backup.restic import Restic, ResticError
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
-from wherry.machine import machine_file
-from wherry.machine.backup import contents, runtime_settings
+from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.restore import restore
 from wherry.machine.install import paths, steps
 from wherry.machine.install.facts import Facts, Wanted
 from wherry.machine.install.observe import read
 from wherry.machine.install.plan import first_record
+from wherry.machine.life_cycle import Stage, end, is_in, marker
 from wherry.machine.recovery.file import ARCHIVE, Recovery, shown
+from wherry.machine.settings.values import Values
 from wherry.process.files import atomic_write
-
-UNFINISHED: Final = "recovery.unfinished"
 
 
 def needs_store(recovery: Recovery, directory: Path) -> bool:
@@ -36,13 +34,13 @@ def needs_store(recovery: Recovery, directory: Path) -> bool:
     Raises:
         ConfigError: the machine is in a cluster that this command has not begun to restore.
     """
-    if read(directory / UNFINISHED) == recovery.cluster:
-        return (directory / contents.UNFINISHED).exists() or not (directory / "store").exists()
+    if read(marker(directory, Stage.RECOVERING)) == recovery.cluster:
+        return is_in(directory, Stage.RESTORING) or not (directory / "store").exists()
     for path in (directory / "store", directory / "pki", paths.SETTINGS):
         if path.exists():
             raise ConfigError(
-                f"--restore needs an empty machine, and this one has {path}: take another, or "
-                "delete its cluster and its volumes by 'wherry uninstall --purge'"
+                f"--restore needs an empty machine, and this one has {path}: take another. Its "
+                "data directory may hold volumes; 'wherry docs machines' says how to empty it"
             )
     return True
 
@@ -94,7 +92,7 @@ def restore_master(
     recovery: Recovery,
     wanted: Wanted,
     facts: Facts,
-    given: contents.Flags,
+    given: Values,
     say: Callable[[str], None],
     *,
     force: bool,
@@ -117,7 +115,7 @@ def restore_master(
             address = archive.contents.address
         if "address" in given or all(str(own.ip) != address for _, own in facts.addresses):
             address = wanted.address
-        atomic_write(directory / UNFINISHED, recovery.cluster.encode())
+        atomic_write(marker(directory, Stage.RECOVERING), recovery.cluster.encode())
         done = restore(
             file, directory, name=str(given.get("name", "")), address=address, force=force
         )
@@ -125,8 +123,8 @@ def restore_master(
         raise ConfigError(f"cannot write to {directory}: {error.strerror}") from error
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
-        if not (directory / "store").exists() and not (directory / contents.UNFINISHED).exists():
-            (directory / UNFINISHED).unlink(missing_ok=True)
+        if not (directory / "store").exists() and not is_in(directory, Stage.RESTORING):
+            end(directory, Stage.RECOVERING)
     saved = format_time(done.saved_at)
     say(f"restored master {done.host.name} at {address}: {done.keys} keys, saved at {saved}")
     for note in done.notes:
@@ -138,16 +136,3 @@ def runtime_steps(wanted: Wanted, facts: Facts) -> list[steps.Step]:
     """Return the steps that give containerd its saved settings after a `wherry restore`."""
     found = runtime_settings.put_back(wanted.data_dir)
     return [_remember(wanted, facts), *found] if found else []
-
-
-def settings_steps(directory: Path) -> list[steps.Step]:
-    """Return the install steps that restore containerd's settings and drop `machine.yaml`.
-
-    The flags go from `last-start.json` to `config.yaml`; if `machine.yaml` stayed, a flag that the
-    owner removes there would come back.
-    """
-    found = runtime_settings.put_back(directory)
-    defaults = directory / machine_file.FILE_NAME
-    if defaults.exists() and (directory / contents.LAST_START).exists():
-        found.append(steps.Remove(defaults))
-    return found

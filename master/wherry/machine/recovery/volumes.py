@@ -22,9 +22,9 @@ from wherry.api.volumes import backup
 from wherry.client.api import Api
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
-from wherry.machine.last_start import known_start
 from wherry.machine.recovery.file import Recovery
 from wherry.machine.recovery.secret import write_secrets
+from wherry.machine.settings.last_start import last_settings
 
 OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 _ANSWER_S: Final = 10.0
@@ -41,8 +41,8 @@ async def restore_volumes(
     Raises:
         ConfigError: some were not restored.
     """
-    flags = known_start(directory).flags
-    here, address = str(flags["name"]), str(flags["address"])
+    settings = last_settings(directory)
+    here, address = settings.name, settings.address
     async with RestApi(load(directory / "admin.kubeconfig")) as api:
         await write_secrets(api, recovery, {})  # the owner may have moved the location
         others = [n for n in await _all(api, kinds.NODE) if n["metadata"]["name"] != here]

@@ -1,22 +1,23 @@
 """What the owner must still do after a rotation. Pure."""
 
 from collections.abc import Mapping, Sequence
-from pathlib import PurePath
 
+from wherry.machine.remedy import Restart, Service, Stop
 from wherry.machine.rotation.steps import Credential
 
 
 def afterwards(
-    credential: Credential, directory: PurePath, behind: Sequence[str], secrets: Mapping[str, bool]
+    credential: Credential, service: Service, behind: Sequence[str], secrets: Mapping[str, bool]
 ) -> str:
     """Return the closing text of `wherry rotate`: the result, and the manual tasks that remain.
 
     Args:
         credential: What was replaced.
-        directory: The data directory of this master.
+        service: Of this master; the nodes are assumed to be started in the same way.
         behind: Skipped nodes that have not taken the last step.
         secrets: Whether each Secret with a ServiceAccount token has a new one.
     """
+    directory = service.directory
     data_dir, nodes = f"--data-dir {directory}", ", ".join(behind)
     tasks: list[str] = []
     result = ""
@@ -33,7 +34,7 @@ def afterwards(
             if stale := ", ".join(name for name, new in secrets.items() if not new):
                 tasks.append(f"Create these Secrets again, which have no valid token: {stale}")
             if behind:
-                tasks.append(f"Restart 'wherry up' on {nodes}, so that the pods get new tokens.")
+                tasks.append(f"On {nodes}, so that the pods get new tokens: {Restart(service)}.")
         case Credential.CA:
             result = "Every master refuses the certificates of the old authority."
             tasks += [
@@ -45,7 +46,7 @@ def afterwards(
             ]
             if behind:
                 tasks.append(
-                    f"On {nodes}, which may still trust the old authority: stop 'wherry up', "
+                    f"On {nodes}, which may still trust the old authority: {Stop(service)}, "
                     "remove pki/ca.crt, and run 'wherry join' with the new join.token."
                 )
     tasks.append(

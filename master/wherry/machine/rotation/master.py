@@ -18,7 +18,9 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnauthorizedError, UnavailableError, WherryError
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
+from wherry.machine import remedy
 from wherry.machine.certificates.pairs import PRIVATE, Pairs
+from wherry.machine.directory import service_of
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.server import Address, RestServer
@@ -219,7 +221,8 @@ class MasterRotation:
             except (UnauthorizedError, UnavailableError):  # TLS refuses without an answer
                 await self._get("/apis")
                 return
-        raise ConfigError("its API server still accepts the old credential; restart 'wherry up'")
+        restart = remedy.Restart(service_of(self._machine.directory))
+        raise ConfigError(f"its API server still accepts the old credential; {restart}")
 
     async def _get(self, path: str, credentials: StaticCredentials | None = None) -> bytes:
         address = Address(self._machine.host.address, self._machine.ports["secure"])

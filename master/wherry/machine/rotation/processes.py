@@ -7,7 +7,9 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
+from wherry.machine.directory import service_of
 from wherry.machine.plan import Machine, plan
+from wherry.machine.remedy import DropFlag
 from wherry.machine.rotation.steps import Credential
 
 Restart = Callable[[str], Awaitable[None]]
@@ -40,7 +42,7 @@ def check_flags(machine: Machine, credential: Credential) -> None:
             if path and str(Path(path).parent) not in (str(machine.pki), str(machine.directory)):
                 raise ConfigError(
                     f"its {planned.name} runs with --{flag} {path}, a file that a rotation does "
-                    "not replace; start it without that flag"
+                    f"not replace; {DropFlag(service_of(machine.directory))}"
                 )
 
 

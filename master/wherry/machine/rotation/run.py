@@ -23,6 +23,7 @@ from wherry.client.api import Api
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine import lock
 from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.directory import service_of
 from wherry.machine.join.server import Address
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
@@ -288,7 +289,7 @@ class Rotation:
         await self._release_nodes()
         if not await self._records.delete(found.revision):
             return Wait(())
-        self._say(afterwards(state.credential, self._directory, behind, tokens))
+        self._say(afterwards(state.credential, service_of(self._directory), behind, tokens))
         await self._until_noticed()
         return None
 

@@ -15,6 +15,7 @@ from wherry.client.grpc_api import GrpcApi
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.controllers.manifests.shared import SETTINGS, key_of
+from wherry.machine.directory import service_of
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
@@ -153,7 +154,7 @@ async def ask_settings(
     # A learner that has never been ready has no record, and a line of its own.
     names = [one.name for one in masters if not one.learner or one.name in found.settings]
     versions = {name: each.version for name, each in found.settings.items() if name in names}
-    return Comparison(differences(found, names), versions)
+    return Comparison(differences(found, names, service_of(directory).manager), versions)
 
 
 async def ask_readiness(directory: Path, address: str) -> Endpoint:

@@ -10,23 +10,25 @@ from typing import Final
 
 from cryptography import x509
 
-from wherry.api.duration import parse_duration
 from wherry.client.endpoints import parse_endpoints
 from wherry.machine import lock
-from wherry.machine.advice import service_command
-from wherry.machine.backup.contents import LAST_START, UNFINISHED, LastStart
+from wherry.machine.backup.contents import LAST_START
 from wherry.machine.backup.last_backup import read_last_backup
-from wherry.machine.directory import is_installed
-from wherry.machine.last_start import known_start, read_last_start
+from wherry.machine.directory import is_installed, service_of
+from wherry.machine.life_cycle import STAGES, Stage, is_in, stage_of
 from wherry.machine.masters import lists
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.plan import at
+from wherry.machine.remedy import Start
+from wherry.machine.settings.flags import Settings
+from wherry.machine.settings.last_start import last_settings, read_last_start
+from wherry.machine.settings.values import as_arguments
 from wherry.machine.status.ask import ask_as_node, ask_masters, ask_readiness, ask_settings, tls_of
 from wherry.machine.status.daily_backup import daily_backup
 from wherry.machine.status.masters import Endpoint, Master
 from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
 from wherry.process import health
-from wherry.store.backup.schedule import Schedule, format_name, parse_name
+from wherry.store.backup.schedule import format_name, parse_name
 
 _NEEDED: Final = ("ca.crt", "sa.key")
 _ASKS: Final = 3
@@ -39,13 +41,11 @@ async def gather(directory: Path, now_s: float) -> Facts:
     Raises:
         OSError: `directory` is not a data directory, or belongs to another user.
     """
-    holder, start = lock.holder(directory), known_start(directory)
-    markers = {UNFINISHED: "wherry restore", lists.UNFINISHED: "wherry join"}
-    unfinished = next((by for name, by in markers.items() if (directory / name).exists()), "")
-    name = (holder and holder.name) or str(start.flags.get("name", ""))
+    holder, settings, stage = lock.holder(directory), last_settings(directory), stage_of(directory)
+    name, unfinished = (holder and holder.name) or settings.name, not STAGES[stage].usable
     pki, last_exit = directory / "pki", None if holder else _last_exit(directory)
     never_ran = last_exit is not None and not pki.exists()
-    certificates = () if unfinished or never_ran else tuple(_certificates(pki, name, start))
+    certificates = () if unfinished or never_ran else tuple(_certificates(pki, name, settings))
     cluster = lists.read_masters(directory)
     needed = _NEEDED if cluster.masters and not unfinished else ()
     ports = holder.health_ports if holder else {}
@@ -65,7 +65,9 @@ async def gather(directory: Path, now_s: float) -> Facts:
         holder=str(holder or ""),
         processes=processes,
         problems=holder.problems if holder else {},
-        unfinished=unfinished,
+        manager=service_of(directory).manager,
+        unfinished=STAGES[stage].command,
+        usable=not unfinished,
         started_at_s=record.stat().st_mtime if record.exists() else None,
         free_bytes=disk.f_bavail * disk.f_frsize,
         read_only=bool(disk.f_flag & os.ST_RDONLY),
@@ -84,10 +86,8 @@ async def gather(directory: Path, now_s: float) -> Facts:
         api_servers=api_servers,
         backup=Saved(backup.file, backup.saved_at) if backup else None,
         daily_backup=daily_backup(directory),
-        snapshot=_snapshot(
-            Path(str(start.flags.get("snapshot-dir", directory / "snapshots"))), name
-        ),
-        snapshot_interval_s=_interval_s(start),
+        snapshot=_snapshot(settings.snapshots.snapshot_dir or directory / "snapshots", name),
+        snapshot_interval_s=settings.snapshots.snapshot_interval,
     )
 
 
@@ -119,12 +119,12 @@ async def _metrics(port: int) -> Mapping[str, float]:
     return found
 
 
-def _certificates(pki: Path, name: str, start: LastStart) -> Iterator[Certificate]:
+def _certificates(pki: Path, name: str, settings: Settings) -> Iterator[Certificate]:
     """Yield the certificates that this machine uses; pki/ may also hold those of other names."""
     for path in sorted(pki.iterdir()):
         kind, _, owner = path.stem.partition("-")
         others = kind in ("store", "agent") and name not in ("", owner)
-        unused = kind == "hollow" and start.flags.get("runtime") == "cri"
+        unused = kind == "hollow" and settings.runtime == "cri"
         if path.suffix != ".crt" or others or unused:
             continue
         try:
@@ -145,8 +145,8 @@ async def _masters(
 
 
 async def _api_address(directory: Path, cluster: ClusterFile) -> Endpoint | None:
-    if address := cluster.flags.get("api-address"):
-        return await ask_readiness(directory, at(str(address), cluster.ports["secure"]))
+    if address := cluster.api_address:
+        return await ask_readiness(directory, at(address, cluster.ports["secure"]))
     return None
 
 
@@ -174,19 +174,14 @@ def _start_command(directory: Path) -> str:
     Without an installed service, this is `wherry up` with the flags of the last start that became
     ready, or else of the first start.
     """
-    if is_installed(directory):
-        restored = lock.last_holder(directory).command == "wherry restore"
-        return "sudo wherry install" if restored else service_command("start")
+    if (service := service_of(directory)).installed:
+        restored = is_in(directory, Stage.RESTORED)
+        return str(Start(service)) if restored else service.command("start")
     start = read_last_start(directory)
     if start is None:
         return ""
-    words = ["wherry", "up", f"--data-dir={directory}"]
-    for flag, value in start.flags.items():
-        if isinstance(value, bool):
-            words += [f"--{flag}"] if value else []
-        elif flag != "data-dir":
-            words += [f"--{flag}={one}" for one in (value if isinstance(value, list) else [value])]
-    return shlex.join(words)
+    flags = {flag: value for flag, value in start.flags.items() if flag != "data-dir"}
+    return shlex.join(["wherry", "up", f"--data-dir={directory}", *as_arguments(flags)])
 
 
 def _snapshot(directory: Path, name: str) -> Saved | None:
@@ -195,10 +190,3 @@ def _snapshot(directory: Path, name: str) -> Saved | None:
     own = [one for one in found if one is not None and name in ("", one.member)]
     newest = max(own, key=lambda one: one.at_s, default=None)
     return Saved(str(directory / format_name(newest)), newest.at_s) if newest else None
-
-
-def _interval_s(start: LastStart) -> float:
-    try:
-        return parse_duration(str(start.flags["snapshot-interval"]))
-    except (KeyError, ValueError):
-        return Schedule().interval_s

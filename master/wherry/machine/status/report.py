@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from wherry.api.quantity import format_size
 from wherry.api.times import format_time
+from wherry.machine.remedy import Manager, Restart, Service
 from wherry.machine.status.masters import (
     Comparison,
     Endpoint,
@@ -100,7 +101,9 @@ class Facts:
     Attributes:
         holder: The holder of the data directory's lock, such as `'wherry up' (pid 7)`; "" if none.
         problems: The problems that the supervisor, `wherry up`, reports itself.
-        unfinished: "wherry restore" or "wherry join" if that command was interrupted here.
+        manager: Who starts `wherry up`.
+        unfinished: The command that has begun here and not come to its end, as "wherry restore".
+        usable: `wherry up` would start in spite of that.
         started_at_s: When `wherry up` last started, if that is known.
         stored_bytes, quota_bytes: The store's size and quota, if it answers; a quota of 0 or less
             means no limit.
@@ -119,7 +122,9 @@ class Facts:
     holder: str = ""
     processes: Sequence[Process] = ()
     problems: Mapping[str, str] = field(default_factory=dict)
+    manager: Manager = Manager.OWNER
     unfinished: str = ""
+    usable: bool = True
     started_at_s: float | None = None
     free_bytes: int
     read_only: bool = False
@@ -140,6 +145,11 @@ class Facts:
     daily_backup: DailyBackup | None = None
     snapshot: Saved | None = None
     snapshot_interval_s: float = 0
+
+    @property
+    def restart(self) -> Restart:
+        """Return the remedy that restarts this machine's processes."""
+        return Restart(Service(self.manager, self.directory))
 
 
 def judge(facts: Facts) -> list[Row]:
@@ -222,22 +232,25 @@ def _processes(facts: Facts) -> Iterator[Row]:
         yield Row("processes", Level.CRITICAL, _why_stopped(facts))
     elif not facts.processes:
         text = (
-            f"{facts.holder} has the directory and lists no processes: ask again later, or restart "
-            "'wherry up' if it is of an earlier release"
+            f"{facts.holder} has the directory and lists no processes: ask again later, or "
+            f"{facts.restart} if it is of an earlier release"
         )
         yield Row("processes", Level.WARNING, text)
     elif ready := [one.name for one in facts.processes if not one.not_ready]:
         yield Row("processes", Level.OK, f"{facts.holder} runs {', '.join(ready)}")
+    if facts.unfinished and facts.usable:
+        text = f"has not finished; if it does not run any more, run '{facts.unfinished}'"
+        yield Row("upgrade", Level.WARNING, text)
     for one in facts.processes:
         if one.not_ready:
             text = f"not ready: {one.not_ready}; see {facts.directory}/logs/{one.name}.log"
             if one.not_ready == NO_ANSWER:
-                text += "; if this lasts, restart 'wherry up'"
+                text += f"; if this lasts, {facts.restart}"
             yield Row(one.name, Level.CRITICAL, text)
 
 
 def _why_stopped(facts: Facts) -> str:
-    if facts.unfinished:
+    if not facts.usable:
         return f"stopped, and '{facts.unfinished}' did not come to its end: run it again"
     start = (
         f"run '{facts.start_command}'"
@@ -252,9 +265,11 @@ def _why_stopped(facts: Facts) -> str:
         case Exit("refused", float() | int() as at_s, message):
             return f"stopped at {format_time(at_s)}: {message.rstrip('.')}; after that, {start}"
         case Exit("crashed", float() | int() as at_s, message):
+            systemd = facts.manager is Manager.SYSTEMD
+            output = "'journalctl -u wherry'" if systemd else "'wherry up'"
             return (
                 f"stopped at {format_time(at_s)} by a bug, {message}: report it with the traceback "
-                f"in the output of 'wherry up', and {start}"
+                f"in the output of {output}, and {start}"
             )
         case _:
             return f"stopped: {start}"
@@ -326,7 +341,7 @@ def _clock(facts: Facts) -> Iterator[Row]:
     if facts.now_s < begin_s:
         text = (
             f"shows {now}, and {name} begins at {format_time(begin_s)}: set the clock; if it is "
-            "right, restart 'wherry up'"
+            f"right, {facts.restart}"
         )
         yield Row("clock", Level.CRITICAL, text)
     else:
@@ -336,7 +351,7 @@ def _clock(facts: Facts) -> Iterator[Row]:
 def _certificates(facts: Facts) -> Iterator[Row]:
     directory = shlex.quote(facts.directory)
     renew = (
-        "restart 'wherry up', or renew with 'wherry init' if that made them"
+        f"{facts.restart}, or renew with 'wherry init' if that made them"
         if facts.masters
         else "a node renews them while it reaches a master; after their end, run 'wherry join' again"
     )

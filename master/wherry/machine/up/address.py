@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.last_start import known_start
 from wherry.machine.masters.lists import read_masters
+from wherry.machine.settings.last_start import last_settings
+from wherry.machine.settings.values import AUTO
 
-AUTO: Final = "auto"
 _LOOK_S: Final = 5.0
 
 
@@ -24,7 +24,7 @@ def choose_address(directory: Path, apiservers: Sequence[str] = ()) -> str:
 
     If detection fails too, return the last address anyway, or "" if none is known.
     """
-    last = str(known_start(directory).flags.get("address", ""))
+    last = last_settings(directory).address
     if last not in ("", AUTO, "127.0.0.1") and has_address(last):
         return last
     return detect_address(directory, apiservers) or ("" if last == AUTO else last)
@@ -32,7 +32,7 @@ def choose_address(directory: Path, apiservers: Sequence[str] = ()) -> str:
 
 def detect_address(directory: Path, apiservers: Sequence[str] = ()) -> str:
     """Return the source IP of the route to another master, or else of the default route."""
-    name = known_start(directory).flags.get("name")
+    name = last_settings(directory).name
     others = [one.address for one in read_masters(directory).masters if name and one.name != name]
     for target in (*others, *(each.rpartition(":")[0] for each in apiservers)):
         with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as probe:

@@ -12,16 +12,15 @@ from pathlib import Path
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.machine import addons, preflight
-from wherry.machine.backup import contents
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.watch import issue
 from wherry.machine.disk import when_writable
 from wherry.machine.init import Cluster, parse_host
 from wherry.machine.layout import Host
+from wherry.machine.life_cycle import refuse_unusable
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import (
-    UNFINISHED,
     read_api_servers,
     read_masters,
     write_lists,
@@ -71,15 +70,7 @@ async def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, C
 
 
 def _checked(machine: Machine, name: str) -> Machine:
-    if (machine.directory / UNFINISHED).exists():
-        raise ConfigError(
-            f"'wherry join' did not come to its end in {machine.directory}: run it again, or move "
-            "the directory aside"
-        )
-    if (machine.directory / contents.UNFINISHED).exists():
-        raise ConfigError(
-            f"'wherry restore' did not come to its end in {machine.directory}: run it again"
-        )
+    refuse_unusable(machine.directory)
     machine = _with_own_name(machine, name)
     Pairs(machine.pki).settle("ca")  # a crash in `wherry rotate ca` may have split the pair
     preflight.check(machine)

@@ -8,11 +8,10 @@ import os
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
-from wherry.machine.advice import service_command
 from wherry.machine.data_directory import OF_REAL_NODES
-from wherry.machine.directory import is_installed
+from wherry.machine.directory import is_installed, service_of
 from wherry.machine.install import paths
-from wherry.machine.last_start import read_last_start
+from wherry.machine.settings.last_start import last_settings
 
 
 def refuse_installed(directory: Path, config: Path | None) -> None:
@@ -24,7 +23,7 @@ def refuse_installed(directory: Path, config: Path | None) -> None:
     if is_installed(directory) and (config is None or config.resolve() != paths.SETTINGS.resolve()):
         raise ConfigError(
             f"{directory} belongs to the installed service: start that with "
-            f"'{service_command('start')}', or change its flags with 'sudo wherry install'; another "
+            f"'{service_of(directory).command('start')}', or change its flags with 'sudo wherry install'; another "
             "cluster needs its own --data-dir and --ports-from"
         )
 
@@ -35,9 +34,8 @@ def refuse_default_runtime(directory: Path) -> None:
     Raises:
         ConfigError: the directory has run real containers.
     """
-    start = read_last_start(directory)
     was_real = any(os.path.exists(directory / name) for name in OF_REAL_NODES)  # noqa: PTH110  # never raises
-    if was_real or (start is not None and start.flags.get("runtime") == "cri"):
+    if was_real or last_settings(directory).runtime == "cri":
         raise ConfigError(
             f"{directory} has run real containers, and the default runtime is hollow: run 'sudo "
             "wherry install', or give --runtime cri with its other flags, or --runtime hollow"

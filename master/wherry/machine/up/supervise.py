@@ -4,16 +4,17 @@ import asyncio
 import os
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 
-from wherry.machine import preflight
+from wherry.machine import life_cycle, preflight
 from wherry.machine.certificates.sockets import RenewedSockets
 from wherry.machine.certificates.watch import Peers, keep_issued, why_not_valid
+from wherry.machine.data_directory import DIVERGED
 from wherry.machine.disk import LatestWrite, is_accident, why_unwritable
-from wherry.machine.last_start import write_last_start
 from wherry.machine.layout import Host
+from wherry.machine.life_cycle import Stage
 from wherry.machine.lock import Holder, Lock
 from wherry.machine.masters.fellows import fellows_of
 from wherry.machine.masters.member import Member
@@ -26,6 +27,8 @@ from wherry.machine.plan import (
 from wherry.machine.problems import Problems
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.node import NodeRotation
+from wherry.machine.settings.last_start import write_last_start
+from wherry.machine.settings.values import Values
 from wherry.machine.up.address import end_at_new_address
 from wherry.machine.up.api_address import ApiAddress
 from wherry.machine.up.node import connect_as_node, keep_node, why_not_certified
@@ -35,7 +38,6 @@ from wherry.process.health import not_ready
 from wherry.process.run import Runtime
 from wherry.process.spare import Spare
 from wherry.process.supervisor import Child, Supervisor
-from wherry.store.raft.divergence import SET_ASIDE
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 from wherry.store.rpc.pin import ClusterPin, pin_file
@@ -47,7 +49,7 @@ async def supervise(
     lock: Lock,
     runtime: Runtime,
     *,
-    name: str,
+    given: Values,
     spares: Sequence[Spare],
     during: AbstractContextManager[None],
     on_ready: Callable[[Machine], None],
@@ -58,12 +60,12 @@ async def supervise(
         machine: As the flags describe it.
         lock: Of the data directory.
         runtime: Of this process.
-        name: The value of `--name`, "" if the flag was not given.
+        given: The flags from the command line and the settings files.
         spares: One for each process, or fewer.
         during: Entered after the preparation, and left after the last process has ended.
         on_ready: Called once all processes have been ready, and a master's store votes.
     """
-    machine, cluster = await prepare(machine, name, runtime.clock)
+    machine, cluster = await prepare(machine, str(given.get("name", "")), runtime.clock)
     planned = plan(machine)
     children = [child_of(machine, each, lock) for each in planned]
     supervisor = Supervisor(children, rng=runtime.rng, spares=spares)
@@ -107,7 +109,10 @@ async def supervise(
 
     def record(*, ready: bool) -> None:
         if not machine.ephemeral:
-            write_last_start(machine.directory, host, ready=ready)
+            write_last_start(machine.directory, given, host, ready=ready)
+        if ready:
+            with suppress(OSError):  # a read-only disk
+                life_cycle.end(machine.directory, Stage.RESTORED)
 
     lock.describe(holder)
     record(ready=False)
@@ -193,8 +198,20 @@ def child_of(machine: Machine, planned: Planned, lock: Lock) -> Child:
         planned.uses,
         retried=partial(_may_pass, planned),
         inherits=(lock.descriptor,),
-        outdates_users=lambda last_line: SET_ASIDE in last_line,
+        outdates_users=_sets_aside(machine) if planned.name == "store" else None,
     )
+
+
+def _sets_aside(machine: Machine) -> Callable[[], bool]:
+    """Return a check whether the store has set its data aside since the last check."""
+    known = set(machine.directory.glob(DIVERGED))
+
+    def check() -> bool:
+        new = set(machine.directory.glob(DIVERGED)) - known
+        known.update(new)
+        return bool(new)
+
+    return check
 
 
 def _may_pass(planned: Planned, last_line: str) -> bool:

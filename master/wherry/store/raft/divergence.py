@@ -18,15 +18,11 @@ under another name, and it returns as a member with a new disk (`tools/diverged.
 
 import zlib
 from collections.abc import Sequence
-from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.store.members.membership import Configuration
 from wherry.store.raft.entry import NOOP, Entry
 from wherry.store.raft.message import Append
-
-SET_ASIDE: Final = "It rejoins with an empty log at its next start"
-"""`wherry up` recognises these words in the store's last line, and restarts the store's clients."""
 
 
 class DivergedError(ConfigError):

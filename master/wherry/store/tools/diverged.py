@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.store.raft.divergence import SET_ASIDE, DivergedError
+from wherry.store.raft.divergence import DivergedError
 from wherry.store.rpc.peer import Welcome
 from wherry.store.tools.rejoin import begin_anew
 
@@ -28,7 +28,8 @@ def set_aside(path: Path, name: str, why: DivergedError) -> ConfigError:
         raise ConfigError(f"{why}, and its directory cannot be set aside: {error}") from error
     return ConfigError(
         f"{why}, so it has stopped. Its data, with the writes that the cluster does not have, is "
-        f"kept in {kept}. {SET_ASIDE}; the API servers that used it must be restarted too"
+        f"kept in {kept}. It rejoins with an empty log at its next start; the API servers that used "
+        "it must be restarted too"
     )
 
 

@@ -11,27 +11,28 @@ from typing import Any
 
 import click
 import msgspec
-from click.core import ParameterSource
 
 from wherry.api.yaml_text import spell
 from wherry.machine import machine_file
-from wherry.machine.backup.contents import LAST_START, Flags, LastStart
+from wherry.machine.backup.contents import LAST_START, LastStart
 from wherry.machine.layout import Host
 from wherry.machine.masters.lists import read_masters
+from wherry.machine.settings.flags import Settings, build
+from wherry.machine.settings.values import Values
 from wherry.process.config_file import parse_config
 from wherry.process.files import atomic_write
 
 log = logging.getLogger(__name__)
 
 
-def write_last_start(directory: Path, host: Host, *, ready: bool) -> None:
+def write_last_start(directory: Path, given: Values, host: Host, *, ready: bool) -> None:
     """Write the flags of the running `wherry up` to `last-start.json`.
 
     A start that is not ready yet replaces no record: it may lack the flag that names the
     encryption configuration, and fail for that reason.
     """
     path = directory / LAST_START
-    flags = {**_given(click.get_current_context()), "name": host.name, "address": host.address}
+    flags = {**given, "name": host.name, "address": host.address}
     try:
         if ready or not path.exists():
             start = LastStart(flags, str(directory), str(Path.cwd()))
@@ -55,7 +56,7 @@ def known_start(directory: Path) -> LastStart:
     """
     if (recorded := read_last_start(directory)) is not None:
         return recorded
-    flags: Flags = {flag: str(value) for flag, value in read_masters(directory).flags.items()}
+    flags: Values = {flag: str(value) for flag, value in read_masters(directory).flags.items()}
     values: dict[str, Any] = {}
     with suppress(FileNotFoundError, ValueError):
         data = (directory / machine_file.FILE_NAME).read_bytes()
@@ -68,20 +69,20 @@ def known_start(directory: Path) -> LastStart:
     return LastStart(flags, str(directory), "/")
 
 
-def _given(context: click.Context) -> Flags:
-    flags: Flags = {}
-    for option in context.command.params:
-        name = option.name or ""
-        value = context.params.get(name)
-        if value is None or context.get_parameter_source(name) is ParameterSource.DEFAULT:
-            continue
-        flag = option.opts[0].lstrip("-")
-        if isinstance(value, tuple):
-            flags[flag] = [str(each) for each in value]
-        elif isinstance(value, Path):
-            flags[flag] = str(value.absolute())
-        elif option.metavar == "DURATION" and isinstance(value, int | float):
-            flags[flag] = f"{value}s"  # its callback has turned the text into seconds
-        else:
-            flags[flag] = value if isinstance(value, bool) else str(value)
-    return flags
+def last_settings(directory: Path) -> Settings:
+    """Return the settings of the last start; `name` and `address` are "" if they are not known.
+
+    A flag that this release would refuse, as one of a later release, has its default.
+    """
+    flags: Values = {"address": "", **known_start(directory).flags}
+    with suppress(click.UsageError):
+        return build(flags)
+    return build({flag: value for flag, value in flags.items() if _is_valid({flag: value})})
+
+
+def _is_valid(flags: Values) -> bool:
+    try:
+        build(flags)
+    except click.UsageError:
+        return False
+    return True

@@ -1,0 +1,157 @@
+"""Decides what `wherry install` is to make of this machine, from its saved and given flags."""
+
+import difflib
+import importlib
+from pathlib import Path
+
+from wherry.api.errors import ConfigError
+from wherry.api.families import parse_ranges
+from wherry.machine import addons, machine_file, preflight
+from wherry.machine.install import paths, provisioned
+from wherry.machine.install.facts import Trial, Wanted
+from wherry.machine.install.observe import read
+from wherry.machine.install.record import Node
+from wherry.machine.join.node import read_or_empty
+from wherry.machine.life_cycle import Stage, is_in
+from wherry.machine.plan import Machine, listeners, plan
+from wherry.machine.ranges import Ranges, dns_addresses
+from wherry.machine.settings import flags, installed
+from wherry.machine.settings.files import move, read_if_there
+from wherry.machine.settings.flags import Settings, build, parse
+from wherry.machine.settings.last_start import last_settings
+from wherry.machine.settings.machine import machine_of
+from wherry.machine.settings.values import AUTO, NOT_KEPT, Values, argument, format_settings, merge
+from wherry.machine.up.address import choose_address, detect_address
+from wherry.system.text import read_text
+
+_DEFAULT_DNS = "10.96.0.10"
+
+
+def _own() -> Values:
+    """Return the installation's flags: `config.yaml`, and a unit of the old provisioning scripts."""
+    own = _provisioned() | read_if_there(paths.SETTINGS)
+    for flag in NOT_KEPT:
+        if flag in own and (flag, own[flag]) != ("runtime", "cri"):
+            raise ConfigError(f"{paths.SETTINGS}: {flag} is for 'wherry up' only; remove it")
+    return own
+
+
+def _provisioned() -> Values:
+    given = parse(provisioned.unit_flags(read(paths.UNIT)) or [])
+    config = flags.read(Path(str(given["config"]))) if "config" in given else {}
+    return installed.adopted(config | given)
+
+
+def wanted(given: Values, *, joining: bool = False) -> Wanted:
+    """Return the desired installation: this machine's saved settings, changed by `given` flags.
+
+    Raises:
+        ConfigError, click.UsageError: `wherry up` would refuse the resulting flags.
+    """
+    own = _own()
+    data_dir = Path(str((own | given).get("data-dir") or paths.DATA))
+    kept = move(own, data_dir)
+    merged = merge(kept.flags, given, addons.installed())
+    have = machine_file.parse_machine(read_or_empty(data_dir / machine_file.FILE_NAME))
+    joined: dict[str, object] | None = None
+    if have is not None and kept.identity:
+        joined = {"role": list(have.roles), "name": have.host.name, "address": have.host.address}
+    elif joining:
+        merged.setdefault("role", ["node"])
+    apiservers = have.apiservers if have else ()
+    known = merged.get("address") or kept.identity.get("address")
+    is_first = not own and (have is not None or is_in(data_dir, Stage.RESTORED))
+    if is_first and "address" not in given and known == detect_address(data_dir, apiservers):
+        merged["address"] = AUTO  # `wherry join` or a restore has detected it
+    values = installed.complete(merged, address="" if known else AUTO, joined=joined)
+    settings = build(kept.identity | values)
+    address = choose_address(data_dir, apiservers) if settings.address == AUTO else settings.address
+    roles = settings.role
+    if "master" not in roles and not (joining or (data_dir / "pki" / "ca.crt").exists()):
+        raise ConfigError("a node needs a cluster: give --join ADDRESS and --token")
+    machine = machine_of(settings, data_dir, address or "127.0.0.1")
+    host, ranges = machine.host, Ranges(machine.cluster_cidr, machine.service_cidr)
+    _check_process_flags(machine, settings)
+    pods = tuple(map(str, parse_ranges(ranges.pods, "--cluster-cidr")))
+    last = preflight.last_ranges(data_dir) if "master" in roles else None
+    node = Node(
+        endpoint=machine.runtime_endpoint,
+        pod_ranges=pods,
+        dns_addresses=tuple(dns_addresses(ranges.services) or [_DEFAULT_DNS]),
+        cgroup_root=argument(settings.kubelet_arg, "cgroup-root"),
+    )
+    text = read_text(paths.SETTINGS) if paths.SETTINGS.exists() else ""
+    unchanged = text and values == flags.read(paths.SETTINGS)
+    ran = last_settings(data_dir).enabled
+    further = [port for addon in machine.addons for port in addon.ports]
+    if text and kept.machine_file is not None:
+        text = format_settings(kept.flags, text)
+    return Wanted(
+        settings=None if unchanged else format_settings(values, text),
+        old_settings=text,
+        machine_file=kept.machine_file,
+        notes=kept.notes,
+        data_dir=data_dir,
+        address=address,
+        master="master" in roles,
+        node=node if "node" in roles else None,
+        pod_ranges=pods,
+        pod_ranges_in_use=tuple(last.pods.split(",")) if last else (),
+        ranges=() if joining and not have else (*pods, *ranges.services.split(",")),
+        listeners=(*listeners(machine), *((p.name, host.address, p.number) for p in further)),
+        addon_ports=tuple(port.number for port in further),
+        new_ports=tuple(p.number for a in machine.addons if a.name not in ran for p in a.ports),
+        overlay="overlay" not in machine.disabled,
+        trial=_trial(machine, node),
+        addons=settings.enabled,
+        dns=next((each.arguments for each in plan(machine) if each.name == "dns"), ()),
+    )
+
+
+def _check_process_flags(machine: Machine, settings: Settings) -> None:
+    """Raise `ConfigError` if a `--*-arg` value names a flag that its process does not have.
+
+    Otherwise the restart would fail, and after an edit of `config.yaml` there are no earlier
+    settings to go back to.
+    """
+    passed_on = {
+        "store": ("store-arg", settings.store_arg),
+        "apiserver": ("kube-apiserver-arg", settings.kube_apiserver_arg),
+        "controller-manager": ("kube-controller-manager-arg", settings.kube_controller_manager_arg),
+        "scheduler": ("kube-scheduler-arg", settings.kube_scheduler_arg),
+        "agent": ("kubelet-arg", settings.kubelet_arg),
+        "proxy": ("kube-proxy-arg", settings.kube_proxy_arg),
+        "overlay": ("overlay-arg", settings.overlay_arg),
+        "dns": ("dns-arg", settings.dns_arg),
+    }
+    for process in (each.name for each in plan(machine) if each.name in passed_on):
+        option, arguments = passed_on[process]
+        package = "controllers" if process == "controller-manager" else process
+        for given in arguments:
+            command = importlib.import_module(f"wherry.{package}.command").command
+            known = [flag for each in command.params for flag in (*each.opts, *each.secondary_opts)]
+            flag = f"--{given.lstrip('-').partition('=')[0]}"
+            if flag not in known:
+                similar = difflib.get_close_matches(flag, known, n=1)
+                remedy = f"did you mean {similar[0][2:]}?" if similar else "see its --help"
+                raise ConfigError(
+                    f"nothing was changed: {option} names {flag[2:]}, which is no flag of "
+                    f"'wherry {process}'; {remedy}"
+                )
+
+
+def _trial(machine: Machine, node: Node) -> Trial | None:
+    if "node" not in machine.roles or {"overlay", "dns"} <= set(machine.disabled):
+        return None
+    arguments = (*machine.agent_flags, *machine.dns_flags)
+    server = argument(machine.agent_flags, "cluster-dns") or node.dns_addresses[0]
+    return Trial(
+        data_dir=machine.directory,
+        endpoint=node.endpoint,
+        runs_pod="overlay" not in machine.disabled,
+        # Another address is that of the owner's DNS server, whose pods may not run yet.
+        dns_address=server
+        if server in node.dns_addresses and "dns" not in machine.disabled
+        else "",
+        cluster_domain=argument(arguments, "cluster-domain") or "cluster.local",
+    )

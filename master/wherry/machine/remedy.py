@@ -1,0 +1,152 @@
+"""Remedies that concern `wherry up` on a machine; `str` puts one into words. Pure.
+
+The words depend on who starts `wherry up` there. To remove the add-on helm from master m2:
+
+    the owner        restart 'wherry up' on m2 with --enable=ingress
+    an installation  run 'sudo wherry install --disable=helm' on m2
+"""
+
+import shlex
+from dataclasses import dataclass
+from enum import StrEnum
+
+from wherry.machine.install import paths
+
+
+class Manager(StrEnum):
+    """Who starts `wherry up` on a machine."""
+
+    OWNER = "owner"
+    SYSTEMD = "systemd"
+    INSTALLER = "installer"
+    """An installation on a machine without systemd."""
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """`wherry up` on the machine `name`, which is "" for the reader's own."""
+
+    manager: Manager = Manager.OWNER
+    directory: str = ""
+    name: str = ""
+
+    @property
+    def installed(self) -> bool:
+        """Tell whether `wherry install` changes its flags."""
+        return self.manager is not Manager.OWNER
+
+    @property
+    def on(self) -> str:
+        """Return the words that name another machine."""
+        return f" on {self.name}" if self.name else ""
+
+    def command(self, verb: str) -> str:
+        """Return the command that starts or restarts an installed service."""
+        systemctl = f"sudo systemctl {verb} {paths.SERVICE}"
+        return systemctl if self.manager is Manager.SYSTEMD else "sudo wherry install"
+
+
+@dataclass(frozen=True, slots=True)
+class Restart:
+    """Restart all processes; pods keep running."""
+
+    service: Service
+
+    def __str__(self) -> str:
+        if self.service.installed:
+            return f"run '{self.service.command('restart')}'{self.service.on}"
+        return f"restart 'wherry up'{self.service.on}"
+
+
+@dataclass(frozen=True, slots=True)
+class Stop:
+    """Stop all processes."""
+
+    service: Service
+
+    def __str__(self) -> str:
+        if self.service.manager is Manager.SYSTEMD:
+            return f"run '{self.service.command('stop')}'{self.service.on}"
+        return f"stop 'wherry up'{self.service.on}"
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """Start a machine whose settings have just been written."""
+
+    service: Service
+
+    def __str__(self) -> str:
+        if self.service.installed:
+            return "sudo wherry install"
+        return shlex.join(["wherry", "up", "--data-dir", self.service.directory])
+
+
+@dataclass(frozen=True, slots=True)
+class SetFlags:
+    """Run with other values of some flags; a list of names has commas between them.
+
+    `enabled` are the add-ons that the machine has now.
+    """
+
+    service: Service
+    flags: dict[str, str]
+    enabled: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        if self.service.installed:
+            words = [word for flag in self.flags.items() for word in self._for_installer(*flag)]
+            return f"run 'sudo wherry install {' '.join(words)}'{self.service.on}"
+        words = [f"--{flag}={shlex.quote(value)}" for flag, value in self.flags.items()]
+        verb = "restart" if self.service.name else "start"
+        return f"{verb} 'wherry up'{self.service.on} with {' '.join(words)}"
+
+    def _for_installer(self, flag: str, value: str) -> list[str]:
+        """Return the installer's flags, which add to a list where `wherry up` replaces it."""
+        if flag == "enable":
+            wanted, have = set(value.split(",")) - {""}, set(self.enabled)
+            changes = {"enable": wanted - have, "disable": have - wanted}
+            return [
+                f"--{verb}={','.join(sorted(names))}" for verb, names in changes.items() if names
+            ]
+        cleared = ["--disable="] if flag == "disable" and value else []
+        return [*cleared, f"--{flag}={value and shlex.quote(value)}"]
+
+
+@dataclass(frozen=True, slots=True)
+class DropFlag:
+    """Run without the flag that the message has just named."""
+
+    service: Service
+
+    def __str__(self) -> str:
+        if self.service.installed:
+            return f"take that flag out of {paths.SETTINGS} and run 'sudo wherry install'"
+        return "start 'wherry up' without that flag"
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """Run a command on the master `name`."""
+
+    name: str
+    command: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"run on {self.name}: {shlex.join(self.command)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Copy:
+    """Copy a file from the master `source` to the `targets`; `files` has its path on each."""
+
+    files: dict[str, str]
+    source: str
+    targets: tuple[str, ...]
+
+    def __str__(self) -> str:
+        places = [f"{name}:{self.files[name]}" for name in (self.source, *self.targets)]
+        return f"copy {places[0]} to {' and '.join(places[1:])}"
+
+
+Remedy = Restart | Stop | Start | SetFlags | DropFlag | Run | Copy

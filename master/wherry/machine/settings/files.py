@@ -1,0 +1,151 @@
+"""Reads a machine's settings files, and moves what `join` and `restore` write into the right one."""
+
+import logging
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from wherry.api.errors import ConfigError
+from wherry.machine import machine_file
+from wherry.machine.directory import installed_directory, own_directory
+from wherry.machine.install import paths
+from wherry.machine.install.observe import observe_installed
+from wherry.machine.life_cycle import Stage, is_in
+from wherry.machine.settings.flags import absolute, read
+from wherry.machine.settings.installed import of_last_start
+from wherry.machine.settings.last_start import read_last_start
+from wherry.machine.settings.values import (
+    AUTO,
+    IDENTITY,
+    NOT_KEPT,
+    Values,
+    combine,
+    format_settings,
+    overridden,
+)
+from wherry.process.files import atomic_write
+from wherry.system.text import read_text
+
+log = logging.getLogger(__name__)
+
+
+def effective(given: Values, config: Path | None) -> Values:
+    """Return the flags of a start: `machine.yaml`, then the file `config`, then those `given`.
+
+    Raises:
+        click.BadParameter: a file cannot be used.
+    """
+    above = read(config) if config else {}
+    chosen = above | given
+    file = Path(str(chosen.get("data-dir") or own_directory()), machine_file.FILE_NAME)
+    # An ephemeral cluster ignores the default data directory.
+    below = read_if_there(file) if chosen.get("data-dir") or not chosen.get("ephemeral") else {}
+    for flag in sorted(below.keys() & {"data-dir", "ephemeral"}):
+        log.warning("%s: %s has no effect in this file", file, flag)
+        del below[flag]
+    for lost in overridden(below, above):
+        log.warning("%s: %s has no effect, because %s sets it too", file, lost, config)
+    return absolute(combine(below, above)) | given
+
+
+def read_if_there(path: Path) -> Values:
+    """Read a settings file; one that is missing, or out of this user's reach, has no flags."""
+    return read(path) if os.path.exists(path) else {}  # noqa: PTH110  # never raises
+
+
+@dataclass(frozen=True, slots=True)
+class Moved:
+    """An installation's two files after the flags of `machine.yaml` have moved to `config.yaml`.
+
+    Attributes:
+        flags: For `config.yaml`.
+        identity: What stays in `machine.yaml`.
+        machine_file: Its new text; "" removes the file, None leaves it alone.
+        notes: For the user, about flags that are moved or dropped.
+    """
+
+    flags: Values
+    identity: Values
+    machine_file: str | None
+    notes: tuple[str, ...]
+
+
+def move(own: Values, directory: Path, *, newer: bool = False) -> Moved:
+    """Merge `machine.yaml` into the installation's `own` flags, which win unless it is `newer`.
+
+    The flags of a restore are always newer: they fit the restored store and keys. Without any of
+    its own, the installation begins with those of the last start.
+
+    Raises:
+        ConfigError: `machine.yaml` has a flag that an installation cannot take.
+    """
+    file, installed = directory / machine_file.FILE_NAME, observe_installed(directory)
+    found, base = read_if_there(file), own
+    if not own and (start := read_last_start(directory)):
+        base = of_last_start(start.flags, ran_pods=installed.ran_pods)
+    identity = {flag: value for flag, value in found.items() if flag in IDENTITY}
+    moved = {flag: value for flag, value in found.items() if flag not in IDENTITY}
+    if is_in(directory, Stage.RESTORED):
+        newer, identity = True, {}
+        moved = of_last_start(found, ran_pods=installed.ran_pods and not own)
+        if own and ("role" in own or (installed.record and installed.record.node)):
+            moved.pop("role", None)  # the roles are this machine's, as the runtime is
+        if own.get("address") == AUTO:
+            moved.pop("address", None)  # `wherry up` keeps it while the machine has it
+    if wrong := moved.keys() & {"data-dir", *NOT_KEPT}:
+        raise ConfigError(f"{file}: an installation cannot take {min(wrong)} from there; remove it")
+    below, above, loser, winner = moved, base, file, paths.SETTINGS
+    if newer:
+        below, above, loser, winner = above, below, winner, loser
+    lost = overridden(below, above) if own else ()
+    notes = tuple(f"drop {each} of {loser}, because {winner} sets it too" for each in lost)
+    flags = combine(below, above)
+    if installed.ran_pods and "containerd" not in installed.data:
+        flags.setdefault("runtime-endpoint", paths.MACHINE_ENDPOINT)  # where its pods are
+    if identity == found:
+        return Moved(flags, identity, None, notes)
+    note = f"move {', '.join(moved) or 'the settings'} from {file} to {paths.SETTINGS}"
+    rest = format_settings(identity, read_text(file)) if identity else ""
+    return Moved(flags, identity, rest, (*notes, note))
+
+
+def settings_file(directory: Path) -> Path:
+    """Return the file that holds the settings of the machine in `directory`."""
+    installed = installed_directory()
+    if installed and installed.resolve() == directory.resolve() and paths.SETTINGS.exists():
+        return paths.SETTINGS
+    return directory / machine_file.FILE_NAME
+
+
+def adopt(directory: Path) -> tuple[str, ...]:
+    """Move a new `machine.yaml` into the installation's file, if there is one; return the notes.
+
+    `config.yaml` is written first, so that a crash loses no flag.
+    """
+    if settings_file(directory) != paths.SETTINGS:
+        return ()
+    moved, file = (
+        move(read(paths.SETTINGS), directory, newer=True),
+        directory / machine_file.FILE_NAME,
+    )
+    if moved.machine_file is not None:
+        _write(paths.SETTINGS, moved.flags)
+        if moved.machine_file:
+            atomic_write(file, moved.machine_file.encode())
+        else:
+            file.unlink()
+    return moved.notes
+
+
+def set_flag(directory: Path, flag: str, value: str) -> None:
+    """Set one flag in the settings file of the machine in `directory`."""
+    file = settings_file(directory)
+    try:
+        _write(file, {**read(file), flag: value})
+    except OSError as error:
+        raise ConfigError(f"cannot write {file}: {error.strerror}") from error
+
+
+def _write(file: Path, flags: Values) -> None:
+    text = format_settings(flags, read_text(file))
+    atomic_write(file.resolve(), text.encode(), mode=file.stat().st_mode & 0o777)

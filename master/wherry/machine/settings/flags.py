@@ -1,0 +1,245 @@
+"""`Settings`, and the conversions between it, command lines and settings files."""
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+
+import click
+from click.core import ParameterSource
+
+from wherry.agent.runtime.hollow.flags import HollowFlags
+from wherry.api.errors import ConfigError
+from wherry.apiserver.history.flags import HistoryFlags
+from wherry.machine import addons
+from wherry.machine.init import SAN_HELP
+from wherry.machine.parts import PARTS, parse_parts
+from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP
+from wherry.machine.settings.values import Values, as_arguments
+from wherry.process.command import process_command, read_flags
+from wherry.process.flags import DIRECTORY, Flag, from_parameters, with_flags
+from wherry.store.backup.flags import SnapshotFlags
+
+
+def _names(parse: Callable[[Iterable[str]], tuple[str, ...]]) -> Flag:
+    """Return a `Flag` whose values are lists of names, parsed and validated by `parse`."""
+
+    def check(_context: click.Context, _param: click.Parameter, given: Iterable[str]) -> object:
+        try:
+            return parse(given)
+        except ConfigError as error:
+            raise click.BadParameter(str(error)) from error
+
+    return Flag(metavar="NAME", callback=check)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """A machine's settings: each field is a flag of `wherry up`, and a key of its files."""
+
+    data_dir: Annotated[
+        Path | None,
+        DIRECTORY,
+        "Certificates, state and logs.  [default: ~/.wherry, /var/lib/wherry for root]",
+    ] = None
+    role: Annotated[
+        tuple[Literal["master", "node"], ...], "What this machine is; repeat for both."
+    ] = ("master", "node")
+    runtime: Annotated[
+        Literal["hollow", "cri"], "Simulated nodes, or real containers by containerd."
+    ] = "hollow"
+    nodes: Annotated[int, click.IntRange(1, 5000), "Hollow nodes to run."] = 1
+    hollow: HollowFlags
+    ephemeral: Annotated[bool, "Keep all state in memory; one master only."] = False
+    name: Annotated[str, "This machine's name.  [default: the host name]"] = ""
+    address: Annotated[
+        str,
+        "The address others reach it at. With auto: that of its last start, or else the one on the "
+        "way to the masters or on its default route.",
+    ] = "127.0.0.1"
+    master: Annotated[
+        tuple[str, ...],
+        "All masters of the cluster, this one included.  [default: this machine]",
+        Flag(metavar="NAME=IP"),
+    ] = ()
+    apiserver: Annotated[
+        tuple[str, ...],
+        "gRPC address of a master, for a node; instead of --master.  [default: as joined]",
+        Flag(metavar="HOST:PORT"),
+    ] = ()
+    runtime_endpoint: Annotated[str, "containerd's socket, for --runtime cri."] = (
+        "unix:///run/containerd/containerd.sock"
+    )
+    tls_san: Annotated[tuple[str, ...], SAN_HELP, Flag(metavar="NAME|IP")] = ()
+    api_address: Annotated[
+        str,
+        "One address for all API servers, the same on every master: a free one in their subnet. A "
+        "master whose API server is ready announces it by ARP, and admin.kubeconfig names it.",
+        Flag(metavar="IP"),
+    ] = ""
+    cluster_cidr: Annotated[str, CLUSTER_HELP] = CLUSTER_CIDR
+    service_cidr: Annotated[str, SERVICE_HELP] = SERVICE_CIDR
+    ipv6_address: Annotated[
+        str, "Of a dual-stack node.  [default: the first on the interface of --address]"
+    ] = ""
+    cluster_signing_duration: Annotated[
+        str, "How long certificates of nodes that join last; nodes renew them in time."
+    ] = "8760h0m0s"
+    quota_backend_bytes: Annotated[
+        int | None,
+        "Size of the store's data above which it refuses writes; negative: no bound.  "
+        "[default: that of 'wherry store']",
+    ] = None
+    snapshots: SnapshotFlags
+    history: HistoryFlags
+    enable: Annotated[
+        tuple[str, ...],
+        "Add-ons to run, with commas or repeated; on every master. A start without a name removes "
+        f"that add-on. There are: {', '.join(addons.installed())}.",
+        _names(addons.parse_names),
+    ] = ()
+    disable: Annotated[
+        tuple[str, ...],
+        "Built-in parts to leave out, with commas or repeated; the same on every machine: "
+        f"{', '.join(PARTS)}.",
+        _names(parse_parts),
+    ] = ()
+    ingress: Annotated[bool, "The same as --enable ingress."] = False
+    ingress_image: Annotated[
+        str,
+        "Image with HAProxy and bash, for the ingress pods.  [default: docker.io/library/haproxy:2.6]",
+    ] = ""
+    mesh_image: Annotated[
+        str,
+        "Image with Envoy, for the sidecars of new pods.  [default: docker.io/envoyproxy/envoy, "
+        "in the version that this release names]",
+    ] = ""
+    store_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry store', as log-level=debug; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    kube_apiserver_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry apiserver', as audit-log-path=/var/log/audit.log; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    kube_controller_manager_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry controller-manager', as csi-driver=NAME=SOCKET; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    kube_scheduler_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry scheduler', as config=/etc/scheduler.yaml; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    kubelet_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry agent', as shutdown-grace-period=30s; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    proxy_mode: Annotated[Literal["iptables", "nftables"], "How this node programs Services."] = (
+        "iptables"
+    )
+    kube_proxy_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry proxy', as nodeport-addresses=primary; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    overlay_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry overlay', as iface=eth1; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    dns_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry dns', as upstream=192.168.1.1; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    kubeconfig_context: Annotated[
+        str,
+        "While it runs, have this context in the kubeconfig that kubectl reads ($KUBECONFIG, "
+        "~/.kube/config), as the current one; to keep it there: wherry kubeconfig merge.",
+        Flag(metavar="NAME"),
+    ] = ""
+    ports_from: Annotated[
+        int | None,
+        click.IntRange(1024, 65000),
+        "Use consecutive ports from here instead of the well-known ones.",
+    ] = None
+
+    @property
+    def enabled(self) -> tuple[str, ...]:
+        """Return the names of `--enable`, and of its older form `--ingress`."""
+        return tuple(sorted({*self.enable, *(("ingress",) if self.ingress else ())}))
+
+
+_PARSER: Final = process_command("up")(with_flags(Settings)(lambda *_, **__: None))
+_OPTIONS: Final = {
+    each.opts[0].lstrip("-"): each for each in _PARSER.params if isinstance(each, click.Option)
+}
+
+
+def build(values: Values) -> Settings:
+    """Check and convert `values`; a flag that they lack has its default.
+
+    Raises:
+        click.UsageError: `wherry up` would refuse them.
+    """
+    parameters = _PARSER.make_context("wherry up", as_arguments(values)).params
+    return from_parameters(Settings, parameters)
+
+
+def parse(arguments: Sequence[str]) -> Values:
+    """Return the flags of `wherry up` that a command line gives, with absolute paths.
+
+    Raises:
+        click.UsageError: a word is no such flag. Only `build` checks the values.
+    """
+    plain: list[click.Parameter] = [
+        click.Option(each.opts, multiple=each.multiple, is_flag=each.is_flag or None)
+        for each in _OPTIONS.values()
+    ]
+    command = click.Command("up", params=plain, add_help_option=False)
+    context = command.make_context("wherry install", list(arguments))
+    given = {
+        name: value
+        for name, value in context.params.items()
+        if context.get_parameter_source(name) is ParameterSource.COMMANDLINE
+    }
+    return absolute(_values(given))
+
+
+def read(path: Path) -> Values:
+    """Read a settings file.
+
+    Raises:
+        click.BadParameter: it cannot be read, or holds what is no flag of `wherry up`.
+    """
+    return _values(read_flags(_PARSER, path))
+
+
+def absolute(values: Values) -> Values:
+    """Return `values` with each path made absolute."""
+    return {
+        flag: str(Path(value).absolute())
+        if value and isinstance(value, str) and isinstance(_OPTIONS[flag].type, click.Path)
+        else value
+        for flag, value in values.items()
+    }
+
+
+def _values(parameters: dict[str, Any]) -> Values:
+    values: Values = {}
+    for name, value in parameters.items():
+        if name in ("enable", "disable"):  # one name in each item, so that lists can be merged
+            values[name] = [each for item in value for each in _split(item)]
+        else:
+            values[name.replace("_", "-")] = list(value) if isinstance(value, tuple) else value
+    return values
+
+
+def _split(item: str) -> list[str]:
+    """Split names with commas between them; the empty value, which clears a list, stays."""
+    return item.replace(",", " ").split() if item else [""]

@@ -1,0 +1,70 @@
+"""Derives the `Machine`, from which the processes are planned, from the settings."""
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from wherry.api.errors import ConfigError
+from wherry.machine import addons, preflight
+from wherry.machine.init import parse_host, parse_sans
+from wherry.machine.plan import PORTS, Machine, ports_from
+from wherry.machine.ranges import Ranges
+from wherry.machine.settings.flags import Settings
+from wherry.machine.settings.values import AUTO
+from wherry.machine.up.api_address import parse_api_address
+from wherry.machine.up.prepare import own_host
+
+
+def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
+    """Return the machine that runs in `directory` at the IP `address`.
+
+    Raises:
+        ConfigError: a setting cannot be used, or does not fit another.
+    """
+    host = own_host(flags.name, address)
+    masters = tuple(map(parse_host, flags.master)) or (host,)
+    ranges = Ranges.parse(flags.cluster_cidr, flags.service_cidr)
+    if flags.enabled and "master" not in flags.role:
+        flag = "--ingress" if flags.ingress else "--enable"
+        raise ConfigError(f"{flag} is a flag of the masters; they start its pods on all nodes")
+    if flags.ephemeral and len(masters) > 1:
+        raise ConfigError("--ephemeral keeps state in one process: it cannot have several masters")
+    hollow = flags.hollow.arguments(
+        has_hollow_nodes="node" in flags.role and flags.runtime == "hollow"
+    )
+    return Machine(
+        host=host,
+        directory=directory,
+        ports=dict(PORTS) if flags.ports_from is None else ports_from(flags.ports_from),
+        roles=frozenset(flags.role),
+        runtime=flags.runtime,
+        nodes=flags.nodes,
+        ephemeral=flags.ephemeral,
+        masters=masters,
+        apiservers=() if flags.master or "master" in flags.role else flags.apiserver,
+        runtime_endpoint=preflight.parse_endpoint(flags.runtime_endpoint),
+        cluster_cidr=ranges.pods,
+        service_cidr=ranges.services,
+        signing_duration=flags.cluster_signing_duration,
+        snapshots=flags.snapshots.arguments(),
+        history=flags.history.arguments(),
+        quota_backend_bytes=flags.quota_backend_bytes,
+        store_flags=_dashed(flags.store_arg),
+        apiserver_flags=_dashed(flags.kube_apiserver_arg),
+        scheduler_flags=_dashed(flags.kube_scheduler_arg),
+        manager_flags=_dashed(flags.kube_controller_manager_arg),
+        agent_flags=(*hollow, *_dashed(flags.kubelet_arg)),
+        proxy_flags=(f"--proxy-mode={flags.proxy_mode}", *_dashed(flags.kube_proxy_arg)),
+        overlay_flags=_dashed(flags.overlay_arg),
+        dns_flags=_dashed(flags.dns_arg),
+        disabled=flags.disable,
+        detects_address=flags.address == AUTO,
+        sans=parse_sans(flags.tls_san),
+        api_address=parse_api_address(flags.api_address),
+        addons=addons.find(
+            flags.enabled, images={"ingress": flags.ingress_image, "mesh": flags.mesh_image}
+        ),
+    )
+
+
+def _dashed(arguments: Iterable[str]) -> tuple[str, ...]:
+    return tuple(f"--{each.lstrip('-')}" for each in arguments)
