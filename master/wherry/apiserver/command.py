@@ -32,6 +32,7 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.rest.cors import parse_origins
 from wherry.apiserver.serving.access_flags import AccessFlags, set_up
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
+from wherry.apiserver.serving.retired import RetiredGuard
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
 from wherry.apiserver.serving.stores import open_store, socket_directory
@@ -44,6 +45,8 @@ from wherry.process.flags import FILE, PORT, Flag, duration_s, with_flags
 from wherry.process.neighbours import NeighbourFlags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import Child, Supervisor
+from wherry.store import retired
+from wherry.store.kv import Store
 from wherry.system.memory import keep_freed
 from wherry.system.text import read_text
 
@@ -98,6 +101,11 @@ class Flags:
         "Use only stores or etcd members with this cluster id, in hexadecimal.  [default: that of "
         "the store at unix:///PATH, or of the first that answers]",
     ] = ""
+    refuse_retired_credentials: Annotated[
+        bool,
+        "Listen only once the store has confirmed that 'wherry rotate' has not retired this "
+        "server's authority, ServiceAccount key or join token.",
+    ] = False
     service_cluster_ip_range: Annotated[
         str, "Cluster IPs of Services.", Flag(metavar="CIDR[,CIDR]")
     ] = "10.96.0.0/12"
@@ -342,6 +350,10 @@ async def assembled(
             if opened.reload is not None:
                 beside.append(tasks.create_task(opened.reload.run()))
             try:
+                if flags.refuse_retired_credentials:
+                    _ = server.grpc  # loads the library while the store elects its leader
+                    guard = await _not_retired(flags, opened.store, runtime)
+                    beside.append(tasks.create_task(guard.run()))
                 yield server
             finally:
                 for task in beside:
@@ -350,6 +362,14 @@ async def assembled(
         if opened.survey is not None:
             opened.survey.close()
         await store.close()
+
+
+async def _not_retired(flags: Flags, store: Store, runtime: Runtime) -> RetiredGuard:
+    keys, tokens = flags.service_account_signing_key_file, flags.access.token_auth_file
+    guard = RetiredGuard(store, partial(retired.of_files, flags.client_ca_file, keys, tokens))
+    runtime.health.add_check("credentials", guard.failure)
+    await guard.confirmed()
+    return guard
 
 
 async def _settle(registry: Registry) -> None:

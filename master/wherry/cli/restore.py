@@ -12,7 +12,6 @@ from wherry.machine.directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.settings.last_start import last_settings
 from wherry.process.flags import DIRECTORY, FILE, with_flags
-from wherry.store.tools.old_cluster import FORCE_HELP
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +25,12 @@ class Flags:
     ] = None
     name: Annotated[str, "This master's name.  [default: that of the saved one]"] = ""
     address: Annotated[str, "The address others reach it at.  [default: the saved one]"] = ""
-    force: Annotated[bool, FORCE_HELP] = False
+    keep_credentials: Annotated[
+        bool, "Keep this master's keys, certificates and tokens, as after a 'wherry rotate'."
+    ] = False
+    force: Annotated[
+        bool, "Even if a majority of the old cluster answers, or revoked credentials return."
+    ] = False
 
 
 @click.command("restore")
@@ -40,7 +44,14 @@ def command(flags: Flags) -> None:
     """
     file = Path(click.get_current_context().params["file"])
     directory = (flags.data_dir or default_directory()).absolute()
-    done = restore(file, directory, name=flags.name, address=flags.address, force=flags.force)
+    done = restore(
+        file,
+        directory,
+        name=flags.name,
+        address=flags.address,
+        force=flags.force,
+        keep_credentials=flags.keep_credentials,
+    )
     click.echo(
         f"Restored master {done.host.name} ({done.host.address}) to {directory}: {done.keys} keys, "
         f"saved at {format_time(done.saved_at)}. The file holds no volumes."

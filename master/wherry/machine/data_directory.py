@@ -14,6 +14,12 @@ DIVERGED: Final = "store.diverged-*"
 """The data that the store has set aside, because its history was not the cluster's."""
 FORMER_MASTERS: Final = "former-masters.yaml"
 """On a restored master: the other masters of the cluster that it has left, as `cluster.yaml`."""
+CREDENTIALS: Final = {
+    "ca": ("pki/ca.crt", "pki/ca.key"),
+    "service-account": ("pki/sa.key",),
+    "token": ("tokens.csv", "join.token"),
+}
+"""The files of each credential of `wherry rotate`, which are the same on all masters."""
 LAST_RESTORE: Final = "last-restore.json"
 """Lists the files that restores have written for flags and for `wherry backup --include`."""
 
@@ -114,9 +120,8 @@ ENTRIES: Final = (
     Entry("lock store.restoring restore.unfinished", reserved=True),
     Entry("join.unfinished recovery.unfinished store.recovering store.rejoining restore.unstarted"),
     Entry("containerd dns overlay proxy run restic-cache store.sock* apiservers stores masters"),
-    Entry(FORMER_MASTERS),
     Entry(f"last-start.json last-backup.json {LAST_RESTORE} {ARCHIVE_FOLDER} .*.[0-9]*.tmp"),
-    Entry(".before-upgrade.tar.*.wherry-part"),
+    Entry(f".before-upgrade.tar.*.wherry-part {FORMER_MASTERS}"),
 )
 SAVED: Final = tuple(name for e in ENTRIES if e.saved for name in e.patterns.split())
 REPLACED: Final = tuple(name for e in ENTRIES if e.replaced for name in e.patterns.split())

@@ -267,6 +267,7 @@ def _apiserver(machine: Machine) -> Planned:
             *("--grpc-port", ports["grpc"]),
             *("--store", "memory://" if machine.ephemeral else stores),
             *("--history-dir", "memory://" if machine.ephemeral else machine.directory / "history"),
+            *(() if machine.ephemeral else ("--refuse-retired-credentials",)),
             *machine.history,
             *("--service-cluster-ip-range", machine.service_cidr),
             *("--cluster-cidr", machine.cluster_cidr),

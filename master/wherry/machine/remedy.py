@@ -10,6 +10,7 @@ import shlex
 from dataclasses import dataclass
 from enum import StrEnum
 
+from wherry.machine.data_directory import CREDENTIALS
 from wherry.machine.install import paths
 
 
@@ -149,4 +150,18 @@ class Copy:
         return f"copy {places[0]} to {' and '.join(places[1:])}"
 
 
-Remedy = Restart | Stop | Start | SetFlags | DropFlag | Run | Copy
+@dataclass(frozen=True, slots=True)
+class RenewCredentials:
+    """Take the files of some credentials from `source`, which has their newest version."""
+
+    service: Service
+    source: str
+    names: tuple[str, ...] = tuple(CREDENTIALS)
+
+    def __str__(self) -> str:
+        files = ", ".join(file for name in self.names for file in CREDENTIALS[name])
+        into = self.service.directory
+        return f"copy {files} from {self.source} into {into}, and {Restart(self.service)}"
+
+
+Remedy = RenewCredentials | Restart | Stop | Start | SetFlags | DropFlag | Run | Copy

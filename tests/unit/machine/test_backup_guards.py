@@ -12,12 +12,21 @@ from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.client.clock import SystemClock
 from wherry.machine.backup.contents import LAST_START, LastStart
+from wherry.machine.backup.credentials import revoke_in
 from wherry.machine.backup.restore import restore
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
 from wherry.machine.recovery.nightly import archive
+from wherry.pki.certificates import create_signing_key
+from wherry.store import retired
+from wherry.store.kv import Put
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
+from wherry.store.mvcc.state_machine import MvccState
+from wherry.store.raft.record import identity
+from wherry.store.rpc.pin import pin_file, write_pin
+from wherry.store.tools.files import ReadOnly
 from wherry.store.tools.inspection import inspect
 
 HOSTS = (Host("m", "127.0.0.1"), Host("m2", "127.0.0.2"))
@@ -64,3 +73,35 @@ def test_a_restored_member_knows_its_id_at_once(master: Path, tmp_path: Path) ->
     assert log is not None
     assert log.member_id
     assert not log.fresh
+
+
+def test_a_key_that_an_earlier_release_has_rotated_returns_only_by_force(
+    master: Path, tmp_path: Path
+) -> None:
+    """Such a release kept no list of retired credentials."""
+    back_up(master, file := tmp_path / "b.tar")
+    write_pin(pin_file(master / "store.sock"), identity(ReadOnly(master / "store")).cluster)
+    key, new = master / "pki/sa.key", create_signing_key()
+    key.write_bytes(new)
+    with pytest.raises(ConfigError, match="from before 'wherry rotate service-account'"):
+        restore(file, master)
+    assert key.read_bytes() == new
+    assert "work again" in restore(file, master, force=True).notes[-1]
+    assert key.read_bytes() != new
+
+
+def test_a_restore_that_keeps_the_credentials_deletes_the_join_tokens() -> None:
+    state = MvccState()
+    secrets = [b"/registry/secrets/kube-system/" + name for name in (b"bootstrap-token-a", b"mine")]
+    writes = [*(Put(key, b"{}") for key in secrets), retired.put({"old": "ca"})]
+    state.apply(encode_command(transaction(NOBODY, (), writes, ())))
+    revoke_in(state, {"new": "token"})
+    assert [state.current(key) is not None for key in secrets] == [False, True]
+    assert retired.parse(state.current(retired.KEY).value) == {"old": "ca", "new": "token"}
+
+
+def test_an_empty_machine_has_no_credentials_to_keep(master: Path, tmp_path: Path) -> None:
+    back_up(master, file := tmp_path / "b.tar")
+    with pytest.raises(ConfigError, match=r"--keep-credentials: .*ca\.crt is missing"):
+        restore(file, tmp_path / "new", keep_credentials=True)
+    assert not (tmp_path / "new").exists()

@@ -190,7 +190,7 @@ def test_a_directory_of_another_cluster_is_left_alone(tmp_path: Path) -> None:
         await joining(JoinCluster(VirtualClock()), tmp_path).run("n1")
         before = files(tmp_path)
         other = JoinCluster(VirtualClock())
-        with pytest.raises(ConfigError, match="belongs to another cluster"):
+        with pytest.raises(ConfigError, match=r"another cluster.*remove \S+/pki/ca\.crt and"):
             await joining(other, tmp_path).run("n1")
         assert files(tmp_path) == before
 

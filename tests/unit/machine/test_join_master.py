@@ -197,7 +197,7 @@ def test_the_directory_of_another_cluster_is_left_alone(tmp_path: Path) -> None:
     async def main() -> None:
         cluster, other = JoinCluster(VirtualClock()), JoinCluster(VirtualClock())
         await joining(cluster, tmp_path, master_token(cluster)).run(ROLES, "m2", M2.address)
-        with pytest.raises(ConfigError, match="belongs to another cluster"):
+        with pytest.raises(ConfigError, match=r"another cluster.*move \S+/pki aside"):
             await joining(other, tmp_path, master_token(other)).run(ROLES, "m2", M2.address)
         check_joined(cluster, tmp_path)
 

@@ -1,26 +1,45 @@
-"""Checks before a restore that no majority of the old cluster's masters is still running."""
+"""Checks before a restore that the old cluster has no majority, and no newer credentials."""
 
 import asyncio
 import tempfile
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import product
 from pathlib import Path
+from random import SystemRandom
 
+from wherry.api.errors import ConfigError, WherryError
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import at
-from wherry.pki.tls import TlsFiles
+from wherry.pki.tls import TlsFiles, client_context
+from wherry.store import retired
+from wherry.store.retired import Fingerprints
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.probe import ANSWER_S, Found, NotFound
 from wherry.store.tools import old_cluster
 
 
-def refuse_majority(directory: Path, saved: Mapping[str, bytes]) -> None:
-    """Raise `ConfigError` if a majority of the old cluster answers.
+def old_masters(directory: Path, saved: Mapping[str, bytes]) -> ClusterFile:
+    """Return the masters that the files of the backup, or the directory to be restored, know.
 
-    The directory may know masters that joined after the backup, and have newer certificates.
+    The directory need not exist. It may know masters that joined after the backup.
+    """
+    first = parse_cluster_file(saved.get(FILE_NAME, b"")) or ClusterFile(())
+    later = read_masters(directory) if (directory / FILE_NAME).is_file() else first
+    masters = {master.address: master for master in (*first.masters, *later.masters)}
+    unique = {master.name: master for master in masters.values()}
+    return ClusterFile(tuple(unique.values()), first.flags)
 
-    Args:
-        directory: The data directory to be restored; it need not exist.
-        saved: The files of the backup.
+
+def ask_old_masters(directory: Path, saved: Mapping[str, bytes]) -> Fingerprints:
+    """Return the retired credentials that the living masters know.
+
+    They are asked with the certificates of both the backup and the directory.
+
+    Raises:
+        ConfigError: a majority of them answers, or one has an authority that neither knows.
     """
     lists = [parse_cluster_file(saved.get(FILE_NAME, b"")) or ClusterFile(())]
     if (directory / FILE_NAME).is_file():
@@ -29,8 +48,30 @@ def refuse_majority(directory: Path, saved: Mapping[str, bytes]) -> None:
     with _saved_certificate(saved) as of_backup:
         certificates = [old_cluster.master_certificate(directory), *of_backup]
         answers = asyncio.run(old_cluster.ask(endpoints, certificates))
-    if majority := old_cluster.majority_in(answers, len(endpoints)):
-        raise old_cluster.refusal(majority)
+        if majority := old_cluster.majority_in(answers, len(endpoints)):
+            raise old_cluster.refusal(majority)
+        if newer := [where for where, one in answers.items() if one is NotFound.OTHER_AUTHORITY]:
+            raise ConfigError(
+                f"the master at {', '.join(newer)} has another authority than this backup, which "
+                "would bring back the certificates that a 'wherry rotate ca' has revoked; nothing "
+                "was changed. Restore on that master with --keep-credentials, or take a newer "
+                "backup. --force goes on anyway"
+            )
+        living = [where for where, one in answers.items() if isinstance(one, Found)]
+        return asyncio.run(_retired_at(living, certificates))
+
+
+async def _retired_at(endpoints: Sequence[str], certificates: Sequence[TlsFiles]) -> Fingerprints:
+    found: Fingerprints = {}
+    for endpoint, files in product(endpoints, certificates):
+        with suppress(WherryError):  # the other certificate is the right one
+            network = Sockets(client_tls=client_context(files, check_hostname=False))
+            store = StoreClient([endpoint], network, SystemRandom(), timeout_s=ANSWER_S)
+            try:
+                found |= await retired.read(store, serializable=True)
+            finally:
+                await store.close()
+    return found
 
 
 @contextmanager

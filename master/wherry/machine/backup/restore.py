@@ -25,15 +25,17 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
+from wherry.machine.backup import credentials
 from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
 from wherry.machine.backup.last_restore import note_restored
-from wherry.machine.backup.old_masters import refuse_majority
+from wherry.machine.backup.old_masters import ask_old_masters, old_masters
 from wherry.machine.backup.restore_plan import Restored, first_revision, is_outside, restored
 from wherry.machine.data_directory import REPLACED
 from wherry.machine.init import PRIVATE, parse_host
 from wherry.machine.layout import Host
 from wherry.machine.life_cycle import Stage, begin, end, is_in
 from wherry.machine.plan import at
+from wherry.machine.rotation.retired import retired_in
 from wherry.machine.settings.files import adopt, settings_file
 from wherry.process.files import atomic_write, sync_directory
 from wherry.store.members import membership
@@ -65,25 +67,44 @@ class Outcome:
 
 
 def restore(
-    file: Path, directory: Path, *, name: str = "", address: str = "", force: bool = False
+    file: Path,
+    directory: Path,
+    *,
+    name: str = "",
+    address: str = "",
+    force: bool = False,
+    keep_credentials: bool = False,
 ) -> Outcome:
     """Restore the backup `file`; `name` and `address` default to those of the saved master.
 
+    With `keep_credentials`, the keys, certificates and tokens of `directory` stay.
+
     Raises:
         ConfigError: the backup is damaged, `directory` is in use or cannot be written, or without
-            `force` a majority of the old cluster answers.
+            `force` a majority of the old cluster answers or a retired credential would return.
     """
     if (other := lock.holder(directory)) is not None and other.pid:
         raise ConfigError(lock.in_use(directory, other))  # before a large store is read
     with open_archive(file) as archive:
         saved = archive.contents
         host = parse_host(f"{name or saved.name}={address or saved.address}")
-        plan = restored(saved, archive.files, host, directory, in_place=_is_in_place(archive))
-        if not force:
-            refuse_majority(directory, archive.files)
+        files = (
+            credentials.with_present(archive.files, directory)
+            if keep_credentials
+            else archive.files
+        )
+        old = old_masters(directory, archive.files)
+        plan = restored(saved, files, host, directory, in_place=_is_in_place(archive), old=old)
+        known = {} if force else ask_old_masters(directory, archive.files)
         header, state = load(archive.store, SNAPSHOT)
         if LOG in archive.store.names():
             header = stopped.replay(state, header.cluster, archive.store, LOG)
+        revived = credentials.revived(archive, header.cluster, directory, known)
+    keys = state.live_count
+    if keep_credentials:
+        credentials.revoke_in(state, known | retired_in(directory))
+    elif revived and not force:
+        raise credentials.refusal(revived)
     origin = rebuild.Origin(state, header.index, header.term)
     with lock.locked(directory, "wherry restore"):
         try:
@@ -94,8 +115,13 @@ def restore(
                 f"cannot restore to {directory}: {why}; nothing that was there is lost: see to "
                 "the disk, and run 'wherry restore' again"
             ) from error
-    notes = (*plan.notes, *(f"Settings: {note}." for note in moved), *_about_address(host))
-    return Outcome(host, state.live_count, saved.saved_at, notes, kept)
+    notes = (
+        *plan.notes,
+        *(f"Settings: {note}." for note in moved),
+        *_about_address(host),
+        _about_credentials(revived, kept=keep_credentials),
+    )
+    return Outcome(host, keys, saved.saved_at, notes, kept)
 
 
 def _is_in_place(archive: Archive) -> bool:
@@ -200,6 +226,17 @@ def _make(path: Path) -> None:
         _make(path.parent)
         path.mkdir(mode=0o700)
         sync_directory(path.parent)
+
+
+def _about_credentials(revived: list[str], *, kept: bool) -> str:
+    if kept:
+        return (
+            "It keeps this master's keys and tokens. The tokens of 'wherry token create' are "
+            "deleted; create again any Secret that holds a ServiceAccount token of an older key."
+        )
+    if revived:
+        return f"The revoked credentials work again: after the start, run {credentials.rotations(revived)}."
+    return "It has the keys and tokens of that time: repeat any 'wherry rotate' that you ran since."
 
 
 def _about_address(host: Host) -> list[str]:

@@ -12,7 +12,7 @@ import yaml
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
 from wherry.machine.backup.contents import LAST_START, OUTSIDE, Contents, LastStart
-from wherry.machine.data_directory import RESERVED
+from wherry.machine.data_directory import FORMER_MASTERS, RESERVED
 from wherry.machine.layout import Host
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
@@ -60,6 +60,7 @@ def restored(
     directory: PurePath,
     *,
     in_place: bool,
+    old: ClusterFile | None = None,
 ) -> Restored:
     """Return the files to write so that a backup becomes the data directory of a single master.
 
@@ -70,6 +71,7 @@ def restored(
         directory: Its data directory.
         in_place: The files from outside the data directory are where they were, unchanged; flags
             then go on naming them. Otherwise they name copies in the data directory.
+        old: The masters of the cluster that it leaves.
 
     Raises:
         ConfigError: a file would lie in the store or among the volumes.
@@ -90,6 +92,8 @@ def restored(
     cluster = ClusterFile((host,), before.flags)
     found[cluster_file.FILE_NAME] = format_cluster(cluster)
     found[machine_file.FILE_NAME] = (_HEAD + yaml.safe_dump(flags, sort_keys=False)).encode()
+    former = tuple(m for m in old.masters if m.address != host.address) if old else ()
+    found[FORMER_MASTERS] = format_cluster(ClusterFile(former, before.flags))
     if saved.all_flags:  # for a backup before the next start
         found[LAST_START] = msgspec.json.encode(LastStart(flags, str(directory), "/"))
     notes = [f"{path} is restored as {copy}." for path, copy in copies.items()]

@@ -49,7 +49,8 @@ def judge(
     if answer is NotFound.OTHER_AUTHORITY:
         return (
             f"{who} runs another cluster: its certificate is of another authority, as after a start "
-            f"with an empty data directory; {keep}"
+            f"with an empty data directory, or if one of the two has missed a 'wherry rotate ca'; "
+            f"{keep}"
         )
     if isinstance(answer, Found) and cluster not in ("", answer.status.cluster):
         return (

@@ -7,5 +7,6 @@ files.py     what a step does to a machine's files
 master.py    a master's `wherry up` takes the step when it is its turn
 node.py      a node's `wherry up` takes the step that its Node's annotation names
 objects.py   what a step does to the cluster's objects
+retired.py   a master's copy of the credentials that rotations have retired
 run.py       the command, which alone changes the state
 """

@@ -28,6 +28,7 @@ from wherry.machine.plan import Machine
 from wherry.machine.rotation.files import RECORD, change_master
 from wherry.machine.rotation.processes import Restart, check_flags, restart_all
 from wherry.machine.rotation.records import Records
+from wherry.machine.rotation.retired import RetiredCopy, held_in
 from wherry.machine.rotation.sealing import create_private_key, recipient_of, unseal
 from wherry.machine.rotation.steps import Credential, Report, State, Step
 from wherry.pki.certificates import issue
@@ -52,7 +53,7 @@ class _Record(msgspec.Struct, frozen=True):
     """A master's local state during a rotation, in `pki/rotation.json`.
 
     It holds the key that decrypts the new credential, and the old credential, to check at the end
-    that it is refused.
+    that it is refused. `held` has the fingerprints of all credentials before the rotation.
     """
 
     id: str
@@ -60,6 +61,7 @@ class _Record(msgspec.Struct, frozen=True):
     old_token: str = ""
     old_certificate: bytes = b""
     old_key: bytes = b""
+    held: dict[str, str] = {}
 
 
 class MasterRotation:
@@ -91,6 +93,7 @@ class MasterRotation:
         self._file = machine.directory / RECORD
         self._changed = ""
         self._restarted: set[str] = set()
+        self.retired = RetiredCopy(machine, store)
         self.problem: str | None = None
 
     async def run(self) -> None:
@@ -112,6 +115,7 @@ class MasterRotation:
         found = await self._records.read()
         state, name = found.state, self._machine.host.name
         if not found.revision:
+            await self.retired.look()  # before the command ends, which waits for this file
             self._file.unlink(missing_ok=True)
             self.problem = None
             return
@@ -132,7 +136,13 @@ class MasterRotation:
             if str(error) != before.problem:
                 await self._records.report(msgspec.structs.replace(before, problem=str(error)))
         else:
-            done = Report(id=state.id, name=name, done=state.mark, recipient=recipient)
+            done = Report(
+                id=state.id,
+                name=name,
+                done=state.mark,
+                recipient=recipient,
+                retired=self._gone(state),
+            )
             await self._records.report(done)
 
     async def _take(self, state: State) -> bytes:
@@ -158,6 +168,12 @@ class MasterRotation:
             await self._check_refused(state.credential, record)
         return recipient_of(record.private_key)
 
+    def _gone(self, state: State) -> dict[str, str]:
+        """Return the fingerprints of what this rotation has removed from the files so far."""
+        record, held = self._record(state), held_in(self._machine.directory)
+        before = record.held.items() if record else ()
+        return {key: name for key, name in before if name == state.credential and key not in held}
+
     def _record(self, state: State) -> _Record | None:
         with suppress(FileNotFoundError, msgspec.DecodeError):
             record = msgspec.json.decode(self._file.read_bytes(), type=_Record)
@@ -174,7 +190,14 @@ class MasterRotation:
             token = parse_token(read_text(self._machine.directory / token_files.JOIN)).bearer
         if state.credential is Credential.CA:
             old = issue(ca, _PROBE, now_s=self._clock.now())
-        record = _Record(state.id, create_private_key(), token, old.certificate, old.key)
+        record = _Record(
+            state.id,
+            create_private_key(),
+            token,
+            old.certificate,
+            old.key,
+            held_in(self._machine.directory),
+        )
         atomic_write(self._file, msgspec.json.encode(record), mode=PRIVATE)
         return record
 

@@ -13,6 +13,7 @@ from typing import Final
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.rotation.sealing import sign, verified
 from wherry.machine.rotation.steps import Report, State
+from wherry.store import retired
 from wherry.store.kv import Compare, DeleteRange, Op, Put, Range, Store, Target, prefix_end
 
 PREFIX: Final = b"/wherry/rotation/"
@@ -79,10 +80,19 @@ class Records:
         """
         return await self._change(revision, DeleteRange(PREFIX, prefix_end(PREFIX)))
 
+    async def finish(self, found: Found) -> bool:
+        """Delete the rotation as `delete` does, and add what it has replaced to the retired list."""
+        listed = await retired.read(self._store)
+        for report in found.reports.values():
+            listed |= report.retired
+        return await self._change(
+            found.revision, DeleteRange(PREFIX, prefix_end(PREFIX)), retired.put(listed)
+        )
+
     def signed(self, value: State | Report) -> bytes:
         """Serialise a state or report, and sign it with this master's CA key."""
         return sign(value, self._pairs.read("ca", "key"))
 
-    async def _change(self, revision: int, change: Op) -> bool:
+    async def _change(self, revision: int, *changes: Op) -> bool:
         unchanged = Compare(STATE, Target.MOD, "=", revision)
-        return (await self._store.txn([unchanged], [change])).succeeded
+        return (await self._store.txn([unchanged], changes)).succeeded

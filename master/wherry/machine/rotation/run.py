@@ -287,7 +287,7 @@ class Rotation:
         if set(behind) - set(state.skipped):
             return Wait(())  # it has just joined
         await self._release_nodes()
-        if not await self._records.delete(found.revision):
+        if not await self._records.finish(found):
             return Wait(())
         self._say(afterwards(state.credential, service_of(self._directory), behind, tokens))
         await self._until_noticed()

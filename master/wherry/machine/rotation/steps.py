@@ -156,12 +156,14 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
         done: `State.mark` of the last step that it has taken.
         recipient: The public key for which the new credential is to be encrypted.
         problem: Why it cannot take the step under way.
+        retired: The fingerprints of the credentials that it no longer has.
     """
 
     id: str
     name: str
     done: str = ""
     recipient: bytes = b""
+    retired: dict[str, str] = {}
     problem: str = ""
 
 

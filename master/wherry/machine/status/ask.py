@@ -8,7 +8,16 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Final
 
-from wherry.api.errors import ConfigError, StatusError, UnauthorizedError, UnavailableError
+import msgspec
+
+from wherry.api.errors import (
+    ConfigError,
+    StatusError,
+    UnauthorizedError,
+    UnavailableError,
+    WherryError,
+)
+from wherry.api.history import RAFT, Raft
 from wherry.api.kinds import NODE
 from wherry.client.credentials import StaticCredentials
 from wherry.client.grpc_api import GrpcApi
@@ -159,14 +168,10 @@ async def ask_settings(
 
 async def ask_readiness(directory: Path, address: str) -> Endpoint:
     """Ask the API server at HOST:PORT for `/readyz`, and check its certificate as kubectl would."""
-    tls = tls_of(directory, "apiserver")
-    config = ClientConfig(
-        f"https://{address}", tls.ca, StaticCredentials(certificate=tls.cert, key=tls.key)
-    )
     try:
         async with (
             asyncio.timeout(ANSWER_S),
-            RestApi(config) as api,
+            RestApi(_config(directory, address)) as api,
             api.stream("GET", "/readyz?verbose", check=False) as response,
         ):
             body = (await response.read(1 << 16)).decode(errors="replace")
@@ -177,6 +182,22 @@ async def ask_readiness(directory: Path, address: str) -> Endpoint:
     if response.status == 200:
         return Endpoint(address, version=response.header("Wherry-Version"))
     return Endpoint(address, failed_checks(body) if "[-]" in body else f"HTTP {response.status}")
+
+
+async def ask_members(directory: Path, address: str) -> set[str]:
+    """Return the members of the store behind the API server at `address`; none if it cannot tell."""
+    with suppress(WherryError, TimeoutError, msgspec.DecodeError):
+        async with asyncio.timeout(2 * ANSWER_S), RestApi(_config(directory, address)) as api:
+            raft = msgspec.json.decode(await api.request("GET", RAFT), type=Raft)
+            return {member.name for member in raft.members}
+    return set()
+
+
+def _config(directory: Path, address: str) -> ClientConfig:
+    tls = tls_of(directory, "apiserver")
+    return ClientConfig(
+        f"https://{address}", tls.ca, StaticCredentials(certificate=tls.cert, key=tls.key)
+    )
 
 
 async def ask_as_node(tls: TlsFiles, name: str, address: str) -> Endpoint:

@@ -5,6 +5,7 @@ import os
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +24,14 @@ from wherry.machine.remedy import Start
 from wherry.machine.settings.flags import Settings
 from wherry.machine.settings.last_start import last_settings, read_last_start
 from wherry.machine.settings.values import as_arguments
-from wherry.machine.status.ask import ask_as_node, ask_masters, ask_readiness, ask_settings, tls_of
+from wherry.machine.status.ask import (
+    ask_as_node,
+    ask_masters,
+    ask_members,
+    ask_readiness,
+    ask_settings,
+    tls_of,
+)
 from wherry.machine.status.daily_backup import daily_backup
 from wherry.machine.status.masters import Endpoint, Master
 from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
@@ -55,6 +63,11 @@ async def gather(directory: Path, now_s: float) -> Facts:
         _api_address(directory, cluster if ports else ClusterFile(())),
         _api_servers(directory, holder),
     )
+    foreign = [one for one in masters if one.cluster_id not in ("", cluster_id)]
+    if api_address and foreign:
+        behind = await ask_members(directory, api_address.address)
+        if holders := [one for one in foreign if one.name in behind and name not in behind]:
+            api_address = replace(api_address, cluster_id=holders[0].cluster_id)
     metrics = await _metrics(ports["store"]) if "store" in ports else {}
     stored = metrics.get("etcd_mvcc_db_total_size_in_use_in_bytes")
     store, record, backup = directory / "store", directory / LAST_START, read_last_backup(directory)

@@ -8,6 +8,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from wherry.machine.remedy import Manager, RenewCredentials, Service
 from wherry.machine.shared.compare import Difference
 from wherry.machine.status.rows import Level, Row
 
@@ -51,6 +52,7 @@ class Endpoint:
     address: str
     failure: str = ""
     version: str = ""
+    cluster_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +72,7 @@ class Viewpoint:
     name: str = ""
     cluster_id: str = ""
     peer_port: int = 2380
+    manager: Manager = Manager.OWNER
 
 
 def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
@@ -89,6 +92,10 @@ def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
     if majority:
         rows += _replication(voting, len(voters), here)
     yield from rows or [Row("members", Level.OK, _well(masters, here))]
+    outvoted = [one for one in voters if one.other_authority]
+    if 2 * len(outvoted) >= len(voters) > 1:
+        foreign = [one for one in foreign if one not in outvoted]
+        yield Row("cluster id", Level.CRITICAL, _other_authority(outvoted, here))
     for one in foreign:
         differs = (
             "its certificate is of another authority"
@@ -105,6 +112,17 @@ def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
         yield Row("cluster id", Level.CRITICAL, text)
     if majority:
         yield from _api_servers([one for one in up if not one.learner], here)
+
+
+def _other_authority(others: Sequence[Master], here: Viewpoint) -> str:
+    """Word the case in which this master may be the one that is wrong: it has no majority."""
+    names = ", ".join(one.name for one in others)
+    renew = RenewCredentials(Service(here.manager, here.directory), others[0].name)
+    return (
+        f"the certificate of {names} is of another authority. If this master is a copy from before "
+        f"a 'wherry rotate ca', {renew}; if not, see 'wherry docs "
+        "masters#a-master-runs-another-cluster'"
+    )
 
 
 def _well(masters: Sequence[Master], here: Viewpoint) -> str:
@@ -209,9 +227,16 @@ def judge_settings(comparison: Comparison | None) -> Iterator[Row]:
         yield Row(topic, Level.CRITICAL if one.critical else Level.WARNING, str(one))
 
 
-def judge_api_address(endpoint: Endpoint | None) -> Iterator[Row]:
+def judge_api_address(endpoint: Endpoint | None, cluster_id: str = "") -> Iterator[Row]:
     """Yield the row about `--api-address`, if there is one."""
-    if endpoint is not None and endpoint.failure:
+    if endpoint is not None and cluster_id and endpoint.cluster_id not in ("", cluster_id):
+        text = (
+            f"{endpoint.address} serves another cluster, whose id is {endpoint.cluster_id} and not "
+            f"{cluster_id}; decide which cluster to keep (see 'wherry docs "
+            "masters#a-master-runs-another-cluster')"
+        )
+        yield Row("API address", Level.CRITICAL, text)
+    elif endpoint is not None and endpoint.failure:
         text = (
             f"{endpoint.address} does not serve: {endpoint.failure}; if an API server is ready, "
             "check the firewall for this address, and that no other host or cluster uses it: if this "

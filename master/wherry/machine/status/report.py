@@ -399,9 +399,10 @@ def _masters(facts: Facts) -> Iterator[Row]:
         name=facts.name,
         cluster_id=facts.cluster_id,
         peer_port=facts.peer_port,
+        manager=facts.manager,
     )
     yield from compare(facts.masters, here)
-    yield from judge_api_address(facts.api_address)
+    yield from judge_api_address(facts.api_address, facts.cluster_id)
     yield from judge_settings(facts.settings)
     yield from judge_node(facts.api_servers)
 

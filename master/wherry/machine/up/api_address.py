@@ -10,14 +10,17 @@ from typing import Final
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.host.thread import HostError, HostThread
+from wherry.machine.masters.former import former_majority
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import Machine
 from wherry.pki.certificates import hosts
 from wherry.process.health import not_ready
+from wherry.store.rpc.net import Network
 
 _PROBE_S: Final = 0.5
 _UNREADY_S: Final = 3.0
 """The address stays through a shorter failure, such as an election of the store."""
+_FORMER_S: Final = 2.0
 _PLACED_S: Final = 10.0
 
 
@@ -86,12 +89,15 @@ def check_certificate(machine: Machine) -> None:
 class ApiAddress:
     """Lets this master announce the floating `--api-address` while its API server is ready."""
 
-    def __init__(self, machine: Machine, clock: Clock) -> None:
+    def __init__(self, machine: Machine, clock: Clock, network: Network) -> None:
         from wherry.proxy.balancer.floating import FloatingAddress
 
         self._machine = machine
         self._clock = clock
         self._ready_at = float("-inf")
+        self._network = network
+        self._yields: str | None = None
+        """Why the address is left to the former masters; None until they have been asked."""
         self._resigned = False
         self._host = HostThread()
         address = IPv4Address(machine.api_address)
@@ -100,6 +106,12 @@ class ApiAddress:
     @property
     def problem(self) -> str | None:
         """Return why this master cannot take the address, None if it can."""
+        if self._yields:
+            return (
+                f"this master was restored, and leaves --api-address {self._machine.api_address} to "
+                f"its former masters: {self._yields}; decide which cluster to keep (see 'wherry "
+                "docs masters#a-master-runs-another-cluster')"
+            )
         why = self._floating.problem
         return why and (
             f"this master cannot take --api-address {self._machine.api_address}: {why}; mend the "
@@ -117,10 +129,17 @@ class ApiAddress:
         with closing(self._host):
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._floating.run())
+                tasks.create_task(self._watch_former())
                 while True:
                     if await not_ready(self._machine.ports["apiserver-health"]) is None:
                         self._ready_at = self._clock.monotonic()
                     await asyncio.sleep(_PROBE_S)
+
+    async def _watch_former(self) -> None:
+        while True:
+            with suppress(OSError, ConfigError):  # between two renames of a renewal
+                self._yields = await former_majority(self._machine.directory, self._network)
+            await asyncio.sleep(_FORMER_S)
 
     @contextmanager
     def resigned(self) -> Iterator[None]:
@@ -132,4 +151,5 @@ class ApiAddress:
             self._resigned = False
 
     def _serves(self) -> bool:
-        return not self._resigned and self._clock.monotonic() - self._ready_at < _UNREADY_S
+        ready = self._clock.monotonic() - self._ready_at < _UNREADY_S
+        return ready and not self._resigned and self._yields == ""

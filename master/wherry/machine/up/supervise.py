@@ -76,8 +76,13 @@ async def supervise(
     fellows = fellows_of(machine, RenewedSockets(_tls(machine, "apiserver"))) if stores else None
     identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
     peers = Peers(machine, _tls(machine, identity), runtime.clock)
-    floating = ApiAddress(machine, runtime.clock) if machine.api_address else None
+    floating = (
+        ApiAddress(machine, runtime.clock, RenewedSockets(_tls(machine, "apiserver")))
+        if machine.api_address
+        else None
+    )
     rotation = _rotation(machine, supervisor, floating, runtime)
+    retired = rotation.retired if isinstance(rotation, MasterRotation) else None
     shared = None
     if stores:
         from wherry.machine.shared.keeper import Keeper  # late: it imports every kind, 6 MB
@@ -99,6 +104,7 @@ async def supervise(
             "member": member.problem if member else None,
             "api-address": floating.problem if floating else None,
             "rotation": rotation.problem if rotation else None,
+            "retired": retired.problem if retired else None,
             **(shared.problems if shared else {}),
             **(fellows.problems if fellows else {}),
             **supervisor.failures(),
@@ -131,7 +137,7 @@ async def supervise(
                 group.create_task(keep_issued(cluster, runtime.clock))
             if machine.is_worker:
                 group.create_task(keep_node(machine, lists, runtime))
-            for part in (floating, rotation, shared, member, fellows):
+            for part in (floating, rotation, retired, shared, member, fellows):
                 if part is not None:
                     group.create_task(part.run())
             await ready()

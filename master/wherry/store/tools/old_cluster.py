@@ -21,6 +21,8 @@ from wherry.store.rpc.pin import pin_file, write_pin
 from wherry.store.rpc.probe import ANSWER_S, Found, NotFound, probe
 
 FORCE_HELP: Final = "Even if a majority of the old cluster answers."
+_STRANGERS: Final = (NotFound.REFUSED, NotFound.OTHER_AUTHORITY)
+"""A store that shows another authority may be the old cluster after `wherry rotate ca`."""
 Answers = Mapping[str, Found | NotFound]
 """What probing each store found, by endpoint."""
 
@@ -42,12 +44,12 @@ def majority_in(answers: Answers, size: int, new: str = "") -> str:
         could_elect = cluster != new and len(names & voters) > len(voters) // 2
         if could_elect or any(one.status.ready for one in stores):
             return f"cluster {cluster} still has a majority (answers: {', '.join(sorted(names))})"
-    unknown = sorted(where for where, one in answers.items() if one is NotFound.REFUSED)
+    unknown = sorted(where for where, one in answers.items() if one in _STRANGERS)
     others = sum(one.status.cluster != new for one in found)
     if unknown and len(unknown) + others > size // 2:
         return (
             f"the old cluster may still have a majority (something listens at {', '.join(unknown)}, "
-            "and this machine has no certificate that it accepts)"
+            "and this machine has no certificate that it accepts, as after 'wherry rotate ca')"
         )
     return ""
 

@@ -1,0 +1,62 @@
+"""Keeps the listeners closed while this API server holds a credential that was retired."""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final, NoReturn
+
+from wherry.api.errors import ConfigError, WherryError
+from wherry.store import retired
+from wherry.store.kv import Store
+from wherry.store.retired import Fingerprints
+
+log = logging.getLogger(__name__)
+LOOK_S: Final = 10.0
+_AGAIN_S: Final = 0.05
+
+
+class RetiredGuard:
+    """Compares the server's keys and tokens, which `held` reads, with the store's retired ones."""
+
+    def __init__(self, store: Store, held: Callable[[], Fingerprints]) -> None:
+        self._store = store
+        self._held = held
+        self._at_start = held()
+        self._failure: str | None = "waiting for a majority of the stores"
+
+    def failure(self) -> str | None:
+        """Return why the server does not serve, None if it may."""
+        return self._failure
+
+    async def confirmed(self) -> None:
+        """Wait until the credentials are known to be current, and for ever if they are not.
+
+        The read is linearizable, because a store that was rolled back lacks the list too. New
+        files need a restart, since the server has read its keys already.
+        """
+        while (found := await self._look(serializable=False)) is None:  # noqa: ASYNC110  # another process
+            await asyncio.sleep(_AGAIN_S)
+        self._failure = found or None
+        if found:
+            log.error("not serving: %s", found)
+            await asyncio.Event().wait()
+
+    async def run(self) -> NoReturn:
+        """End the process when a retired credential appears, as in a `tokens.csv` that was copied.
+
+        Raises:
+            ConfigError: then.
+        """
+        while True:
+            await asyncio.sleep(LOOK_S)
+            if found := await self._look(serializable=True):
+                raise ConfigError(found)
+
+    async def _look(self, *, serializable: bool) -> str | None:
+        """Return which credentials are retired, "" if none is, None if the store has no answer."""
+        try:
+            listed = await retired.read(self._store, serializable=serializable)
+        except WherryError:
+            return None
+        found = retired.among(self._at_start | self._held(), listed) if listed else []
+        return f"it has a credential that 'wherry rotate {found[0]}' has retired" if found else ""

@@ -1,0 +1,66 @@
+"""A master's copy of the retired credentials, and what it says when it holds one.
+
+`wherry restore` reads the copy, because the store does not run then.
+"""
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import WherryError
+from wherry.machine.directory import service_of
+from wherry.machine.join.token_files import TOKENS
+from wherry.machine.masters.lists import read_masters, write_changed
+from wherry.machine.plan import Machine
+from wherry.machine.remedy import RenewCredentials
+from wherry.store import retired
+from wherry.store.kv import Store
+from wherry.store.retired import Fingerprints
+
+FILE: Final = "pki/retired.json"
+LOOK_S: Final = 10.0
+
+
+def held_in(directory: Path) -> Fingerprints:
+    """Return the fingerprints of a master's credentials."""
+    return retired.of_files(directory / "pki/ca.crt", directory / "pki/sa.key", directory / TOKENS)
+
+
+def retired_in(directory: Path) -> Fingerprints:
+    """Return the retired credentials as a master last saw them."""
+    try:
+        return retired.parse((directory / FILE).read_bytes())
+    except OSError:
+        return {}
+
+
+class RetiredCopy:
+    """Keeps `FILE` current; `problem` is set while this master holds a retired credential."""
+
+    def __init__(self, machine: Machine, store: Store) -> None:
+        self._machine = machine
+        self._store = store
+        self.problem: str | None = None
+
+    async def run(self) -> None:
+        """Look every `LOOK_S` seconds, until cancelled."""
+        while True:
+            with suppress(WherryError, OSError):  # the store's and the disk's own problem
+                await self.look()
+            await asyncio.sleep(LOOK_S)
+
+    async def look(self) -> None:
+        """Copy the list from this master's store, and compare the files with it."""
+        directory = self._machine.directory
+        if not (listed := await retired.read(self._store, serializable=True)):
+            return
+        if found := retired.among(held_in(directory), listed):
+            others = len(read_masters(directory).masters) > 1
+            source = "a master that is ready" if others else "a newer backup"
+            self.problem = (
+                f"this master has the credential that 'wherry rotate {' and '.join(found)}' has "
+                "retired, as after going back to an older copy, so its API server does not "
+                f"serve; {RenewCredentials(service_of(directory), source, tuple(found))}"
+            )
+        write_changed(directory / FILE, retired.put(listed).value)

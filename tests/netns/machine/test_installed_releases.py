@@ -1,0 +1,52 @@
+"""Installations of earlier releases keep their settings through an upgrade and a rollback."""
+
+import json
+
+import pytest
+
+from support import released
+from support.systems.installed import MARKS, NODE, Machines
+from support.systems.installed import machines as machines
+from support.systems.system import System
+
+pytestmark = MARKS
+FLAGS = (
+    "--disable=servicelb",
+    "--kubelet-arg=max-pods=50",
+    "--snapshot-interval=6h",
+    "--enable=logging",
+)
+
+
+def effective(system: System) -> dict[str, object]:
+    """Return the flags that the running `wherry up` has recorded, and its settings files."""
+    flags = json.loads(system.run("cat", "/var/lib/wherry/last-start.json"))["flags"]
+    if flags.get("snapshot-interval") == "21600s":  # as earlier releases record it
+        flags["snapshot-interval"] = "6h"
+    files = "cat /etc/wherry/config.yaml; cat /var/lib/wherry/machine.yaml 2>/dev/null || true"
+    return {**flags, "files": system.run("sh", "-c", files)}
+
+
+def there_and_back(machines: Machines, system: System) -> None:
+    before, version = effective(system), system.run("wherry", "version")
+    machines.install(system)
+    assert system.run("wherry", "version") != version
+    assert effective(system) == before
+    assert "upgrade" not in system.attempt("wherry", "status").stdout.partition("\n")[0]
+    system.run("wherry", "install", "--rollback", "--timeout=600", timeout_s=900)
+    assert (system.run("wherry", "version"), effective(system)) == (version, before)
+
+
+@pytest.mark.parametrize("revision", [released.THIRD, released.FOURTH])
+def test_a_master_a_joined_node_and_a_restored_master(machines: Machines, revision: str) -> None:
+    master = machines.found(*FLAGS, revision=revision)
+    node = machines.join(master, NODE, revision=revision)
+    there_and_back(machines, master)
+    there_and_back(machines, node)
+
+    master.run("wherry", "backup", "/srv/m.tar")
+    machines.install(master, "--kubelet-arg=max-pods=60", revision=revision)
+    master.run("systemctl", "stop", "wherry")
+    master.run("wherry", "restore", "/srv/m.tar")
+    machines.install(master, revision=revision)
+    there_and_back(machines, master)

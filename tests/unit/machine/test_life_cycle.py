@@ -1,0 +1,96 @@
+"""The stages of a machine, and the one settings file that `join` and `restore` edit."""
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from wherry.api.errors import ConfigError
+from wherry.machine import lock
+from wherry.machine.data_directory import is_ours
+from wherry.machine.install import paths
+from wherry.machine.install.record import Record, format_record
+from wherry.machine.life_cycle import STAGES, Stage, begin, refuse_unusable, stage_of
+from wherry.machine.settings.files import adopt, effective, move, set_flag
+from wherry.machine.settings.flags import read
+from wherry.machine.settings.last_start import last_settings
+
+
+@pytest.fixture
+def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the data directory of an installation whose files are in `tmp_path`."""
+    for name in ("SETTINGS", "RECORD", "LAUNCHER"):
+        monkeypatch.setattr(paths, name, tmp_path / getattr(paths, name).name)
+    (data := tmp_path / "data").mkdir()
+    paths.LAUNCHER.touch()
+    paths.RECORD.write_bytes(format_record(Record(data_dir=str(data))))
+    paths.SETTINGS.write_text(
+        f"# mine\ndata-dir: {data}\nruntime: cri\naddress: auto\nenable: [helm]\n"
+        "kube-apiserver-arg: [encryption-provider-config=/lost.yaml, v=1]\n"
+    )
+    return data
+
+
+def test_a_purge_knows_every_marker():
+    assert all(is_ours(rule.marker) for rule in STAGES.values() if rule.marker)
+    assert list(STAGES) == list(Stage)
+
+
+def test_a_directory_goes_through_the_stages(tmp_path):
+    assert stage_of(tmp_path) is Stage.NEW
+    (tmp_path / "pki").mkdir()
+    assert stage_of(tmp_path) is Stage.MANUAL
+    for stage in (Stage.RESTORED, Stage.RECOVERING):
+        begin(tmp_path, stage)
+        assert stage_of(tmp_path) is stage
+        refuse_unusable(tmp_path)
+    for stage, command in ((Stage.RESTORING, "restore"), (Stage.JOINING, "join")):
+        begin(tmp_path, stage)
+        with pytest.raises(ConfigError, match=f"'wherry {command}' did not come to its end"):
+            refuse_unusable(tmp_path)
+
+
+def test_an_installation_knows_its_upgrade(installed):
+    assert stage_of(installed) is Stage.INSTALLED
+    paths.RECORD.write_bytes(format_record(Record(data_dir=str(installed), upgrading=True)))
+    assert stage_of(installed) is Stage.UPGRADING
+
+
+RESTORED = """\
+name: m1
+address: 10.0.0.1
+nodes: 3
+kube-apiserver-arg: [encryption-provider-config=/copy.yaml]
+"""
+
+
+def test_the_flags_of_a_restore_win_whoever_takes_the_lock_afterwards(installed):
+    (installed / "machine.yaml").write_text(RESTORED)
+    begin(installed, Stage.RESTORED)
+    with lock.locked(installed, "wherry up"):
+        planned = move(read(paths.SETTINGS), installed).flags
+    assert "drop kube-apiserver-arg encryption-provider-config=/lost.yaml" in adopt(installed)[0]
+    found = effective({}, paths.SETTINGS)
+    assert found == planned
+    assert found["kube-apiserver-arg"] == ["v=1", "encryption-provider-config=/copy.yaml"]
+    assert (found["name"], found["address"], "nodes" in found) == ("m1", "auto", False)
+    assert not (installed / "machine.yaml").exists()
+    assert paths.SETTINGS.read_text().startswith("# mine")
+
+
+def test_a_join_edits_the_installations_file_and_leaves_the_identity(installed):
+    identity = {"role": ["master"], "runtime": "cri", "name": "m2", "address": "10.0.0.2"}
+    (installed / "machine.yaml").write_text(yaml.safe_dump({**identity, "enable": ["mesh"]}))
+    adopt(installed)
+    set_flag(installed, "proxy-mode", "nftables")
+    assert read(installed / "machine.yaml") == identity
+    found = read(paths.SETTINGS)
+    assert (found["enable"], found["proxy-mode"]) == (["mesh"], "nftables")
+
+
+def test_a_flag_of_a_later_release_costs_no_other_setting(tmp_path):
+    flags = '{"name": "m", "future": "1", "enable": ["unknown"], "runtime": "cri"}'
+    record = f'{{"flags": {flags}, "directory": "/", "workingDirectory": "/"}}'
+    (tmp_path / "last-start.json").write_text(record)
+    found = last_settings(tmp_path)
+    assert (found.name, found.runtime, found.enable, found.address) == ("m", "cri", (), "")
