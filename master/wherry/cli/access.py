@@ -10,18 +10,19 @@ import click
 from wherry.client import kubeconfig
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine.directory import default_directory
-from wherry.process.flags import DIRECTORY
+from wherry.process.flags import DIRECTORY, Flag
 
 _KUBECONFIG: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 _KUBECONFIG_HELP: Final = "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config, or this master's]"
 _CONTEXT_HELP: Final = "Context of the kubeconfig.  [default: the current one]"
-_DATA_DIR_HELP: Final = (
-    "That of 'wherry up' on this machine.  [default: ~/.wherry, /var/lib/wherry for root]"
-)
 Kubeconfig = Annotated[Path | None, _KUBECONFIG, _KUBECONFIG_HELP]
 Context = Annotated[str, _CONTEXT_HELP]
-DataDir = Annotated[Path | None, DIRECTORY, _DATA_DIR_HELP]
-data_dir_option: Final = click.option("--data-dir", type=DIRECTORY, help=_DATA_DIR_HELP)
+DataDir = Annotated[
+    Path | None,
+    DIRECTORY,
+    "That of 'wherry up' on this machine.  [default: ~/.wherry, /var/lib/wherry for root]",
+]
+Namespace = Annotated[str, "The namespace.  [default: the context's]", Flag("-n", "--namespace")]
 F = TypeVar("F", bound=Callable[..., object])
 
 

@@ -27,12 +27,12 @@ class Flags:
 @click.command("backup")
 @click.argument("file", type=FILE)
 @with_flags(Flags)
-def command(flags: Flags) -> None:
+def command(flags: Flags, file: Path) -> None:
     """Save the store and every key, token and setting of this master to FILE.
 
     The master may be running or stopped. FILE holds all keys of the cluster, and no volumes.
     """
-    file = Path(click.get_current_context().params["file"]).resolve()
+    file = file.resolve()
     directory = (flags.data_dir or default_directory()).absolute()
     contents = save(file, directory, flags.include, int(SystemClock().now()), _warn)
     click.echo(f"Saved master {contents.name} to {file} ({format_size(file.stat().st_size)}).")

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import click
 import msgspec
@@ -34,11 +34,12 @@ from wherry.api.objects.cluster_link import (
     LinkSpec,
 )
 from wherry.api.times import format_time
-from wherry.cli.access import cluster_options, load
+from wherry.cli.access import Context, Kubeconfig, load
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.machine.plan import at
+from wherry.process.flags import Flag, with_parameters
 
 FIRST_LISTEN_PORT: Final = 51830
 """The first UDP port for cluster links; the overlay's WireGuard uses 51820 and 51821."""
@@ -61,45 +62,37 @@ def command() -> None:
 
 @command.command()
 @_peer
-@click.option("--token", help="What the other cluster has printed; '-' reads standard input.")
-@click.option(
-    "--gateway",
-    "gateways",
-    multiple=True,
-    metavar="NODE",
-    help="A node that may hold the tunnel.  [default: any]",
-)
-@click.option(
-    "--endpoint",
-    "endpoints",
-    multiple=True,
-    metavar="HOST[:PORT]",
-    help="Where the cluster that makes the token is reached.  [default: its nodes' addresses]",
-)
-@click.option(
-    "--port",
-    type=click.IntRange(1, 65535),
-    help=f"The UDP port to listen on.  [default: {FIRST_LISTEN_PORT}, or the next without a link]",
-)
-@click.option("--ttl", help="How long the token can be used.  [default: 24h]")
-@click.option(
-    "--timeout",
-    type=click.FloatRange(min=0),
-    default=120,
-    metavar="SECONDS",
-    help="How long --token waits for the connection; 0 does not wait.",
-)
-@cluster_options
+@with_parameters
 def link(
+    *,
     name: str,
-    token: str | None,
-    gateways: tuple[str, ...],
-    endpoints: tuple[str, ...],
-    port: int | None,
-    ttl: str | None,
-    timeout: float,
-    kubeconfig: Path | None,
-    context: str,
+    token: Annotated[
+        str | None, "What the other cluster has printed; '-' reads standard input."
+    ] = None,
+    gateways: Annotated[
+        tuple[str, ...],
+        "A node that may hold the tunnel.  [default: any]",
+        Flag("--gateway", metavar="NODE"),
+    ] = (),
+    endpoints: Annotated[
+        tuple[str, ...],
+        "Where the cluster that makes the token is reached.  [default: its nodes' addresses]",
+        Flag("--endpoint", metavar="HOST[:PORT]"),
+    ] = (),
+    port: Annotated[
+        int | None,
+        click.IntRange(1, 65535),
+        f"The UDP port to listen on.  [default: {FIRST_LISTEN_PORT}, or the next without a link]",
+    ] = None,
+    ttl: Annotated[str | None, "How long the token can be used.  [default: 24h]"] = None,
+    timeout: Annotated[
+        float,
+        click.FloatRange(min=0),
+        "How long --token waits for the connection; 0 does not wait.",
+        Flag(metavar="SECONDS"),
+    ] = 120,
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
 ) -> None:
     """Link this cluster to another cluster, which gets the local name NAME.
 
@@ -121,8 +114,8 @@ def link(
 
 @command.command()
 @_peer
-@cluster_options
-def unlink(name: str, kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def unlink(*, name: str, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
     """Remove the link to the cluster NAME, with its tunnel and its imported Services."""
 
     async def remove(api: Api) -> None:

@@ -11,27 +11,30 @@ import threading
 import webbrowser
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.access import cluster_options, load
+from wherry.cli.access import Context, Kubeconfig, load
+from wherry.process.flags import with_parameters
 
 DEFAULT_PORT: Final = 6480
 
 
 @click.command("dashboard")
-@click.option(
-    "--port",
-    type=click.IntRange(0, 65535),
-    default=None,
-    help=f"Port on 127.0.0.1; 0 takes a free one.  [default: {DEFAULT_PORT}, or a free one]",
-)
-@click.option("--no-browser", is_flag=True, help="Only print the URL.")
-@cluster_options
-def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def command(
+    *,
+    port: Annotated[
+        int | None,
+        click.IntRange(0, 65535),
+        f"Port on 127.0.0.1; 0 takes a free one.  [default: {DEFAULT_PORT}, or a free one]",
+    ] = None,
+    no_browser: Annotated[bool, "Only print the URL."] = False,
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
+) -> None:
     """Show the cluster in a browser: what is wrong and why, now and in the past.
 
     The page is served on this machine only, and has the rights of your kubeconfig.

@@ -14,7 +14,7 @@ from wherry.api.discovery import AGGREGATED, PATHS, find_kind, parse_served
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.history import Change, Gap, Span, parse_moment
 from wherry.api.kinds import Kind
-from wherry.cli.access import Context, Kubeconfig, load
+from wherry.cli.access import Context, Kubeconfig, Namespace, load
 from wherry.client import history
 from wherry.client.rest import RestApi
 from wherry.explain.ask import parse_object
@@ -29,9 +29,7 @@ _COLORS: Final = {"+": "green", "-": "red", "@": "cyan"}
 class Flags:
     """The flags of `wherry history`."""
 
-    namespace: Annotated[
-        str, "Its namespace.  [default: the context's]", Flag("-n", "--namespace")
-    ] = ""
+    namespace: Namespace = ""
     all_namespaces: Annotated[
         bool,
         "Without an object: in every namespace, and of the cluster.",
@@ -63,15 +61,14 @@ class Flags:
 
 
 @click.command("history", context_settings={"show_default": True})
-@click.argument("object_", metavar="[TYPE/NAME]", nargs=-1)
+@click.argument("words", metavar="[TYPE/NAME]", nargs=-1)
 @with_flags(Flags)
-def command(flags: Flags) -> None:
+def command(flags: Flags, words: tuple[str, ...]) -> None:
     """Show who changed an object, when, and what; the object may be deleted.
 
     Such as `wherry history deployment/web --no-status` or `pod/web-1 --tail 5`. Without an
     object, list what was changed in the namespace.
     """
-    words = click.get_current_context().params["object_"]
     _moment("--since", flags.since, 0.0, 0.0)
     _moment("--until", flags.until, 0.0, 0.0)
     if words and (flags.all_namespaces or flags.routine):

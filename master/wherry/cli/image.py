@@ -2,14 +2,15 @@
 
 import asyncio
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import click
 
 from wherry.api.errors import UnavailableError
-from wherry.cli.access import cluster_options
+from wherry.cli.access import Context, Kubeconfig
 from wherry.cli.access import load as load_kubeconfig
 from wherry.machine.image_archive import image_names, send_to_nodes, uncompressed
+from wherry.process.flags import with_parameters
 
 _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 
@@ -21,9 +22,14 @@ def command() -> None:
 
 @command.command()
 @click.argument("file", type=_FILE)
-@click.option("--node", multiple=True, help="Only to this node; repeat for several.")
-@cluster_options
-def load(file: Path, node: tuple[str, ...], kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def load(
+    *,
+    file: Path,
+    node: Annotated[tuple[str, ...], "Only to this node; repeat for several."] = (),
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
+) -> None:
     """Load an archive of `docker save`, plain or gzipped, into all nodes."""
     config = load_kubeconfig(kubeconfig, context)
     with uncompressed(file) as archive:

@@ -1,6 +1,7 @@
 """`wherry init`: creates the CA, certificates, tokens and kubeconfig of a cluster."""
 
 from pathlib import Path
+from typing import Annotated
 
 import click
 from click.core import ParameterSource
@@ -14,32 +15,21 @@ from wherry.machine.init import SAN_HELP, Cluster, initialise, parse_host, parse
 from wherry.machine.layout import Host
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.ranges import SERVICE_CIDR, SERVICE_HELP
+from wherry.process.flags import DIRECTORY, Flag, with_parameters
 
 
 @click.command("init", context_settings={"show_default": True})
-@click.option(
-    "--dir",
-    "directory",
-    type=click.Path(file_okay=False, path_type=Path),
-    default=Path("/etc/wherry"),
-    help="Where to write.",
-)
-@click.option("--master", multiple=True, metavar="NAME=IP", help="A master; repeat for each.")
-@click.option("--node", multiple=True, metavar="NAME=IP", help="A node; repeat for each.")
-@click.option("--service-cidr", default=SERVICE_CIDR, help=SERVICE_HELP)
-@click.option("--port", default=6443, help="The API servers' HTTPS port, for the kubeconfig.")
-@click.option("--tls-san", multiple=True, metavar="NAME|IP", help=SAN_HELP)
-@click.option("--hollow", is_flag=True, help="Also a certificate for hollow nodes on --node.")
-@click.option("--renew", is_flag=True, help="Issue all certificates anew (the authority stays).")
+@with_parameters
 def command(
-    directory: Path,
-    master: tuple[str, ...],
-    node: tuple[str, ...],
-    service_cidr: str,
-    port: int,
-    tls_san: tuple[str, ...],
-    hollow: bool,
-    renew: bool,
+    *,
+    directory: Annotated[Path, DIRECTORY, "Where to write.", Flag("--dir")] = Path("/etc/wherry"),
+    master: Annotated[tuple[str, ...], "A master; repeat for each.", Flag(metavar="NAME=IP")] = (),
+    node: Annotated[tuple[str, ...], "A node; repeat for each.", Flag(metavar="NAME=IP")] = (),
+    service_cidr: Annotated[str, SERVICE_HELP] = SERVICE_CIDR,
+    port: Annotated[int, "The API servers' HTTPS port, for the kubeconfig."] = 6443,
+    tls_san: Annotated[tuple[str, ...], SAN_HELP, Flag(metavar="NAME|IP")] = (),
+    hollow: Annotated[bool, "Also a certificate for hollow nodes on --node."] = False,
+    renew: Annotated[bool, "Issue all certificates anew (the authority stays)."] = False,
 ) -> None:
     """Create the certificate authority, certificates, tokens and kubeconfig of a cluster."""
     running = lock.holder(directory)

@@ -1,6 +1,7 @@
 """`wherry join TOKEN`: make this machine a node or a master of a running cluster."""
 
 from pathlib import Path
+from typing import Annotated, Literal
 
 import click
 
@@ -9,61 +10,45 @@ from wherry.machine.directory import installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.run import join
 from wherry.machine.settings.files import set_flag
+from wherry.process.flags import DIRECTORY, Flag, with_parameters
 
 
 @click.command("join", context_settings={"show_default": True})
 @click.argument("token")
-@click.option(
-    "--server",
-    required=True,
-    metavar="https://HOST[:6443]",
-    help="A master.",
-)
-@click.option(
-    "--dir",
-    "--data-dir",
-    "directory",
-    type=click.Path(file_okay=False, path_type=Path),
-    help="Where to write; the --data-dir of 'wherry up'.  [default: the installation's, or "
-    "/var/lib/wherry]",
-)
-@click.option(
-    "--role",
-    "roles",
-    multiple=True,
-    type=click.Choice(["master", "node"]),
-    default=("node",),
-    help="What this machine becomes; repeat for both. A master needs a TOKEN of 'wherry token "
-    "create --role master'.",
-)
-@click.option("--name", default="", help="The node's name.  [default: the host name]")
-@click.option(
-    "--address",
-    default="",
-    metavar="IP",
-    help="Where others reach it.  [default: our address on the way to the server]",
-)
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.FloatRange(min=1),
-    default=TIMEOUT_S,
-    help="Seconds to wait for each certificate of a node.",
-)
-@click.option(
-    "--proxy-mode",
-    type=click.Choice(["iptables", "nftables"]),
-    help="How this node programs Services.  [default: iptables]",
-)
+@with_parameters
 def command(
+    *,
     token: str,
-    server: str,
-    directory: Path | None,
-    roles: tuple[str, ...],
-    name: str,
-    address: str,
-    timeout_s: float,
-    proxy_mode: str | None,
+    server: Annotated[str, "A master.", Flag(metavar="https://HOST[:6443]")],
+    directory: Annotated[
+        Path | None,
+        DIRECTORY,
+        "Where to write; the --data-dir of 'wherry up'.  [default: the installation's, or "
+        "/var/lib/wherry]",
+        Flag("--dir", "--data-dir"),
+    ] = None,
+    roles: Annotated[
+        tuple[Literal["master", "node"], ...],
+        "What this machine becomes; repeat for both. A master needs a TOKEN of 'wherry token "
+        "create --role master'.",
+        Flag("--role"),
+    ] = ("node",),
+    name: Annotated[str, "The node's name.  [default: the host name]"] = "",
+    address: Annotated[
+        str,
+        "Where others reach it.  [default: our address on the way to the server]",
+        Flag(metavar="IP"),
+    ] = "",
+    timeout_s: Annotated[
+        float,
+        click.FloatRange(min=1),
+        "Seconds to wait for each certificate of a node.",
+        Flag("--timeout"),
+    ] = TIMEOUT_S,
+    proxy_mode: Annotated[
+        Literal["iptables", "nftables"] | None,
+        "How this node programs Services.  [default: iptables]",
+    ] = None,
 ) -> None:
     """Make this machine a node, or a master, of the cluster that TOKEN is for.
 

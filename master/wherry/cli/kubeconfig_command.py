@@ -5,10 +5,11 @@ from pathlib import Path
 
 import click
 
-from wherry.cli.access import data_dir_option
+from wherry.cli.access import DataDir
 from wherry.client.kubeconfig import user_files
 from wherry.machine.directory import default_directory
 from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
+from wherry.process.flags import with_parameters
 
 
 @click.group("kubeconfig", context_settings={"show_default": True})
@@ -18,8 +19,8 @@ def command() -> None:
 
 @command.command("merge")
 @click.argument("name", default="wherry")
-@data_dir_option
-def merge_command(name: str, data_dir: Path | None) -> None:
+@with_parameters
+def merge_command(*, name: str, data_dir: DataDir = None) -> None:
     """Add the cluster to kubectl's kubeconfig as context NAME, and make it the current context."""
     path = file_to_change(user_files(os.environ, Path.home()), name)
     add_context(path, name, (data_dir or default_directory()).absolute())

@@ -7,8 +7,7 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
-from pathlib import Path
-from typing import Final
+from typing import Annotated, Final, Literal
 
 import click
 import orjson
@@ -26,12 +25,13 @@ from wherry.api.log_search import (
     format_nano_time,
 )
 from wherry.api.times import parse_time
-from wherry.cli.access import cluster_options, load
+from wherry.cli.access import Context, Kubeconfig, Namespace, load
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.log_search import search
 from wherry.client.rest import RestApi
 from wherry.explain.rest_reader import RestReader
+from wherry.process.flags import Flag, with_parameters
 
 TIMEOUT_S: Final = 60.0
 """The timeout of a log search: longer than the API server waits for an agent, whose failure it
@@ -57,48 +57,38 @@ def _moment(_context: click.Context, _flag: click.Parameter, text: str) -> int:
 
 @click.command("logs")
 @click.argument("object_", metavar="[POD | TYPE/NAME]", default="")
-@click.option("-n", "--namespace", default="", help="The namespace.  [default: the context's]")
-@click.option("-A", "--all-namespaces", is_flag=True, help="All namespaces, deleted ones included.")
-@click.option("-l", "--selector", default="", help="Only pods with these labels.")
-@click.option("-c", "--container", default="", help="Only containers of this name.")
-@click.option("-e", "--grep", default="", help="Only lines that match this RE2 pattern.")
-@click.option(
-    "--since", "--since-time", default="", callback=_moment, help="From this age (10m, 1d) or time."
-)
-@click.option("--until", default="", callback=_moment, help="Up to this age or time.")
-@click.option(
-    "--tail",
-    type=click.IntRange(-1, _MOST_TAIL),
-    default=-1,
-    show_default=True,
-    help="Only so many of the last lines, of all pods together; -1 for all.",
-)
-@click.option("-f", "--follow", is_flag=True, help="Go on with new lines and new pods.")
-@click.option("--timestamps", is_flag=True, help="Begin each line with its time.")
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json", "raw"]),
-    default="text",
-    show_default=True,
-    help="With pod and container, as one object on each line, or the text alone.",
-)
-@cluster_options
+@with_parameters
 def command(
+    *,
     object_: str,
-    namespace: str,
-    all_namespaces: bool,
-    selector: str,
-    container: str,
-    grep: str,
-    since: int,
-    until: int,
-    tail: int,
-    follow: bool,
-    timestamps: bool,
-    output: str,
-    kubeconfig: Path | None,
-    context: str,
+    namespace: Namespace = "",
+    all_namespaces: Annotated[
+        bool, "All namespaces, deleted ones included.", Flag("-A", "--all-namespaces")
+    ] = False,
+    selector: Annotated[str, "Only pods with these labels.", Flag("-l", "--selector")] = "",
+    container: Annotated[str, "Only containers of this name.", Flag("-c", "--container")] = "",
+    grep: Annotated[str, "Only lines that match this RE2 pattern.", Flag("-e", "--grep")] = "",
+    since: Annotated[
+        int,
+        "From this age (10m, 1d) or time.",
+        Flag("--since", "--since-time", type=str, default="", callback=_moment),
+    ],
+    until: Annotated[int, "Up to this age or time.", Flag(type=str, default="", callback=_moment)],
+    tail: Annotated[
+        int,
+        click.IntRange(-1, _MOST_TAIL),
+        "Only so many of the last lines, of all pods together; -1 for all.",
+        Flag(show_default=True),
+    ] = -1,
+    follow: Annotated[bool, "Go on with new lines and new pods.", Flag("-f", "--follow")] = False,
+    timestamps: Annotated[bool, "Begin each line with its time."] = False,
+    output: Annotated[
+        Literal["text", "json", "raw"],
+        "With pod and container, as one object on each line, or the text alone.",
+        Flag("-o", "--output", show_default=True),
+    ] = "text",
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
 ) -> None:
     """Search and follow the logs of a namespace's pods, deleted ones included.
 

@@ -36,13 +36,12 @@ class Flags:
 @click.command("restore")
 @click.argument("file", type=FILE)
 @with_flags(Flags)
-def command(flags: Flags) -> None:
+def command(flags: Flags, file: Path) -> None:
     """Restore a FILE of 'wherry backup', making this machine the cluster's only master.
 
     Stop all masters of the cluster first: the command refuses while a majority of them answers. The
     replaced files are kept in the data directory, and volumes are not touched.
     """
-    file = Path(click.get_current_context().params["file"])
     directory = (flags.data_dir or default_directory()).absolute()
     done = restore(
         file,

@@ -6,19 +6,20 @@ import os
 import re
 import shlex
 from collections.abc import Awaitable, Callable, Collection
-from dataclasses import replace
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Annotated, Final, TypeVar
 
 import click
 
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.api.yaml_text import encode_all
-from wherry.cli.access import cluster_options, load
+from wherry.cli.access import Context, Kubeconfig, load
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
+from wherry.process.flags import Flag, with_flags, with_parameters
 from wherry.stack import parser
 from wherry.stack.convert import convert
 from wherry.stack.deploy import CLAIM, WORKLOADS, Deployer, find, rewrites_key
@@ -27,7 +28,6 @@ from wherry.stack.names import object_name, printable
 from wherry.stack.tables import stacks, tasks
 
 T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., None])
 _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 _LISTED: Final = (*WORKLOADS, CLAIM, kinds.SERVICE)
 
@@ -38,55 +38,37 @@ def _namespace(_ctx: click.Context, _param: click.Parameter, name: str) -> str:
     return name
 
 
-def _all(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
-    def decorate(function: F) -> F:
-        for decorator in reversed(decorators):
-            function = decorator(function)
-        return function
-
-    return decorate
-
-
 _name: Final = click.argument("name", callback=_namespace)
-_timeout: Final = click.option(
-    "--timeout",
-    type=click.FloatRange(min=0),
-    default=900,
-    metavar="SECONDS",
-    help="How long to wait for a service.",
-)
-_project: Final = _all(
-    click.option(
-        "-c",
-        "--compose-file",
-        "files",
-        type=_FILE,
-        multiple=True,
-        required=True,
-        help="A Compose file; later ones override earlier ones.",
-    ),
-    click.option("--profile", "profiles", multiple=True, help="Also this profile's services."),
-    click.option(
-        "--env-file", "env_files", type=_FILE, multiple=True, help="Variables, instead of .env."
-    ),
-    click.option(
-        "--upload",
-        "uploads",
-        type=click.Path(exists=True, path_type=Path),
-        multiple=True,
-        help="Allow reading this file or folder outside the project's folder.",
-    ),
-    click.option("--node", default="", help="Bind mounts are paths of this node."),
-    click.option(
-        "--node-path",
-        "node_paths",
-        type=click.Path(path_type=Path),
-        multiple=True,
-        help="With --node: only bind mounts of this path, and below it, are the node's.",
-    ),
-    click.option("--volume-size", default="1Gi", help="What a new claim requests."),
-    _name,
-)
+_Timeout = Annotated[
+    float, click.FloatRange(min=0), "How long to wait for a service.", Flag(metavar="SECONDS")
+]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Project:
+    files: Annotated[
+        tuple[Path, ...],
+        _FILE,
+        "A Compose file; later ones override earlier ones.",
+        Flag("-c", "--compose-file"),
+    ]
+    profiles: Annotated[tuple[str, ...], "Also this profile's services.", Flag("--profile")] = ()
+    env_files: Annotated[
+        tuple[Path, ...], _FILE, "Variables, instead of .env.", Flag("--env-file")
+    ] = ()
+    uploads: Annotated[
+        tuple[Path, ...],
+        click.Path(exists=True, path_type=Path),
+        "Allow reading this file or folder outside the project's folder.",
+        Flag("--upload"),
+    ] = ()
+    node: Annotated[str, "Bind mounts are paths of this node."] = ""
+    node_paths: Annotated[
+        tuple[Path, ...],
+        "With --node: only bind mounts of this path, and below it, are the node's.",
+        Flag("--node-path"),
+    ] = ()
+    volume_size: Annotated[str, "What a new claim requests."] = "1Gi"
 
 
 @click.group("stack", context_settings={"show_default": True})
@@ -95,31 +77,30 @@ def command() -> None:
 
 
 @command.command()
-@_project
-@click.option("--dry-run", is_flag=True, help="Let the API server check it, and change nothing.")
-@click.option("-d", "--detach", is_flag=True, help="Wait only where depends_on asks for it.")
-@click.option("--pull", is_flag=True, help="Pull the images, and replace pods that run older ones.")
-@click.option(
-    "--change-storage",
-    multiple=True,
-    metavar="SERVICE",
-    help="Allow this service's mounts to get other storage. No data is copied.",
-)
-@_timeout
-@cluster_options
+@_name
+@with_flags(_Project)
+@with_parameters
 def deploy(
-    dry_run: bool,
-    detach: bool,
-    pull: bool,
-    change_storage: tuple[str, ...],
-    timeout: float,
-    kubeconfig: Path | None,
-    context: str,
-    **project: Any,
+    *,
+    name: str,
+    flags: _Project,
+    dry_run: Annotated[bool, "Let the API server check it, and change nothing."] = False,
+    detach: Annotated[
+        bool, "Wait only where depends_on asks for it.", Flag("-d", "--detach")
+    ] = False,
+    pull: Annotated[bool, "Pull the images, and replace pods that run older ones."] = False,
+    change_storage: Annotated[
+        tuple[str, ...],
+        "Allow this service's mounts to get other storage. No data is copied.",
+        Flag(metavar="SERVICE"),
+    ] = (),
+    timeout: _Timeout = 900,
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
 ) -> None:
     """Create or update a stack, and delete the objects that its Compose files no longer define."""
-    parsed, first = _converted(parser.Request(**project), _say)
-    if unknown := [name for name in change_storage if name not in parsed.model["services"]]:
+    parsed, first = _converted(parser.Request(name=name, **asdict(flags)), _say)
+    if unknown := [each for each in change_storage if each not in parsed.model["services"]]:
         raise click.BadParameter(
             f"there is no service {unknown[0]!r}", param_hint="--change-storage"
         )
@@ -144,11 +125,12 @@ def deploy(
 
 
 @command.command("convert")
-@_project
-def convert_(**project: Any) -> None:
+@_name
+@with_flags(_Project)
+def convert_(name: str, flags: _Project) -> None:
     """Print a stack's Kubernetes manifests; notes on the conversion go to standard error."""
     say = partial(_say, err=True)
-    _, stack = _converted(parser.Request(**project), say)
+    _, stack = _converted(parser.Request(name=name, **asdict(flags)), say)
     _refuse(stack.unfilled.values())
     if any(workload.needs for workload in stack.workloads):
         say("depends_on: manifests have no order; only `wherry stack deploy` waits")
@@ -162,16 +144,16 @@ def convert_(**project: Any) -> None:
 
 
 @command.command()
-@cluster_options
-def ls(kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def ls(*, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
     """List the stacks, including removed ones whose PersistentVolumeClaims still exist."""
     click.echo(stacks(_with_api(kubeconfig, context, lambda api: find(api, _LISTED))))
 
 
 @command.command()
 @_name
-@cluster_options
-def ps(name: str, kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def ps(*, name: str, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
     """List the pods of a stack."""
     pods = _with_api(kubeconfig, context, lambda api: find(api, [kinds.POD], name))
     if not pods:
@@ -181,10 +163,15 @@ def ps(name: str, kubeconfig: Path | None, context: str) -> None:
 
 @command.command()
 @_name
-@click.option("--volumes", is_flag=True, help="Also delete its claims, and so their data.")
-@_timeout
-@cluster_options
-def rm(name: str, volumes: bool, timeout: float, kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def rm(
+    *,
+    name: str,
+    volumes: Annotated[bool, "Also delete its claims, and so their data."] = False,
+    timeout: _Timeout = 900,
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
+) -> None:
     """Remove a stack. Its namespace is kept, and so are its claims unless --volumes is given."""
     _with_api(
         kubeconfig, context, lambda api: Deployer(api, name, _say, timeout).remove(volumes=volumes)

@@ -4,7 +4,6 @@ import asyncio
 import json
 import sys
 from dataclasses import dataclass
-from typing import Annotated, Literal
 
 import click
 
@@ -20,7 +19,7 @@ from wherry.machine.status.report import (
     worst,
 )
 from wherry.machine.status.rows import Level, Row
-from wherry.process.flags import Flag, with_flags
+from wherry.process.flags import Output, with_flags
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,9 +27,7 @@ class Flags:
     """The flags of `wherry status`: the data directory to examine, and the output format."""
 
     data_dir: DataDir = None
-    output: Annotated[
-        Literal["text", "json"], "For people or programs.", Flag("-o", "--output")
-    ] = "text"
+    output: Output = "text"
 
 
 @click.command("status")

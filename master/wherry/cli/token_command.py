@@ -1,7 +1,7 @@
 """`wherry token create`: prints a token for `wherry join`."""
 
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final, Literal
 
 import click
 
@@ -10,6 +10,7 @@ from wherry.api.errors import ConfigError
 from wherry.machine.directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.new_token import create_token
+from wherry.process.flags import DIRECTORY, with_parameters
 
 TTL: Final = {"node": "24h", "master": "2h"}
 """Default lifetimes of tokens, which are kubeadm's."""
@@ -21,20 +22,21 @@ def command() -> None:
 
 
 @command.command("create", context_settings={"show_default": True})
-@click.option(
-    "--role",
-    type=click.Choice(["node", "master"]),
-    default="node",
-    help="What the machine with this token can become. A master's opens all keys of the cluster.",
-)
-@click.option("--ttl", default="", help="How long it can be used.  [default: node 24h, master 2h]")
-@click.option(
-    "--data-dir",
-    type=click.Path(file_okay=False, path_type=Path),
-    help="That of 'wherry up' on this master.  [default: the installation's, or /var/lib/wherry]",
-)
-@click.option("--print-join-command", is_flag=True, help="Print all that the machine has to run.")
-def create(role: str, ttl: str, data_dir: Path | None, *, print_join_command: bool) -> None:
+@with_parameters
+def create(
+    *,
+    role: Annotated[
+        Literal["node", "master"],
+        "What the machine with this token can become. A master's opens all keys of the cluster.",
+    ] = "node",
+    ttl: Annotated[str, "How long it can be used.  [default: node 24h, master 2h]"] = "",
+    data_dir: Annotated[
+        Path | None,
+        DIRECTORY,
+        "That of 'wherry up' on this master.  [default: the installation's, or /var/lib/wherry]",
+    ] = None,
+    print_join_command: Annotated[bool, "Print all that the machine has to run."] = False,
+) -> None:
     """Print a new token for 'wherry join'. Run it on a master, as the user who runs 'wherry up'."""
     try:
         ttl_s = parse_duration(ttl or TTL[role])

@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from typing import Annotated
 
 import click
 
@@ -14,19 +15,19 @@ from wherry.machine.install.plan import first_record
 from wherry.machine.install.removal import plan_removal
 from wherry.machine.install.wanted import wanted as wanted_from
 from wherry.machine.masters.leave import leave, set_store_aside
+from wherry.process.flags import with_parameters
 
 
 @click.command("uninstall")
-@click.option(
-    "--purge", is_flag=True, help="Also remove volumes, store, keys, images and settings."
-)
-@click.option(
-    "--keep-member",
-    is_flag=True,
-    help="On one of several masters: stay a member of the store, which then counts it as down.",
-)
-@click.option("--dry-run", is_flag=True, help="List every change, and make none.")
-def command(purge: bool, keep_member: bool, dry_run: bool) -> None:
+@with_parameters
+def command(
+    *,
+    purge: Annotated[bool, "Also remove volumes, store, keys, images and settings."] = False,
+    keep_member: Annotated[
+        bool, "On one of several masters: stay a member of the store, which then counts it as down."
+    ] = False,
+    dry_run: Annotated[bool, "List every change, and make none."] = False,
+) -> None:
     """Stop this machine's pods, and remove their mounts, network and cgroups, and Wherry's units.
 
     On one of several masters, the master first leaves the store's cluster; if it cannot, nothing is

@@ -3,8 +3,8 @@
 import json
 from contextlib import closing
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, Final
+from functools import partial
+from typing import Annotated, Final
 
 import click
 
@@ -12,7 +12,7 @@ from wherry.api import Json
 from wherry.api.discovery import find_kind
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
-from wherry.cli.access import cluster_options, load
+from wherry.cli.access import Context, Kubeconfig, Namespace, load
 from wherry.client.clock import SystemClock
 from wherry.control.explanation import BROKEN, WAITING, Ref, worst
 from wherry.explain.answer import format_text, to_json
@@ -24,103 +24,72 @@ from wherry.explain.past_reader import reader_at
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
 from wherry.explain.survey import format_survey, survey, survey_json
+from wherry.process.flags import Flag, Output, with_flags
 
 _EXIT_CODES: Final = {BROKEN: 3, WAITING: 4}
 """The exit codes for `--exit-code`; 1 and 2 are taken by errors and wrong usage."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class _Flags:
-    object_: tuple[str, ...]
-    namespace: str
-    all_namespaces: bool
-    source: str
-    target: str
-    to_namespace: str
-    protocol: str | None
-    method: str | None
-    path: str | None
-    header: tuple[str, ...]
-    connect: bool
-    exit_code: bool
-    at: str | None
-    verbose: bool
-    output: str
-    kubeconfig: Path | None
-    context: str
+    namespace: Namespace = ""
+    all_namespaces: Annotated[
+        bool, "List what is wrong in every namespace.", Flag("-A", "--all-namespaces")
+    ] = False
+    source: Annotated[
+        str,
+        "Follow a connection from this pod, or from a pod of this workload.",
+        Flag("--from", metavar="TYPE/NAME"),
+    ] = ""
+    target: Annotated[
+        str,
+        "Its target: svc/NAME, pod/NAME, a host name or an address.",
+        Flag("--to", metavar="TARGET[:PORT]"),
+    ] = ""
+    to_namespace: Annotated[str, "The target's namespace.  [default: that of --from]"] = ""
+    protocol: Annotated[
+        str | None,
+        click.Choice(["TCP", "UDP", "SCTP"], case_sensitive=False),
+        "Of the connection.  [default: the port's, or TCP]",
+    ] = None
+    method: Annotated[str | None, "Of the HTTP request, for a mesh.  [default: GET]"] = None
+    path: Annotated[str | None, "Of the HTTP request, for a mesh.  [default: /]"] = None
+    header: Annotated[
+        tuple[str, ...],
+        "Of the HTTP request, for a mesh; may be repeated.",
+        Flag(metavar="NAME:VALUE"),
+    ] = ()
+    connect: Annotated[bool, "Also try one real TCP connection; needs the right to exec."] = False
+    exit_code: Annotated[
+        bool, "Exit with 3 if the answer is broken, and with 4 if it is waiting."
+    ] = False
+    at: Annotated[
+        str | None,
+        "Explain the past: 10m (ago), 03:00 or 2026-11-20T03:00:00Z.",
+        Flag(metavar="TIME"),
+    ] = None
+    verbose: Annotated[
+        bool, "Also show every node, pod, score, event, rule and remedy.", Flag("-v", "--verbose")
+    ] = False
+    output: Output = "text"
+    kubeconfig: Kubeconfig = None
+    context: Context = ""
 
 
 @click.command("why", context_settings={"show_default": True})
-@click.argument("object_", metavar="[TYPE/NAME]", nargs=-1)
-@click.option("-n", "--namespace", default="", help="Its namespace.  [default: the context's]")
-@click.option("-A", "--all-namespaces", is_flag=True, help="List what is wrong in every namespace.")
-@click.option(
-    "--from",
-    "source",
-    default="",
-    metavar="TYPE/NAME",
-    help="Follow a connection from this pod, or from a pod of this workload.",
-)
-@click.option(
-    "--to",
-    "target",
-    default="",
-    metavar="TARGET[:PORT]",
-    help="Its target: svc/NAME, pod/NAME, a host name or an address.",
-)
-@click.option(
-    "--to-namespace", default="", help="The target's namespace.  [default: that of --from]"
-)
-@click.option(
-    "--protocol",
-    type=click.Choice(["TCP", "UDP", "SCTP"], case_sensitive=False),
-    help="Of the connection.  [default: the port's, or TCP]",
-)
-@click.option("--method", help="Of the HTTP request, for a mesh.  [default: GET]")
-@click.option("--path", help="Of the HTTP request, for a mesh.  [default: /]")
-@click.option(
-    "--header",
-    multiple=True,
-    metavar="NAME:VALUE",
-    help="Of the HTTP request, for a mesh; may be repeated.",
-)
-@click.option(
-    "--connect", is_flag=True, help="Also try one real TCP connection; needs the right to exec."
-)
-@click.option(
-    "--exit-code",
-    is_flag=True,
-    help="Exit with 3 if the answer is broken, and with 4 if it is waiting.",
-)
-@click.option(
-    "--at", metavar="TIME", help="Explain the past: 10m (ago), 03:00 or 2026-11-20T03:00:00Z."
-)
-@click.option(
-    "-v",
-    "--verbose",
-    is_flag=True,
-    help="Also show every node, pod, score, event, rule and remedy.",
-)
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json"]),
-    default="text",
-    help="For people or programs.",
-)
-@cluster_options
-def command(**given: Any) -> None:
+@click.argument("words", metavar="[TYPE/NAME]", nargs=-1)
+@with_flags(_Flags)
+def command(flags: _Flags, words: tuple[str, ...]) -> None:
     """Explain the state of an object, what would help, and which component acts next.
 
     Such as `wherry why pod/web`, `deployment/web`, `service/web` or `job/backup`. Without an
     argument, list everything that is wrong. With `--from pod/A --to svc/B:80`, follow a connection.
     """
-    flags = _Flags(**given)
-    _check(flags)
+    _check(flags, words)
     config = load(flags.kubeconfig, flags.context)
     namespace = flags.namespace or config.namespace
     with closing(reader_at(config, SystemClock(), flags.at)) as server:
-        answer = _object if flags.object_ else _connection if flags.source else _everything
+        answer = partial(_object, words) if words else _connection if flags.source else _everything
         text, document = answer(flags, namespace, server)
         if flags.at is not None:
             text = f"At {format_moment(server.now, None)}:\n{text}"
@@ -131,10 +100,10 @@ def command(**given: Any) -> None:
         click.get_current_context().exit(_EXIT_CODES.get(worst(*states), 0))
 
 
-def _check(flags: _Flags) -> None:
+def _check(flags: _Flags, words: tuple[str, ...]) -> None:
     if bool(flags.source) != bool(flags.target):
         raise ConfigError("--from and --to need each other")
-    if sum(map(bool, (flags.object_, flags.source, flags.all_namespaces))) > 1:
+    if sum(map(bool, (words, flags.source, flags.all_namespaces))) > 1:
         raise ConfigError("give only one of TYPE/NAME, --from and --all-namespaces")
     if not flags.source and any(
         (flags.to_namespace, flags.protocol, flags.method, flags.path, flags.header)
@@ -142,12 +111,14 @@ def _check(flags: _Flags) -> None:
         raise ConfigError("--to-namespace, --protocol, --method, --path and --header need --from")
     if flags.connect and (not flags.source or flags.at is not None):
         raise ConfigError("--connect needs --from and --to, and cannot try the past (--at)")
-    if flags.object_:
-        parse_object(flags.object_)
+    if words:
+        parse_object(words)
 
 
-def _object(flags: _Flags, namespace: str, server: RestReader) -> tuple[str, Json]:
-    word, name = parse_object(flags.object_)
+def _object(
+    words: tuple[str, ...], flags: _Flags, namespace: str, server: RestReader
+) -> tuple[str, Json]:
+    word, name = parse_object(words)
     reader = CachedReader(server, thorough=flags.verbose or flags.output == "json")
     kind = find_kind(word, server.served())
     try:

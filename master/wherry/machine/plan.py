@@ -10,8 +10,8 @@ and would only take the cores that store and API server start on. The processes 
 start at once from their last known state, because pods need them also while every master is dead.
 """
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -87,24 +87,15 @@ class Machine:
     """Further subject alternative names for the API server's certificate, on a single master."""
     api_address: str = ""
     """The virtual IP address shared by all API servers, which the masters announce by ARP."""
-    snapshots: tuple[str, ...] = ()
-    """The store's flags for scheduled snapshots."""
-    history: tuple[str, ...] = ()
-    """The API server's flags that limit its history of objects."""
-    quota_backend_bytes: int | None = None
-    """The store's `--quota-backend-bytes`; None leaves the store's default."""
-    apiserver_flags: tuple[str, ...] = ()
-    """Further flags of the API server; they come last, so they win."""
-    manager_flags: tuple[str, ...] = ()
-    agent_flags: tuple[str, ...] = ()
-    proxy_flags: tuple[str, ...] = ()
-    store_flags: tuple[str, ...] = ()
-    scheduler_flags: tuple[str, ...] = ()
-    overlay_flags: tuple[str, ...] = ()
-    dns_flags: tuple[str, ...] = ()
+    arguments: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """Further flags of each process, by its name; they come last, so they win."""
     disabled: tuple[str, ...] = ()
     """The built-in parts that `--disable` turns off (see `wherry.machine.parts`)."""
     addons: tuple[Addon, ...] = ()
+
+    def flags_of(self, process: str) -> tuple[str, ...]:
+        """Return the further flags of a process."""
+        return self.arguments.get(process, ())
 
     @property
     def pki(self) -> Path:
@@ -192,7 +183,7 @@ def _with_metrics(planned: list[Planned], server: str) -> list[Planned]:
 
 def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> Planned:
     port = machine.ports[f"{name}-health"]
-    arguments = (name, *map(str, flags), "--health-port", str(port))
+    arguments = (name, *map(str, flags), *machine.flags_of(name), "--health-port", str(port))
     after: tuple[str, ...] = ()
     uses: tuple[str, ...] = ()
     if name == "apiserver" and not machine.ephemeral:
@@ -225,7 +216,6 @@ def _client(machine: Machine, identity: str) -> list[str | Path]:
 def _store(machine: Machine) -> Planned:
     ports, name = machine.ports, machine.host.name
     address = machine.host.address
-    quota = machine.quota_backend_bytes
     cluster = ",".join(f"{m.name}={at(m.address, ports['peer'])}" for m in machine.masters)
     return _planned(
         machine,
@@ -239,10 +229,7 @@ def _store(machine: Machine) -> Planned:
             *("--listen-peer", f"{address}:{ports['peer']}"),
             *("--listen-client-rpc", f"{address}:{ports['store-rpc']}"),
             *("--listen-etcd", f"{address}:{ports['etcd']}"),
-            *machine.snapshots,
-            *(() if quota is None else (f"--quota-backend-bytes={quota}",)),
             *_tls(machine, f"store-{name}"),
-            *machine.store_flags,
         ],
     )
 
@@ -268,7 +255,6 @@ def _apiserver(machine: Machine) -> Planned:
             *("--store", "memory://" if machine.ephemeral else stores),
             *("--history-dir", "memory://" if machine.ephemeral else machine.directory / "history"),
             *(() if machine.ephemeral else ("--refuse-retired-credentials",)),
-            *machine.history,
             *("--service-cluster-ip-range", machine.service_cidr),
             *("--cluster-cidr", machine.cluster_cidr),
             *("--tls-cert-file", pki / "apiserver.crt"),
@@ -280,7 +266,6 @@ def _apiserver(machine: Machine) -> Planned:
             *("--service-account-signing-key-file", pki / "sa.key"),
             *(front_proxy if machine.front_proxy else ()),
             *(("--no-dns-service",) if "dns" in machine.disabled else ()),
-            *machine.apiserver_flags,
         ],
     )
 
@@ -298,7 +283,7 @@ def _deciders(machine: Machine) -> list[Planned]:
         _planned(
             machine,
             "scheduler",
-            [*_client(machine, "scheduler"), *election, *machine.scheduler_flags],
+            [*_client(machine, "scheduler"), *election],
         ),
         _planned(
             machine,
@@ -313,8 +298,9 @@ def _deciders(machine: Machine) -> list[Planned]:
                 *(f"--service-lb-reserved-port={port}" for port in (*moved, *further)),
                 *(f"--service-lb-reserved-address={one}" for one in [machine.api_address] if one),
                 *(signing if machine.signs else ()),
-                *controller_flags(machine.disabled, machine.cluster_cidr, machine.manager_flags),
-                *machine.manager_flags,
+                *controller_flags(
+                    machine.disabled, machine.cluster_cidr, machine.flags_of("controller-manager")
+                ),
             ],
         ),
     ]
@@ -354,7 +340,6 @@ def _hollow(machine: Machine) -> Planned:
             *("--port", machine.ports["agent"]),
             *("--root-dir", machine.directory / "agent"),
             *_client(machine, _hollow_identity(machine)),
-            *machine.agent_flags,
         ],
     )
 
@@ -390,7 +375,7 @@ def _node(machine: Machine) -> list[Planned]:
     # Another DNS server runs in pods, so its Service needs rules like any other.
     answered_here = [""] if "dns" in machine.disabled else dns
     gate = () if "proxy" in machine.disabled else ("--proxy-state-dir", directory / "proxy")
-    domain = [flag for flag in machine.agent_flags if flag.startswith("--cluster-domain=")]
+    domain = [flag for flag in machine.flags_of("agent") if flag.startswith("--cluster-domain=")]
     return [
         _planned(
             machine,
@@ -401,7 +386,6 @@ def _node(machine: Machine) -> list[Planned]:
                 *(("--public-ipv6", machine.ipv6_address) if machine.ipv6_address else ()),
                 *("--state-dir", directory / "overlay"),
                 *_client(machine, agent_identity(machine.host)),
-                *machine.overlay_flags,
             ],
         ),
         _planned(
@@ -417,7 +401,6 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--port", machine.ports["agent"]),
                 *("--root-dir", directory / "agent"),
                 *_client(machine, agent_identity(machine.host)),
-                *machine.agent_flags,
             ],
         ),
         _planned(
@@ -430,7 +413,6 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--state-dir", directory / "proxy"),
                 *(f"--cluster-dns={address}" for address in answered_here),
                 *_client(machine, "proxy"),
-                *machine.proxy_flags,
             ],
         ),
         _planned(
@@ -441,7 +423,6 @@ def _node(machine: Machine) -> list[Planned]:
                 *(f"--listen={address}" for address in dns),
                 *_client(machine, "dns"),
                 *domain,
-                *machine.dns_flags,
             ],
         ),
     ]

@@ -20,6 +20,12 @@ class TlsFiles:
     key: Path
     ca: Path
 
+    @classmethod
+    def of(cls, directory: Path, identity: str) -> "TlsFiles":
+        """Return the files of `identity` in the data directory `directory`."""
+        pki = directory / "pki"
+        return cls(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
+
     def check(self) -> None:
         """Raise `ConfigError` naming the first file that cannot be read."""
         for path in (self.cert, self.key, self.ca):

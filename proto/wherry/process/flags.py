@@ -1,4 +1,4 @@
-"""Flags of a command as the fields of a frozen dataclass.
+"""Flags of a command as annotated fields of a frozen dataclass, or as annotated parameters.
 
     @dataclass(frozen=True, slots=True, kw_only=True)
     class Flags:
@@ -14,15 +14,27 @@
     def command(process: ProcessOptions, flags: Flags) -> None:
 
 `Annotated` holds what `--help` says, a click type where Python's says too little, and a `Flag` for
-everything else that `click.option` takes.
+everything else that `click.option` takes. A command whose flags need not travel as one value has them
+as its parameters, under `@with_parameters`. A flag that commands share is an alias of its annotation.
 """
 
 import functools
+import inspect
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import MISSING, Field, fields, is_dataclass
+from dataclasses import MISSING, fields, is_dataclass
 from pathlib import Path
 from types import UnionType
-from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    Literal,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 import click
 
@@ -32,6 +44,7 @@ FILE: Final = click.Path(dir_okay=False, path_type=Path)
 DIRECTORY: Final = click.Path(file_okay=False, path_type=Path)
 PORT: Final = click.IntRange(0, 65535)
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., object])
 
 
 class Flag:
@@ -40,6 +53,9 @@ class Flag:
     def __init__(self, *spellings: str, **details: Any) -> None:
         self.spellings = spellings
         self.details = details
+
+
+Output = Annotated[Literal["text", "json"], "For people or programs.", Flag("-o", "--output")]
 
 
 def duration_s(text: str) -> float:
@@ -64,13 +80,24 @@ def with_flags(kind: type) -> Callable[[Callable[..., None]], Callable[..., None
     def decorate(function: Callable[..., None]) -> Callable[..., None]:
         @functools.wraps(function)
         def command(*args: Any, **values: Any) -> None:
-            function(*args, flags=from_parameters(kind, values))
+            others = {name: value for name, value in values.items() if name not in options}
+            function(*args, flags=from_parameters(kind, values), **others)
 
-        for option in reversed(list(_options(kind))):
+        options = dict(_options(kind))
+        for option in reversed(options.values()):
             option(command)
         return command
 
     return decorate
+
+
+def with_parameters(function: F) -> F:
+    """Give a command an option for each `Annotated` parameter; the others are click's arguments."""
+    for each in reversed([*inspect.signature(function).parameters.values()]):
+        if get_origin(each.annotation) is Annotated:
+            default = MISSING if each.default is each.empty else each.default
+            _option(each.name, each.annotation, default)(function)
+    return function
 
 
 def from_parameters(kind: type[T], values: Mapping[str, Any]) -> T:
@@ -86,20 +113,20 @@ def from_parameters(kind: type[T], values: Mapping[str, Any]) -> T:
     )
 
 
-def _options(kind: Any) -> Iterator[Callable[[Any], Any]]:
+def _options(kind: Any) -> Iterator[tuple[str, Callable[[Any], Any]]]:
     types = get_type_hints(kind, include_extras=True)
     for field in fields(kind):
         of = types[field.name]
         if is_dataclass(of):
             yield from _options(of)
         else:
-            yield _option(field, of)
+            yield field.name, _option(field.name, of, field.default)
 
 
-def _option(field: Field[Any], of: Any) -> Callable[[Any], Any]:
+def _option(name: str, of: Any, default: object) -> Callable[[Any], Any]:
     notes = getattr(of, "__metadata__", ())
     details = _of_type(of.__origin__ if notes else of)
-    spellings = (f"--{field.name.replace('_', '-')}",)
+    spellings = (f"--{name.replace('_', '-')}",)
     for note in notes:
         if isinstance(note, str):
             details["help"] = note
@@ -108,11 +135,11 @@ def _option(field: Field[Any], of: Any) -> Callable[[Any], Any]:
         else:
             spellings = note.spellings or spellings
             details |= note.details
-    if field.default is not MISSING:
-        details["default"] = field.default
+    if default is not MISSING:
+        details["default"] = default
     elif "default" not in details:
         details["required"] = True
-    return click.option(*spellings, field.name, **details)
+    return click.option(*spellings, name, **details)
 
 
 def _of_type(of: Any) -> dict[str, Any]:

@@ -58,7 +58,7 @@ def test_problems_of_another_master(
         ),
         pytest.param([store("m1", "new"), store("m2", "new"), SILENT], "", id="restored ones wait"),
         pytest.param([store("m1", "new", ready=True)], "cluster new", id="the token was used"),
-        pytest.param([FOREIGN, FOREIGN, SILENT], "", id="another cluster has the addresses"),
+        pytest.param([FOREIGN, FOREIGN, SILENT], "rotate ca", id="they have a newer authority"),
         pytest.param([REFUSED, REFUSED, SILENT], "may still have", id="expired certificates"),
         pytest.param([REFUSED, SILENT, SILENT], "", id="one does not say"),
     ],

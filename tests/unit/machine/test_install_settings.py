@@ -238,8 +238,8 @@ def test_a_purge_takes_wherrys_files_and_names_the_owners(tmp_path):
 @pytest.mark.parametrize(
     ("flag", "said"),
     [
-        ("--kubelet-arg=max-pod=5", "kubelet-arg names max-pod, .* did you mean max-pods"),
-        ("--dns-arg=--xyz", "dns-arg names xyz, which is no flag of 'wherry dns'; see its --help"),
+        ("--kubelet-arg=max-pod=5", "max-pod is no flag of 'wherry agent'; did you mean max-pods"),
+        ("--dns-arg=--xyz", "xyz is no flag of 'wherry dns'; see its --help"),
         ("--store-arg=xyz=1", "'wherry store'"),
     ],
 )

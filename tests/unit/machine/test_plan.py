@@ -47,7 +47,9 @@ def values(arguments: list[str], flag: str) -> list[str]:
 
 
 def test_the_proxy_gets_the_flags_of_the_user() -> None:
-    node = replace(MASTER, roles=frozenset({"node"}), runtime="cri", proxy_flags=("--resync=5",))
+    node = replace(
+        MASTER, roles=frozenset({"node"}), runtime="cri", arguments={"proxy": ("--resync=5",)}
+    )
     assert "--resync=5" in flags(node, "proxy")
 
 
@@ -109,12 +111,11 @@ def test_only_where_the_authoritys_key_is_certificates_are_signed() -> None:
 
 
 BOTH = replace(MASTER, roles=frozenset({"master", "node"}), runtime="cri")
-FIELDS = {"controller-manager": "manager"}
 
 
 @pytest.mark.parametrize("name", [each.name for each in plan(BOTH)])
 def test_each_process_gets_its_own_flags_after_ours(name: str) -> None:
-    machine = replace(BOTH, **{f"{FIELDS.get(name, name)}_flags": ("--log-level=debug",)})
+    machine = replace(BOTH, arguments={name: ("--log-level=debug",)})
     assert [each.name for each in plan(machine) if "--log-level=debug" in each.arguments] == [name]
     assert flags(machine, name)[-3] == "--log-level=debug"  # the health port is the supervisor's
 
@@ -138,11 +139,13 @@ def test_a_disabled_part(part: str, process: str, gained: set[str], lost: set[st
 
 
 def test_disabling_a_controller_does_not_widen_the_users_choice() -> None:
-    machine = replace(BOTH, disabled=("servicelb",), manager_flags=("--controllers=job",))
+    machine = replace(
+        BOTH, disabled=("servicelb",), arguments={"controller-manager": ("--controllers=job",)}
+    )
     chosen = [each for each in flags(machine, "controller-manager") if "--controllers" in each]
     assert chosen == ["--controllers=-service-lb-controller", "--controllers=job"]
 
 
 def test_dns_serves_the_domain_that_the_agent_gives_to_pods() -> None:
-    machine = replace(BOTH, agent_flags=("--cluster-domain=home.arpa", "--max-pods=9"))
+    machine = replace(BOTH, arguments={"agent": ("--cluster-domain=home.arpa", "--max-pods=9")})
     assert set(flags(machine, "dns")) - set(flags(BOTH, "dns")) == {"--cluster-domain=home.arpa"}

@@ -227,7 +227,7 @@ def test_a_flag_that_names_another_file_holds_a_rotation_up(
 ) -> None:
     check_flags(machine, credential)
     with pytest.raises(ConfigError, match=flag.replace("=", " ")):
-        check_flags(replace(machine, apiserver_flags=(flag,)), credential)
+        check_flags(replace(machine, arguments={"apiserver": (flag,)}), credential)
 
 
 def test_only_its_recipient_opens_the_new_credential() -> None:

@@ -27,6 +27,8 @@ from wherry.machine.own_name import own_name
 from wherry.machine.plan import PORTS, Machine, plan
 from wherry.machine.preflight import check_master_files, why_no_address
 from wherry.machine.problems import news
+from wherry.machine.settings.flags import build, parse
+from wherry.machine.settings.machine import machine_of
 from wherry.pki.request import validity
 
 NOW_S = 1_790_000_000.0
@@ -172,11 +174,11 @@ def test_a_master_of_several_begins_no_cluster_of_its_own(tmp_path: Path) -> Non
 
 
 def test_the_quota_is_passed_only_if_given(tmp_path: Path) -> None:
-    def passed(quota: int | None) -> list[str]:
-        store = plan(replace(master(tmp_path), quota_backend_bytes=quota))[0]
+    def passed(*given: str) -> list[str]:
+        store = plan(machine_of(build(parse(given)), tmp_path, "127.0.0.1"))[0]
         return [word for word in store.arguments if word.startswith("--quota")]
 
-    assert (passed(None), passed(-1)) == ([], ["--quota-backend-bytes=-1"])
+    assert (passed(), passed("--quota-backend-bytes=-1")) == ([], ["--quota-backend-bytes=-1"])
 
 
 def test_children_keep_the_lock_of_a_holder_that_is_gone(tmp_path: Path) -> None:

@@ -46,7 +46,7 @@ def ask_old_masters(directory: Path, saved: Mapping[str, bytes]) -> Fingerprints
         lists.append(read_masters(directory))
     endpoints = {at(m.address, one.ports["store-rpc"]) for one in lists for m in one.masters}
     with _saved_certificate(saved) as of_backup:
-        certificates = [old_cluster.master_certificate(directory), *of_backup]
+        certificates = [TlsFiles.of(directory, "apiserver"), *of_backup]
         answers = asyncio.run(old_cluster.ask(endpoints, certificates))
         if majority := old_cluster.majority_in(answers, len(endpoints)):
             raise old_cluster.refusal(majority)
@@ -83,7 +83,7 @@ def _saved_certificate(saved: Mapping[str, bytes]) -> Iterator[list[TlsFiles]]:
     with ExitStack() as stack:
         try:
             scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-")))
-            files = old_cluster.master_certificate(scratch)
+            files = TlsFiles.of(scratch, "apiserver")
             files.ca.parent.mkdir()
             for path in (files.cert, files.key, files.ca):
                 path.write_bytes(saved.get(f"pki/{path.name}", b""))

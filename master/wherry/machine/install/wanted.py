@@ -11,8 +11,8 @@ from wherry.machine.install import paths, provisioned
 from wherry.machine.install.facts import Trial, Wanted
 from wherry.machine.install.observe import read
 from wherry.machine.install.record import Node
-from wherry.machine.join.node import read_or_empty
 from wherry.machine.life_cycle import Stage, is_in
+from wherry.machine.masters.lists import read_or_empty
 from wherry.machine.plan import Machine, listeners, plan
 from wherry.machine.ranges import Ranges, dns_addresses
 from wherry.machine.settings import flags, installed
@@ -114,20 +114,9 @@ def _check_process_flags(machine: Machine, settings: Settings) -> None:
     Otherwise the restart would fail, and after an edit of `config.yaml` there are no earlier
     settings to go back to.
     """
-    passed_on = {
-        "store": ("store-arg", settings.store_arg),
-        "apiserver": ("kube-apiserver-arg", settings.kube_apiserver_arg),
-        "controller-manager": ("kube-controller-manager-arg", settings.kube_controller_manager_arg),
-        "scheduler": ("kube-scheduler-arg", settings.kube_scheduler_arg),
-        "agent": ("kubelet-arg", settings.kubelet_arg),
-        "proxy": ("kube-proxy-arg", settings.kube_proxy_arg),
-        "overlay": ("overlay-arg", settings.overlay_arg),
-        "dns": ("dns-arg", settings.dns_arg),
-    }
-    for process in (each.name for each in plan(machine) if each.name in passed_on):
-        option, arguments = passed_on[process]
+    for process in (each.name for each in plan(machine) if each.name in settings.passed_on):
         package = "controllers" if process == "controller-manager" else process
-        for given in arguments:
+        for given in settings.passed_on[process]:
             command = importlib.import_module(f"wherry.{package}.command").command
             known = [flag for each in command.params for flag in (*each.opts, *each.secondary_opts)]
             flag = f"--{given.lstrip('-').partition('=')[0]}"
@@ -135,16 +124,15 @@ def _check_process_flags(machine: Machine, settings: Settings) -> None:
                 similar = difflib.get_close_matches(flag, known, n=1)
                 remedy = f"did you mean {similar[0][2:]}?" if similar else "see its --help"
                 raise ConfigError(
-                    f"nothing was changed: {option} names {flag[2:]}, which is no flag of "
-                    f"'wherry {process}'; {remedy}"
+                    f"nothing was changed: {flag[2:]} is no flag of 'wherry {process}'; {remedy}"
                 )
 
 
 def _trial(machine: Machine, node: Node) -> Trial | None:
     if "node" not in machine.roles or {"overlay", "dns"} <= set(machine.disabled):
         return None
-    arguments = (*machine.agent_flags, *machine.dns_flags)
-    server = argument(machine.agent_flags, "cluster-dns") or node.dns_addresses[0]
+    arguments = (*machine.flags_of("agent"), *machine.flags_of("dns"))
+    server = argument(machine.flags_of("agent"), "cluster-dns") or node.dns_addresses[0]
     return Trial(
         data_dir=machine.directory,
         endpoint=node.endpoint,

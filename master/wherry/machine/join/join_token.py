@@ -27,6 +27,13 @@ class JoinToken:
     ca_hash: str
     key: str = ""
 
+    def pins(self, ca: bytes) -> bool:
+        """Tell whether the bundle `ca` has the authority of this token."""
+        try:
+            return bool(ca) and bool(pinned(ca, self.ca_hash))
+        except ConfigError:
+            return False
+
     @property
     def bearer(self) -> str:
         """Return the bearer token for the API server."""

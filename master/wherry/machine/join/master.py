@@ -53,6 +53,7 @@ from wherry.machine.life_cycle import Stage, end, is_in, marker
 from wherry.machine.machine_file import JoinedMachine, format_machine, parse_machine
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
+from wherry.machine.masters.lists import read_or_empty
 from wherry.machine.masters.membership import masters_of, why_not_join, why_unhealthy
 from wherry.machine.masters.stores import Stores
 from wherry.machine.shared.handover import parse_handover
@@ -104,7 +105,7 @@ class JoinMaster:
             return False
         wanted = (tuple(roles), name or machine.host.name, address or machine.host.address)
         found = (machine.roles, machine.host.name, machine.host.address)
-        return found == wanted and self._is_pinned(self._read("pki/ca.crt"))
+        return found == wanted and self._token.pins(self._read("pki/ca.crt"))
 
     async def run(self, roles: Sequence[str], name: str, address: str = "") -> JoinedMachine:
         """Prepare this machine to be the master `name` at `address`, and write `machine.yaml`.
@@ -140,16 +141,7 @@ class JoinMaster:
         return machine
 
     def _read(self, name: str) -> bytes:
-        try:
-            return (self._directory / name).read_bytes()
-        except FileNotFoundError:
-            return b""
-
-    def _is_pinned(self, ca: bytes) -> bool:
-        try:
-            return bool(ca) and bool(pinned(ca, self._token.ca_hash))
-        except ConfigError:
-            return False
+        return read_or_empty(self._directory / name)
 
     async def _shared(self, ca: bytes) -> dict[str, bytes]:
         """Fetch and decrypt the files that all masters share."""
@@ -174,7 +166,7 @@ class JoinMaster:
     def _keep(self, files: Mapping[str, bytes]) -> None:
         """Write the masters' shared keys and manifests; refuse a directory of another cluster."""
         have = self._read("pki/ca.crt")
-        if have and not self._is_pinned(have):
+        if have and not self._token.pins(have):
             raise ConfigError(
                 f"{self._directory} belongs to another cluster, or has missed a 'wherry rotate ca': "
                 f"move {self._directory / 'pki'} aside and join again, or choose another --dir. The "
@@ -221,10 +213,7 @@ class JoinMaster:
 
     async def _admitted(self, host: Host, cluster: ClusterFile) -> tuple[Host, ...]:
         """Check with the store that `host` may join now; return all masters, including `host`."""
-        pki = self._directory / "pki"
-        stores = self._stores(
-            TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
-        )
+        stores = self._stores(TlsFiles.of(self._directory, "apiserver"))
         others = ClusterFile(
             tuple(m for m in cluster.masters if m != host) or cluster.masters, cluster.flags
         )

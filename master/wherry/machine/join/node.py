@@ -38,6 +38,7 @@ from wherry.machine.machine_file import (
     format_machine,
     parse_machine,
 )
+from wherry.machine.masters.lists import read_or_empty
 from wherry.machine.ranges import Ranges
 from wherry.pki.node import node_pairs, why_no_node_name
 from wherry.process.files import atomic_write
@@ -96,7 +97,7 @@ class Join:
             return False
         ca = read_or_empty(self._ca_path)
         now_s = self._clock.now()
-        return self._is_pinned(ca) and all(
+        return self._token.pins(ca) and all(
             self._pairs.good(file, subject, ca, now_s=now_s)
             for file, subject in node_pairs(machine.host.name, machine.host.address).items()
         )
@@ -129,15 +130,9 @@ class Join:
     def _ca_path(self) -> Path:
         return self._pairs.path("ca", "crt")
 
-    def _is_pinned(self, ca: bytes) -> bool:
-        try:
-            return bool(ca) and bool(pinned(ca, self._token.ca_hash))
-        except ConfigError:
-            return False
-
     def _keep_authority(self, ca: bytes) -> None:
         have = read_or_empty(self._ca_path)
-        if have and not self._is_pinned(have):
+        if have and not self._token.pins(have):
             raise ConfigError(
                 f"{self._directory} belongs to another cluster, or the cluster has another authority "
                 f"now: remove {self._ca_path} and join again, or choose another --dir. The rest of "
@@ -196,11 +191,3 @@ async def _ranges(api: Objects) -> Ranges:
         return Ranges()  # masters of an older version
     pods = filter(None, (network["Network"], network.get("IPv6Network")))
     return Ranges(",".join(pods), ",".join(services))
-
-
-def read_or_empty(path: Path) -> bytes:
-    """Return a file's content, b"" if the file does not exist."""
-    try:
-        return path.read_bytes()
-    except FileNotFoundError:
-        return b""

@@ -14,9 +14,10 @@ from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.directory import service_of
 from wherry.machine.join.join_token import JoinToken, parse_token
-from wherry.machine.join.node import Join, read_or_empty
+from wherry.machine.join.node import Join
 from wherry.machine.join.server import RestServer, parse_address
 from wherry.machine.machine_file import FILE_NAME, JoinedMachine, parse_machine
+from wherry.machine.masters.lists import read_or_empty
 from wherry.machine.remedy import Start
 from wherry.machine.settings.files import adopt
 

@@ -16,13 +16,12 @@ from wherry.machine.masters.lists import read_masters
 from wherry.machine.own_name import name_in_store
 from wherry.machine.plan import at
 from wherry.machine.settings.last_start import last_settings
-from wherry.pki.tls import client_context
+from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.files import sync_directory
 from wherry.store.members.membership import NOT_FOUND, MemberError, MemberInfo, RemoveMember
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 from wherry.store.rpc.pin import ClusterPin, pin_file, read_pin
-from wherry.store.tools.old_cluster import master_certificate
 
 AGREE_S: Final = 15.0
 _HELP: Final = (
@@ -45,7 +44,7 @@ async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -
     if not name or not (directory / "store").is_dir() or not (others or socket.exists()):
         return False
     endpoints = [at(master.address, cluster.ports["store-rpc"]) for master in others]
-    tls = client_context(master_certificate(directory)) if others else None
+    tls = client_context(TlsFiles.of(directory, "apiserver")) if others else None
     client = StoreClient(
         [f"unix://{socket}", *endpoints],
         Sockets(client_tls=tls),

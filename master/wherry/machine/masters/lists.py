@@ -12,7 +12,7 @@ from wherry.process.files import atomic_write
 
 def read_masters(directory: Path) -> ClusterFile:
     """Read the masters and their shared flags from `cluster.yaml`; empty on a new master."""
-    return parse_cluster_file(_read(directory / cluster_file.FILE_NAME)) or ClusterFile(())
+    return parse_cluster_file(read_or_empty(directory / cluster_file.FILE_NAME)) or ClusterFile(())
 
 
 def write_masters(directory: Path, cluster: ClusterFile) -> None:
@@ -38,10 +38,11 @@ def write_lists(machine: Machine, learned: Sequence[str] = ()) -> None:
 
 def read_api_servers(machine: Machine) -> list[str]:
     """Return the API servers' gRPC endpoints from the machine's `apiservers` file."""
-    return parse_endpoints(_read(machine.api_servers).decode(errors="replace"))
+    return parse_endpoints(read_or_empty(machine.api_servers).decode(errors="replace"))
 
 
-def _read(path: Path) -> bytes:
+def read_or_empty(path: Path) -> bytes:
+    """Return a file's content, b"" if the file does not exist."""
     try:
         return path.read_bytes()
     except FileNotFoundError:
@@ -50,6 +51,6 @@ def _read(path: Path) -> bytes:
 
 def write_changed(path: Path, data: bytes) -> None:
     """Write `data` to `path` only if it differs, so that a start works on a full disk."""
-    if not path.exists() or _read(path) != data:
+    if not path.exists() or read_or_empty(path) != data:
         path.parent.mkdir(parents=True, exist_ok=True)
         atomic_write(path, data)

@@ -100,8 +100,8 @@ async def masters_to_ask(directory: Path, cluster: ClusterFile) -> AsyncIterator
     A restored master has the cluster's certificates, so its API server would accept a request.
     """
     name, own = last_settings(directory).name, _cluster_id(directory)
-    pki = directory / "pki"
-    tls = TlsFiles(pki / "admin.crt", pki / "admin.key", pki / "ca.crt")
+    directory / "pki"
+    tls = TlsFiles.of(directory, "admin")
     for master in sorted(cluster.masters, key=lambda master: master.name != name):
         if own and master.name != name:
             network = Sockets(client_tls=client_context(tls))

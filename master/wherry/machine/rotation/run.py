@@ -308,9 +308,8 @@ class Rotation:
 
     async def _down(self, masters: Sequence[Host]) -> set[str]:
         """Return the masters whose store does not answer, or whose API server is not ready."""
-        pairs, pki = self._pairs, self._pairs.directory
+        pairs, tls = self._pairs, TlsFiles.of(self._directory, "apiserver")
         cluster = ClusterFile(tuple(masters), read_masters(self._directory).flags)
-        tls = TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
 
         async def is_ready(master: Host) -> bool:
             try:

@@ -20,6 +20,8 @@ from wherry.process.command import process_command, read_flags
 from wherry.process.flags import DIRECTORY, Flag, from_parameters, with_flags
 from wherry.store.backup.flags import SnapshotFlags
 
+_Many = tuple[str, ...]
+
 
 def _names(parse: Callable[[Iterable[str]], tuple[str, ...]]) -> Flag:
     """Return a `Flag` whose values are lists of names, parsed and validated by `parse`."""
@@ -31,6 +33,11 @@ def _names(parse: Callable[[Iterable[str]], tuple[str, ...]]) -> Flag:
             raise click.BadParameter(str(error)) from error
 
     return Flag(metavar="NAME", callback=check)
+
+
+def _passed(process: str, example: str) -> Flag:
+    about = f"A flag of 'wherry {process}', as {example}; repeat for several."
+    return Flag(metavar="FLAG=VALUE", help=about)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +102,8 @@ class Settings:
     enable: Annotated[
         tuple[str, ...],
         "Add-ons to run, with commas or repeated; on every master. A start without a name removes "
-        f"that add-on. There are: {', '.join(addons.installed())}.",
+        "that add-on, as 'wherry install --disable NAME' does. "
+        f"There are: {', '.join(addons.installed())}.",
         _names(addons.parse_names),
     ] = ()
     disable: Annotated[
@@ -114,49 +122,21 @@ class Settings:
         "Image with Envoy, for the sidecars of new pods.  [default: docker.io/envoyproxy/envoy, "
         "in the version that this release names]",
     ] = ""
-    store_arg: Annotated[
-        tuple[str, ...],
-        "A flag of 'wherry store', as log-level=debug; repeat for several.",
-        Flag(metavar="FLAG=VALUE"),
-    ] = ()
+    store_arg: Annotated[_Many, _passed("store", "log-level=debug")] = ()
     kube_apiserver_arg: Annotated[
-        tuple[str, ...],
-        "A flag of 'wherry apiserver', as audit-log-path=/var/log/audit.log; repeat for several.",
-        Flag(metavar="FLAG=VALUE"),
+        _Many, _passed("apiserver", "audit-log-path=/var/log/audit.log")
     ] = ()
     kube_controller_manager_arg: Annotated[
-        tuple[str, ...],
-        "A flag of 'wherry controller-manager', as csi-driver=NAME=SOCKET; repeat for several.",
-        Flag(metavar="FLAG=VALUE"),
+        _Many, _passed("controller-manager", "csi-driver=NAME=SOCKET")
     ] = ()
-    kube_scheduler_arg: Annotated[
-        tuple[str, ...],
-        "A flag of 'wherry scheduler', as config=/etc/scheduler.yaml; repeat for several.",
-        Flag(metavar="FLAG=VALUE"),
-    ] = ()
-    kubelet_arg: Annotated[
-        tuple[str, ...],
-        "A flag of 'wherry agent', as shutdown-grace-period=30s; repeat for several.",
-        Flag(metavar="FLAG=VALUE"),
-    ] = ()
+    kube_scheduler_arg: Annotated[_Many, _passed("scheduler", "config=/etc/scheduler.yaml")] = ()
+    kubelet_arg: Annotated[_Many, _passed("agent", "shutdown-grace-period=30s")] = ()
     proxy_mode: Annotated[Literal["iptables", "nftables"], "How this node programs Services."] = (
         "iptables"
     )
-    kube_proxy_arg: Annotated[
-        tuple[str, ...],
-        "A flag of 'wherry proxy', as nodeport-addresses=primary; repeat for several.",
-        Flag(metavar="FLAG=VALUE"),
-    ] = ()
-    overlay_arg: Annotated[
-        tuple[str, ...],
-        "A flag of 'wherry overlay', as iface=eth1; repeat for several.",
-        Flag(metavar="FLAG=VALUE"),
-    ] = ()
-    dns_arg: Annotated[
-        tuple[str, ...],
-        "A flag of 'wherry dns', as upstream=192.168.1.1; repeat for several.",
-        Flag(metavar="FLAG=VALUE"),
-    ] = ()
+    kube_proxy_arg: Annotated[_Many, _passed("proxy", "nodeport-addresses=primary")] = ()
+    overlay_arg: Annotated[_Many, _passed("overlay", "iface=eth1")] = ()
+    dns_arg: Annotated[_Many, _passed("dns", "upstream=192.168.1.1")] = ()
     kubeconfig_context: Annotated[
         str,
         "While it runs, have this context in the kubeconfig that kubectl reads ($KUBECONFIG, "
@@ -168,6 +148,20 @@ class Settings:
         click.IntRange(1024, 65000),
         "Use consecutive ports from here instead of the well-known ones.",
     ] = None
+
+    @property
+    def passed_on(self) -> dict[str, tuple[str, ...]]:
+        """Return the values of the `--*-arg` flags, by the process that gets them."""
+        return {
+            "store": self.store_arg,
+            "apiserver": self.kube_apiserver_arg,
+            "controller-manager": self.kube_controller_manager_arg,
+            "scheduler": self.kube_scheduler_arg,
+            "agent": self.kubelet_arg,
+            "proxy": self.kube_proxy_arg,
+            "overlay": self.overlay_arg,
+            "dns": self.dns_arg,
+        }
 
     @property
     def enabled(self) -> tuple[str, ...]:

@@ -1,6 +1,5 @@
 """Derives the `Machine`, from which the processes are planned, from the settings."""
 
-from collections.abc import Iterable
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
@@ -28,9 +27,16 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
         raise ConfigError(f"{flag} is a flag of the masters; they start its pods on all nodes")
     if flags.ephemeral and len(masters) > 1:
         raise ConfigError("--ephemeral keeps state in one process: it cannot have several masters")
-    hollow = flags.hollow.arguments(
-        has_hollow_nodes="node" in flags.role and flags.runtime == "hollow"
-    )
+    quota, is_hollow = flags.quota_backend_bytes, "node" in flags.role and flags.runtime == "hollow"
+    own = {
+        "store": (
+            *flags.snapshots.arguments(),
+            *(() if quota is None else (f"--quota-backend-bytes={quota}",)),
+        ),
+        "apiserver": flags.history.arguments(),
+        "agent": flags.hollow.arguments(has_hollow_nodes=is_hollow),
+        "proxy": (f"--proxy-mode={flags.proxy_mode}",),
+    }
     return Machine(
         host=host,
         directory=directory,
@@ -45,17 +51,10 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
         cluster_cidr=ranges.pods,
         service_cidr=ranges.services,
         signing_duration=flags.cluster_signing_duration,
-        snapshots=flags.snapshots.arguments(),
-        history=flags.history.arguments(),
-        quota_backend_bytes=flags.quota_backend_bytes,
-        store_flags=_dashed(flags.store_arg),
-        apiserver_flags=_dashed(flags.kube_apiserver_arg),
-        scheduler_flags=_dashed(flags.kube_scheduler_arg),
-        manager_flags=_dashed(flags.kube_controller_manager_arg),
-        agent_flags=(*hollow, *_dashed(flags.kubelet_arg)),
-        proxy_flags=(f"--proxy-mode={flags.proxy_mode}", *_dashed(flags.kube_proxy_arg)),
-        overlay_flags=_dashed(flags.overlay_arg),
-        dns_flags=_dashed(flags.dns_arg),
+        arguments={
+            process: (*own.get(process, ()), *(f"--{each.lstrip('-')}" for each in given))
+            for process, given in flags.passed_on.items()
+        },
         disabled=flags.disable,
         detects_address=flags.address == AUTO,
         sans=parse_sans(flags.tls_san),
@@ -64,7 +63,3 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
             flags.enabled, images={"ingress": flags.ingress_image, "mesh": flags.mesh_image}
         ),
     )
-
-
-def _dashed(arguments: Iterable[str]) -> tuple[str, ...]:
-    return tuple(f"--{each.lstrip('-')}" for each in arguments)

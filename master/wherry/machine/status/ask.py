@@ -19,9 +19,7 @@ from wherry.api.errors import (
 )
 from wherry.api.history import RAFT, Raft
 from wherry.api.kinds import NODE
-from wherry.client.credentials import StaticCredentials
 from wherry.client.grpc_api import GrpcApi
-from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.controllers.manifests.shared import SETTINGS, key_of
 from wherry.machine.directory import service_of
@@ -43,12 +41,6 @@ ANSWER_S: Final = 5.0
 CATCH_UP_S: Final = 5.0
 """How long a store member gets to catch up; an election and replication take less."""
 _AGAIN_S: Final = 0.25
-
-
-def tls_of(directory: Path, identity: str) -> TlsFiles:
-    """Return the paths of the certificate and key of `identity`, and of the CA, in `pki/`."""
-    pki = directory / "pki"
-    return TlsFiles(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
 
 
 async def ask_masters(directory: Path, name: str, cluster: ClusterFile) -> tuple[list[Master], str]:
@@ -133,7 +125,9 @@ class _Asking:
                 endpoint, network = f"unix://{self._directory}/store.sock", Sockets()
             else:
                 endpoint = at(host.address, self._ports["store-rpc"])
-                network = Sockets(client_tls=client_context(tls_of(self._directory, "apiserver")))
+                network = Sockets(
+                    client_tls=client_context(TlsFiles.of(self._directory, "apiserver"))
+                )
         except ConfigError:
             return  # the line about the certificates says why
         found = await probe(endpoint, network)
@@ -171,7 +165,7 @@ async def ask_readiness(directory: Path, address: str) -> Endpoint:
     try:
         async with (
             asyncio.timeout(ANSWER_S),
-            RestApi(_config(directory, address)) as api,
+            RestApi(records.config_for(directory, address)) as api,
             api.stream("GET", "/readyz?verbose", check=False) as response,
         ):
             body = (await response.read(1 << 16)).decode(errors="replace")
@@ -187,17 +181,13 @@ async def ask_readiness(directory: Path, address: str) -> Endpoint:
 async def ask_members(directory: Path, address: str) -> set[str]:
     """Return the members of the store behind the API server at `address`; none if it cannot tell."""
     with suppress(WherryError, TimeoutError, msgspec.DecodeError):
-        async with asyncio.timeout(2 * ANSWER_S), RestApi(_config(directory, address)) as api:
+        async with (
+            asyncio.timeout(2 * ANSWER_S),
+            RestApi(records.config_for(directory, address)) as api,
+        ):
             raft = msgspec.json.decode(await api.request("GET", RAFT), type=Raft)
             return {member.name for member in raft.members}
     return set()
-
-
-def _config(directory: Path, address: str) -> ClientConfig:
-    tls = tls_of(directory, "apiserver")
-    return ClientConfig(
-        f"https://{address}", tls.ca, StaticCredentials(certificate=tls.cert, key=tls.key)
-    )
 
 
 async def ask_as_node(tls: TlsFiles, name: str, address: str) -> Endpoint:

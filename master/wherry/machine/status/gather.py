@@ -30,11 +30,11 @@ from wherry.machine.status.ask import (
     ask_members,
     ask_readiness,
     ask_settings,
-    tls_of,
 )
 from wherry.machine.status.daily_backup import daily_backup
 from wherry.machine.status.masters import Endpoint, Master
 from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
+from wherry.pki.tls import TlsFiles
 from wherry.process import health
 from wherry.store.backup.schedule import format_name, parse_name
 
@@ -167,9 +167,9 @@ async def _api_servers(directory: Path, holder: lock.Holder | None) -> list[Endp
     """Probe each API server that this node knows; return [] on a master or a stopped machine."""
     if holder is None or tuple(holder.roles) != ("node",):
         return []
-    tls = tls_of(directory, f"agent-{holder.name}")
+    tls = TlsFiles.of(directory, f"agent-{holder.name}")
     if not tls.cert.exists():
-        tls = tls_of(directory, "hollow")
+        tls = TlsFiles.of(directory, "hollow")
     addresses = parse_endpoints((directory / "apiservers").read_text(errors="replace"))
     return await asyncio.gather(*(ask_as_node(tls, holder.name, one) for one in addresses))
 

@@ -73,11 +73,17 @@ async def supervise(
     stores = "master" in machine.roles and not machine.ephemeral
     ready = partial(supervisor.ready, unless_failing=[p.name for p in planned if p.dispensable])
     member = _member(machine, lists, runtime, ready) if stores else None
-    fellows = fellows_of(machine, RenewedSockets(_tls(machine, "apiserver"))) if stores else None
+    fellows = (
+        fellows_of(machine, RenewedSockets(TlsFiles.of(machine.directory, "apiserver")))
+        if stores
+        else None
+    )
     identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
-    peers = Peers(machine, _tls(machine, identity), runtime.clock)
+    peers = Peers(machine, TlsFiles.of(machine.directory, identity), runtime.clock)
     floating = (
-        ApiAddress(machine, runtime.clock, RenewedSockets(_tls(machine, "apiserver")))
+        ApiAddress(
+            machine, runtime.clock, RenewedSockets(TlsFiles.of(machine.directory, "apiserver"))
+        )
         if machine.api_address
         else None
     )
@@ -164,16 +170,11 @@ def _rotation(
     return MasterRotation(machine, store, supervisor.restart, runtime.clock, resigned)
 
 
-def _tls(machine: Machine, identity: str) -> TlsFiles:
-    pki = machine.pki
-    return TlsFiles(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
-
-
 def _member(
     machine: Machine, lists: LatestWrite, runtime: Runtime, ready: Callable[[], Awaitable[None]]
 ) -> Member:
     """Return the task that makes this machine's store a voter and learns of other masters."""
-    tls, socket = _tls(machine, "apiserver"), machine.directory / "store.sock"
+    tls, socket = TlsFiles.of(machine.directory, "apiserver"), machine.directory / "store.sock"
     pin = ClusterPin(file=pin_file(socket))
 
     def connect(masters: Sequence[Host]) -> StoreClient:

@@ -8,12 +8,13 @@ import sys
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from random import SystemRandom
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import click
 import orjson
 
 from wherry.api.errors import WherryError
+from wherry.process.flags import Flag, with_parameters
 from wherry.process.text_table import format_grid
 from wherry.store.members.membership import (
     AddMember,
@@ -27,30 +28,9 @@ from wherry.store.members.membership import (
 from wherry.store.rpc import messages
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets, host_port
+from wherry.store.tools.flags import SOCKET, Socket, WriteOut
 
 _TIMEOUT_S = 10.0
-_file = click.Path(dir_okay=False, path_type=Path)
-_options = [
-    click.option(
-        "--socket",
-        type=_file,
-        default=Path("/run/wherry/store.sock"),
-        help="Of a store.",
-    ),
-    click.option(
-        "-w",
-        "--write-out",
-        type=click.Choice(["simple", "table", "json"]),
-        default="simple",
-        help="Form of the output.",
-    ),
-]
-
-
-def _on_a_store(function: Callable[..., None]) -> Callable[..., None]:
-    for option in reversed(_options):
-        function = option(function)
-    return function
 
 
 def _parse_id(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
@@ -67,14 +47,16 @@ def member() -> None:
 
 
 @member.command("list")
-@click.option(
-    "--consistency",
-    type=click.Choice(["l", "s"]),
-    default="l",
-    help="l: as it is now, which needs a majority (the default); s: as this store knows it.",
-)
-@_on_a_store
-def list_members(socket: Path, write_out: str, consistency: str) -> None:
+@with_parameters
+def list_members(
+    *,
+    consistency: Annotated[
+        Literal["l", "s"],
+        "l: as it is now, which needs a majority (the default); s: as this store knows it.",
+    ] = "l",
+    socket: Socket = SOCKET,
+    write_out: WriteOut = "simple",
+) -> None:
     """List the store's members with their ID, name, peer address and learner status."""
 
     async def ask(client: StoreClient) -> tuple[messages.Member, tuple[MemberInfo, ...]]:
@@ -92,10 +74,15 @@ def list_members(socket: Path, write_out: str, consistency: str) -> None:
 
 @member.command()
 @click.argument("name")
-@click.option("--peer-addr", required=True, metavar="HOST:PORT", help="Where it will listen.")
-@click.option("--learner", is_flag=True, help="It is given everything, and does not vote yet.")
-@_on_a_store
-def add(socket: Path, write_out: str, name: str, peer_addr: str, *, learner: bool) -> None:
+@with_parameters
+def add(
+    *,
+    name: str,
+    peer_addr: Annotated[str, "Where it will listen.", Flag(metavar="HOST:PORT")],
+    learner: Annotated[bool, "It is given everything, and does not vote yet."] = False,
+    socket: Socket = SOCKET,
+    write_out: WriteOut = "simple",
+) -> None:
     """Add the member NAME to the store's cluster, and print the command that starts it."""
     host_port(peer_addr)
 
@@ -120,25 +107,30 @@ def add(socket: Path, write_out: str, name: str, peer_addr: str, *, learner: boo
 
 @member.command()
 @click.argument("number", callback=_parse_id, metavar="ID")
-@_on_a_store
-def promote(socket: Path, write_out: str, number: int) -> None:
+@with_parameters
+def promote(*, number: int, socket: Socket = SOCKET, write_out: WriteOut = "simple") -> None:
     """Promote the learner ID to a voting member; it must have nearly caught up with the leader."""
     _say(socket, write_out, PromoteMember(number), "promoted in cluster")
 
 
 @member.command()
 @click.argument("number", callback=_parse_id, metavar="ID")
-@_on_a_store
-def remove(socket: Path, write_out: str, number: int) -> None:
+@with_parameters
+def remove(*, number: int, socket: Socket = SOCKET, write_out: WriteOut = "simple") -> None:
     """Remove the member ID permanently; its data directory cannot be used again."""
     _say(socket, write_out, RemoveMember(number), "removed from cluster")
 
 
 @member.command()
 @click.argument("number", callback=_parse_id, metavar="ID")
-@click.option("--peer-addr", required=True, metavar="HOST:PORT", help="Where it listens now.")
-@_on_a_store
-def update(socket: Path, write_out: str, number: int, peer_addr: str) -> None:
+@with_parameters
+def update(
+    *,
+    number: int,
+    peer_addr: Annotated[str, "Where it listens now.", Flag(metavar="HOST:PORT")],
+    socket: Socket = SOCKET,
+    write_out: WriteOut = "simple",
+) -> None:
     """Change the peer address at which the other members reach the member ID."""
     host_port(peer_addr)
     _say(socket, write_out, UpdateMember(number, peer_addr), "updated in cluster")

@@ -4,27 +4,26 @@ import asyncio
 import sys
 from pathlib import Path
 from random import SystemRandom
-from typing import Any
+from typing import Annotated, Any
 
 import click
 import orjson
 
+from wherry.process.flags import DIRECTORY, FILE, Flag, Output, with_parameters
 from wherry.process.text_table import format_grid
 from wherry.store.members.command import member
 from wherry.store.rpc.net import Sockets
 from wherry.store.tools import archive
 from wherry.store.tools.files import ReadOnly, in_use
+from wherry.store.tools.flags import SOCKET, Socket, WriteOut
 from wherry.store.tools.inspection import Inspection, inspect, load
 from wherry.store.tools.recover_command import recover_command, restore_command
 from wherry.store.tools.rejoin_command import rejoin_command
 from wherry.store.tools.words import describe_members, describe_segment, prefixes
 
-_directory = click.Path(file_okay=False, path_type=Path)
-_file = click.Path(dir_okay=False, path_type=Path)
-
 
 @click.command()
-@click.argument("directory", type=_directory)
+@click.argument("directory", type=DIRECTORY)
 def verify(directory: Path) -> None:
     """Check the log and the snapshots in the store's data DIRECTORY, and report any damage.
 
@@ -68,16 +67,14 @@ def _say_if_in_use(directory: Path) -> None:
 
 
 @click.command()
-@click.argument("directory", type=_directory)
-@click.option("--entries", default="", metavar="FROM[:TO]", help="Only these entries of the log.")
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json"]),
-    default="text",
-    help="Form of the output.",
-)
-def dump(directory: Path, entries: str, output: str) -> None:
+@click.argument("directory", type=DIRECTORY)
+@with_parameters
+def dump(
+    *,
+    directory: Path,
+    entries: Annotated[str, "Only these entries of the log.", Flag(metavar="FROM[:TO]")] = "",
+    output: Output = "text",
+) -> None:
     """Print every log record and every snapshot in the store's data DIRECTORY in readable form.
 
     With -o json, print one JSON object per line.
@@ -136,14 +133,9 @@ def snapshot() -> None:
 
 
 @snapshot.command()
-@click.argument("file", type=_file)
-@click.option(
-    "--socket",
-    type=_file,
-    default=Path("/run/wherry/store.sock"),
-    help="Of a running member.",
-)
-def save(file: Path, socket: Path) -> None:
+@click.argument("file", type=FILE)
+@with_parameters
+def save(*, file: Path, socket: Socket = SOCKET) -> None:
     """Save a snapshot of a running member to FILE; the member keeps serving requests."""
 
     async def main() -> None:
@@ -161,15 +153,9 @@ def save(file: Path, socket: Path) -> None:
 
 
 @snapshot.command()
-@click.argument("file", type=_file)
-@click.option(
-    "-w",
-    "--write-out",
-    type=click.Choice(["simple", "table", "json"]),
-    default="simple",
-    help="Form of the output.",
-)
-def status(file: Path, write_out: str) -> None:
+@click.argument("file", type=FILE)
+@with_parameters
+def status(*, file: Path, write_out: WriteOut = "simple") -> None:
     """Print a summary of a snapshot file, as `etcdctl snapshot status` does."""
     found = archive.status(file)
     if write_out == "json":

@@ -96,12 +96,6 @@ async def _listens(endpoint: str) -> NotFound:
     return NotFound.REFUSED
 
 
-def master_certificate(directory: Path) -> TlsFiles:
-    """Return the API server's certificate files in a master's directory, which stores accept."""
-    pki = directory / "pki"
-    return TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
-
-
 def is_masters(store: Path) -> bool:
     """Tell whether a store's directory lies in a data directory of `wherry up`."""
     return (store.absolute().parent / "stores").is_file()
@@ -118,7 +112,7 @@ def majority_beside(store: Path, peers: Collection[str], new: str = "") -> str:
     endpoints, certificates = set(filter(None, peers)), []
     if is_masters(store):
         directory = store.absolute().parent
-        certificates.append(master_certificate(directory))
+        certificates.append(TlsFiles.of(directory, "apiserver"))
         endpoints = {f"{peer.rpartition(':')[0]}:{host_port(peer)[1] + 1}" for peer in endpoints}
         endpoints |= set(expand([f"{FILE}{directory / 'stores'}"]))  # also those that came later
     answers = asyncio.run(ask(endpoints, certificates))

@@ -5,13 +5,14 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from random import SystemRandom
-from typing import Final
+from typing import Annotated, Final
 
 import click
 import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
+from wherry.process.flags import DIRECTORY, FILE, Flag, Output, with_parameters
 from wherry.process.text_table import format_columns
 from wherry.store.members.membership import cluster_id, decode
 from wherry.store.raft import snapshot
@@ -22,51 +23,35 @@ from wherry.store.tools.files import held, in_use
 from wherry.store.tools.rebuild import DEFAULT_BUMP, require_empty, restore
 from wherry.store.tools.recovery import Choice, Survivor
 
-_directory = click.Path(file_okay=False, path_type=Path)
-_file = click.Path(dir_okay=False, path_type=Path)
 _COLUMNS: Final = ("member", "term", "last entry", "committed", "revision", "keys", "last write")
 
-_bump = click.option(
-    "--bump-revision",
-    default=DEFAULT_BUMP,
-    type=click.IntRange(0),
-    show_default=True,
-    help="How far the revision jumps, past all that anybody may have seen; what is before is "
+_Bump = Annotated[
+    int,
+    click.IntRange(0),
+    "How far the revision jumps, past all that anybody may have seen; what is before is "
     "compacted. 0: not at all.",
-)
+    Flag(show_default=True),
+]
 
 
 @click.command("restore")
-@click.argument("file", type=_file)
-@click.option(
-    "--data-dir",
-    type=_directory,
-    required=True,
-    help="To be made; must be empty.",
-)
-@click.option("--name", required=True, help="This member; one of --initial-cluster.")
-@click.option(
-    "--initial-cluster",
-    required=True,
-    metavar="NAME=HOST:PORT,...",
-    help="All members of the new cluster, and their peer addresses.",
-)
-@click.option(
-    "--initial-cluster-token",
-    required=True,
-    help="One that no earlier restore has used, the same for every member of the new cluster.",
-)
-@click.option("--force", is_flag=True, help=old_cluster.FORCE_HELP)
-@_bump
+@click.argument("file", type=FILE)
+@with_parameters
 def restore_command(
     *,
     file: Path,
-    data_dir: Path,
-    name: str,
-    initial_cluster: str,
-    initial_cluster_token: str,
-    bump_revision: int,
-    force: bool = False,
+    data_dir: Annotated[Path, DIRECTORY, "To be made; must be empty."],
+    name: Annotated[str, "This member; one of --initial-cluster."],
+    initial_cluster: Annotated[
+        str,
+        "All members of the new cluster, and their peer addresses.",
+        Flag(metavar="NAME=HOST:PORT,..."),
+    ],
+    initial_cluster_token: Annotated[
+        str, "One that no earlier restore has used, the same for every member of the new cluster."
+    ],
+    force: Annotated[bool, old_cluster.FORCE_HELP] = False,
+    bump_revision: _Bump = DEFAULT_BUMP,
 ) -> None:
     """Create the data directory of a member of a new cluster from the snapshot FILE.
 
@@ -116,51 +101,31 @@ def _check_stopped(
 
 
 @click.command("recover")
-@click.option(
-    "--data-dir",
-    "directories",
-    type=_directory,
-    multiple=True,
-    help="Of a survivor; may repeat.",
-)
-@click.option(
-    "--report",
-    "reports",
-    type=_file,
-    multiple=True,
-    help="What `recover --inspect -o json` wrote on another machine; may repeat.",
-)
-@click.option("--inspect", "look", is_flag=True, help="Only show what the survivors hold.")
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json"]),
-    default="text",
-    help="Form of the output.",
-)
-@click.option(
-    "--initial-cluster",
-    default="",
-    metavar="NAME=HOST:PORT,...",
-    help="All members, for those who shall come back; default: whom the survivor knows.",
-)
-@click.option(
-    "--force",
-    is_flag=True,
-    help="Even if the survivors could elect a leader, or a majority of the old cluster answers.",
-)
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@_bump
+@with_parameters
 def recover_command(
     *,
-    directories: Sequence[Path],
-    reports: Sequence[Path],
-    look: bool,
-    output: str,
-    initial_cluster: str,
-    force: bool,
-    yes: bool,
-    bump_revision: int,
+    directories: Annotated[
+        tuple[Path, ...], DIRECTORY, "Of a survivor; may repeat.", Flag("--data-dir")
+    ] = (),
+    reports: Annotated[
+        tuple[Path, ...],
+        FILE,
+        "What `recover --inspect -o json` wrote on another machine; may repeat.",
+        Flag("--report"),
+    ] = (),
+    look: Annotated[bool, "Only show what the survivors hold.", Flag("--inspect")] = False,
+    output: Output = "text",
+    initial_cluster: Annotated[
+        str,
+        "All members, for those who shall come back; default: whom the survivor knows.",
+        Flag(metavar="NAME=HOST:PORT,..."),
+    ] = "",
+    force: Annotated[
+        bool,
+        "Even if the survivors could elect a leader, or a majority of the old cluster answers.",
+    ] = False,
+    yes: Annotated[bool, "Do not ask."] = False,
+    bump_revision: _Bump = DEFAULT_BUMP,
 ) -> None:
     """Turn the most up-to-date surviving member into a one-member cluster, after quorum is lost.
 

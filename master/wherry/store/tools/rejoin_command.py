@@ -3,44 +3,33 @@
 import asyncio
 import contextlib
 from pathlib import Path
+from typing import Annotated
 
 import click
 
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context
+from wherry.process.flags import DIRECTORY, FILE, Flag, with_parameters
 from wherry.store.rpc.net import Sockets, parse_cluster
 from wherry.store.tools import rejoin
 from wherry.store.tools.files import held
 from wherry.store.tools.old_cluster import renew_pin
 
-_file = click.Path(dir_okay=False, path_type=Path)
-
 
 @click.command("rejoin")
-@click.option("--name", required=True, help="This member; one of --initial-cluster.")
-@click.option(
-    "--data-dir",
-    type=click.Path(file_okay=False, path_type=Path),
-    required=True,
-    help="Begins anew; what is there is kept beside it.",
-)
-@click.option(
-    "--initial-cluster",
-    required=True,
-    metavar="NAME=HOST:PORT,...",
-    help="All members and their peer addresses, as when the store is started.",
-)
-@click.option("--ca-file", type=_file, help="The cluster's authority.")
-@click.option("--cert-file", type=_file, help="Our certificate; it names --name.")
-@click.option("--key-file", type=_file, help="Our private key.")
+@with_parameters
 def rejoin_command(
     *,
-    name: str,
-    data_dir: Path,
-    initial_cluster: str,
-    ca_file: Path | None,
-    cert_file: Path | None,
-    key_file: Path | None,
+    name: Annotated[str, "This member; one of --initial-cluster."],
+    data_dir: Annotated[Path, DIRECTORY, "Begins anew; what is there is kept beside it."],
+    initial_cluster: Annotated[
+        str,
+        "All members and their peer addresses, as when the store is started.",
+        Flag(metavar="NAME=HOST:PORT,..."),
+    ],
+    ca_file: Annotated[Path | None, FILE, "The cluster's authority."] = None,
+    cert_file: Annotated[Path | None, FILE, "Our certificate; it names --name."] = None,
+    key_file: Annotated[Path | None, FILE, "Our private key."] = None,
 ) -> None:
     """Have this machine's store take its place in a cluster that was recovered elsewhere.
 

@@ -128,9 +128,9 @@ def _sweep(flags: Flags, program: tuple[str, ...]) -> int:
 @click.command("sweep", context_settings={"allow_interspersed_args": False})
 @click.argument("program", metavar="-- TEST...", nargs=-1, required=True)
 @with_flags(Flags)
-def command(flags: Flags) -> None:
+def command(flags: Flags, program: tuple[str, ...]) -> None:
     """Run TEST on a new cluster for each fault at each write of an operator, and compare the ends.
 
     TEST is any program that uses $KUBECONFIG. The exit code is 1 if a run has ended differently.
     """
-    run_command(partial(_sweep, flags, click.get_current_context().params["program"]))
+    run_command(partial(_sweep, flags, program))

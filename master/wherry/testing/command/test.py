@@ -42,10 +42,10 @@ def _test(setup: Setup, program: tuple[str, ...]) -> int:
 @click.command("test", context_settings={"allow_interspersed_args": False})
 @click.argument("program", metavar="-- COMMAND...", nargs=-1, required=True)
 @with_flags(Setup)
-def command(flags: Setup) -> None:
+def command(flags: Setup, program: tuple[str, ...]) -> None:
     """Run COMMAND with $KUBECONFIG naming a new cluster, and exit with its code.
 
     If COMMAND fails, a report on the cluster follows. On the socket that $WHERRY_TEST_SOCKET
     names, each test can get a fork of the cluster, and move its clock or inject faults.
     """
-    run_command(partial(_test, flags, click.get_current_context().params["program"]))
+    run_command(partial(_test, flags, program))
