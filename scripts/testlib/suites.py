@@ -55,10 +55,11 @@ SUITES: Final = (
     _tests("hosts-store", "netns/store/"),
     _tests("hosts-masters", "netns/machine/"),
     _tests("hosts-api-address", f"{_MACHINE}api_address"),
-    _tests("hosts-rotation", f"{_MACHINE}rotation"),
+    _tests("hosts-rotation", f"{_MACHINE}rotation", f"{_MACHINE}retired"),
     _tests("hosts-status", f"{_MACHINE}status"),
     _tests("hosts-aged", f"{_MACHINE}aged"),  # alone, or its leaders lose their Leases
     _tests("installed-upgrade", f"{_MACHINE}upgrade_installed", f"{_MACHINE}installed_reboot"),
+    _tests("installed-releases", f"{_MACHINE}installed_releases"),
     _tests("installed-settings", f"{_MACHINE}installed_"),
     _tests("installed-pages", f"{_MACHINE}owner_pages"),
     _tests("installed-recovery", f"{_MACHINE}recovery_drill"),

@@ -101,7 +101,7 @@ def node(hollow: HollowCluster, tmp_path: Path) -> Machine:
 def test_a_wrong_flag_for_dns_is_not_tried_again(tmp_path: Path) -> None:
     host, ports = Host("n1", "127.0.0.1"), ports_from(first_port())
     node = Machine(host, tmp_path, ports, frozenset({"node"}), "cri")
-    dns = plan(replace(node, dns_flags=("--upstrem=127.0.0.1",)))[-1]
+    dns = plan(replace(node, arguments={"dns": ("--upstrem=127.0.0.1",)}))[-1]
     with locked(node.directory, "test") as lock:
         supervisor = Supervisor([child_of(node, dns, lock)], rng=Random(1))
         with pytest.RaisesGroup(pytest.RaisesExc(ConfigError, match=r"No such option.*--upstrem")):

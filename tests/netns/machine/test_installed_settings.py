@@ -6,7 +6,7 @@ import re
 import yaml
 
 from lablib.waiting import until
-from support.systems.installed import MARKS, NODE, Machines
+from support.systems.installed import MARKS, NODE, NODE_2, Machines
 from support.systems.installed import machines as machines
 from support.systems.system import System
 from vmlib.layout import MASTER, OUTSIDE
@@ -155,3 +155,46 @@ def test_a_detected_address_is_detected_again_and_a_chosen_one_is_kept(machines:
     advice = "run 'sudo wherry install --address=NEW-IP'"
     until(lambda: advice in master.attempt("wherry", "status").stdout, "the advice", timeout_s=120)
     assert "ready at https://192.168.56.41" in sh(master, "wherry install --address 192.168.56.41")
+
+
+def follow(asked: System, fragment: str, systems: dict[str, System]) -> None:
+    """Run the command in the line of `wherry status` that has `fragment`, as it is printed."""
+    pattern = rf"(?m)^[A-Z]+ .*{re.escape(fragment)}.*?run '(sudo [^']*)'(?: on ([\w-]+))?"
+    found = until(
+        lambda: re.search(pattern, asked.attempt("wherry", "status").stdout),
+        fragment,
+        timeout_s=180,
+        interval_s=2,
+        details=lambda: asked.attempt("wherry", "status").stdout,
+    )
+    print(found[0])
+    sh(systems.get(found[2], asked), found[1])
+    for system in systems.values():
+        wait_well(system)
+
+
+def test_the_advice_for_installed_masters_ends_its_state(machines: Machines) -> None:
+    first = machines.found("--role=master", "--enable=logging", "--disable=servicelb")
+    second = machines.join(first, NODE, "master")
+    third = machines.join(first, NODE_2, "master")
+    systems = {system.guest.name: system for system in (first, second, third)}
+    shared = yaml.safe_load(sh(second, f"cat {CONFIG}"))
+
+    for flags, fragment in (
+        ("--enable ingress --disable logging", "enable differs"),
+        ("--disable dns", "disable differs"),
+        ("--api-address 192.168.56.99", "api-address differs"),
+    ):
+        sh(second, f"wherry install {flags}")
+        follow(first, fragment, systems)
+        assert yaml.safe_load(sh(second, f"cat {CONFIG}")) == shared
+
+    sh(second, ": > /var/lib/wherry/pki/scheduler.crt")
+    follow(second, "cannot read scheduler.crt", systems)
+
+    sh(second, """sed -i 's/"upgrading": false/"upgrading": true/' /etc/wherry/installed.json""")
+    follow(second, "has not finished", systems)
+
+    sh(second, "mkdir /srv/daily")
+    sh(second, "wherry install --daily-backup /srv/daily; systemctl stop wherry-backup.timer")
+    follow(second, "wherry-backup.timer is stopped", systems)
