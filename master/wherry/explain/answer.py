@@ -46,6 +46,7 @@ class Evidence:
     source: Literal["sockets", "change", "connection", "output"]
     text: str
     about: Ref | None = None
+    deleted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +69,10 @@ class Answer:
         checked: What was looked at, where the cause is not known.
         unchecked: What could not be looked at, and why.
         intended: An annotation marks this as intended, so `state` is `fine`.
+        probe: The message of the Event about the container's failed probe.
+        logs: The command that prints its output, if only that can tell the cause.
+        so_far: What stays true of a `fine` cause if something else turns out to be wrong.
+        command: The command in `helps`, where a cause of this answer may advise it too.
     """
 
     about: Ref
@@ -85,6 +90,10 @@ class Answer:
     checked: tuple[str, ...] = ()
     unchecked: tuple[str, ...] = ()
     intended: bool = False
+    probe: str = ""
+    logs: str = ""
+    so_far: str = ""
+    command: str = ""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "state", worst(self.state, *(a.state for a in self.because)))
@@ -141,8 +150,8 @@ def _is_advised(answer: Answer, whole: Answer) -> bool:
         lacking = (each for each in walk(whole) if each.reason in ("NotFound", "KeyNotFound"))
         words = re.split(r'[\s"/]', answer.cause)
         return any(each.helps and each.about.name in words for each in lacking)
-    command = answer.helps.partition("kubectl ")[2]
-    return bool(command) and any(each.helps.endswith(command) for each in answer.because)
+    own = answer.command or answer.helps
+    return any(own in (each.command, each.helps) for each in answer.because)
 
 
 def _is_guess(answer: Answer) -> bool:

@@ -197,10 +197,13 @@ def _with_causes(answer: Answer, causes: Sequence[Answer], reason: str, cause: s
     """
     if not causes:
         return answer
-    if answer.state == FINE and answer.cause.startswith(("is as it should be", "is served")):
+    if answer.state == FINE and answer.so_far:
         sure = worst(*(each.state for each in causes)) != HINT
-        own = answer.cause.replace("is as it should be", "is complete")
-        answer = replace(answer, cause=f"{own}, but something {'is' if sure else 'may be'} wrong")
+        answer = replace(
+            answer,
+            cause=f"{answer.so_far}, but something {'is' if sure else 'may be'} wrong",
+            so_far="",
+        )
     return replace(
         answer,
         reason=reason if answer.state == FINE else answer.reason,

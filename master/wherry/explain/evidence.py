@@ -21,7 +21,6 @@ from wherry.explain.observe.clues import find_clue
 from wherry.explain.observe.last_change import last_changes
 from wherry.explain.observe.running import glance
 from wherry.explain.owners import meta_of, owners
-from wherry.explain.pods.container import LOOK_AT_OUTPUT
 from wherry.explain.pods.manifest import Manifest
 from wherry.explain.pods.probe import Probe
 from wherry.explain.reader import CachedReader, Unknown
@@ -53,11 +52,10 @@ def _with_evidence(answer: Answer, reader: CachedReader, told: set[object]) -> A
     with suppress(ForbiddenError, NotFoundError):
         answer = _with_changes(answer, reader, told)
         if about.kind == POD and answer.state == BROKEN and _is_outdated(about, reader):
-            helps = (
-                "the pod is older than its StatefulSet's template, which may be right already: "
-                f"kubectl delete pod -n {about.namespace} {about.name}"
-            )
-            answer = replace(answer, helps=helps) if answer.culprit is None else answer
+            command = f"kubectl delete pod -n {about.namespace} {about.name}"
+            older = "the pod is older than its StatefulSet's template, which may be right already"
+            if answer.culprit is None:
+                answer = replace(answer, helps=f"{older}: {command}", command=command)
     return answer
 
 
@@ -84,7 +82,7 @@ def _with_changes(answer: Answer, reader: CachedReader, told: set[object]) -> An
         elif (found.about and (found.about.kind, found.about.name)) not in told:
             told.add(found.about and (found.about.kind, found.about.name))
             answer = replace(answer, evidence=(*answer.evidence, found))
-            if answer.reason == "SelectorMatchesNoPod" and " was deleted " in found.text:
+            if answer.reason == "SelectorMatchesNoPod" and found.deleted:
                 answer = replace(answer, helps=f"create {found.about} again, or delete the Service")
     return answer
 
@@ -113,8 +111,8 @@ def _of_container(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
         answer = _unchecked(answer, "its output", read)
     manifest = Manifest.of(pod.metadata, status.name, reader)
     if answer.reason == "ProbeFailed" and status.state.running:
-        answer = _probed_port(answer, pod, manifest, reader)
-        if answer.evidence and "and not on" in answer.evidence[-1].text:
+        answer, is_explained = _probed_port(answer, pod, manifest, reader)
+        if is_explained:
             return answer
     if answer.reason in ("OOMKilled", "Starting"):
         return answer
@@ -141,12 +139,11 @@ def _with_clue(
         return replace(
             answer, helps=known.helps or answer.helps, evidence=(*answer.evidence, found)
         )
-    if not answer.helps.startswith(LOOK_AT_OUTPUT) or not read:
+    if not answer.logs or not read:
         return answer
-    command = answer.helps.partition(": ")[2]
     if output.errors(lines):
         return replace(
-            answer, helps=f"repair what the program reports; its whole output: {command}"
+            answer, helps=f"repair what the program reports; its whole output: {answer.logs}"
         )
     checked = (
         "its output" if lines else "its output, which is empty",
@@ -164,16 +161,18 @@ def _with_clue(
     )
 
 
-def _probed_port(answer: Answer, pod: Pod, manifest: Manifest, reader: CachedReader) -> Answer:
-    """Add evidence to `answer` on whether the pod listens on the port of its failing probe."""
-    word = next((w for w in ("Liveness", "Startup") if f"{w} probe" in answer.cause), "Readiness")
-    probe = Probe.of(word, manifest)
-    if not probe.port or "statuscode" in answer.cause:
-        return answer
+def _probed_port(
+    answer: Answer, pod: Pod, manifest: Manifest, reader: CachedReader
+) -> tuple[Answer, bool]:
+    """Add evidence on the port of a failing probe; also tell whether the pod listens on others."""
+    probe = Probe.of(answer.probe or "Readiness", manifest)
+    if not probe.port or "statuscode" in answer.probe:
+        return answer, False
     found = sockets.sockets_of(pod, reader)
     if isinstance(found, Unknown):
-        return _unchecked(answer, "where it listens", found)
+        return _unchecked(answer, "where it listens", found), False
     field = f"{probe.field}.{probe.handler}.port"
     deaf = sockets.deafness(pod, probe.port, "TCP", field, found, reader)
     seen = Evidence("sockets", f"it {deaf.text if deaf else sockets.listed(found)}")
-    return replace(answer, evidence=(seen,), helps=deaf.helps if deaf and found else answer.helps)
+    helps = deaf.helps if deaf and found else answer.helps
+    return replace(answer, evidence=(seen,), helps=helps), bool(deaf and deaf.elsewhere)

@@ -79,14 +79,13 @@ def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     cause = "; ".join([*([phase] if phase else []), *told]) if told or phase else ""
     if told and not phase:
         cause = f"is not as it should be: {cause}"
-    well = UNREPORTED
-    if conditions:
-        well = "is as it should be, by all its conditions"
+    well = "is as it should be, by all its conditions" if conditions else UNREPORTED
     return Answer(
         about,
         state,
         "ConditionFailed" if told else "Ready" if conditions else "Exists",
         cause or well,
+        so_far="is complete, by all its conditions" if conditions and not cause else "",
         details=(*condition_table(conditions), *event_table(events)),
     )
 

@@ -13,11 +13,12 @@ from wherry.machine import machine_file
 from wherry.machine.directory import service_of
 from wherry.machine.layout import Host
 from wherry.machine.masters import cluster_file
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.masters.lists import read_masters, read_or_empty
 from wherry.machine.plan import Machine, listeners
 from wherry.machine.ranges import CLUSTER_CIDR, Ranges
 from wherry.machine.remedy import SetFlags
 from wherry.machine.up.address import has_address
+from wherry.store.rpc.pin import pin_file
 
 log = logging.getLogger(__name__)
 _OTHER_PORTS: Final = "choose other ports with --ports-from"
@@ -69,8 +70,8 @@ def check_master_files(machine: Machine) -> None:
     lost = [path for name in ("ca.crt", "sa.key") if not (path := machine.pki / name).exists()]
     if len(masters) > 1 and lost:
         raise ConfigError(f"{lost[0]} is missing: copy it from another master")
-    defaults = directory / machine_file.FILE_NAME
-    joined = defaults.exists() and defaults.read_bytes().startswith(b"# Written by 'wherry join'")
+    have = machine_file.parse_machine(read_or_empty(directory / machine_file.FILE_NAME))
+    joined = have is not None and (have.apiservers or pin_file(directory / "store.sock").exists())
     if joined and not masters and not has_store:
         raise ConfigError(
             f"{directory / cluster_file.FILE_NAME} and the store are missing or empty: copy that "

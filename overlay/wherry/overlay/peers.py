@@ -43,17 +43,17 @@ def find_peers(
     own_subnet: IpNetwork,
     underlay: Underlay,
     backend: Backend,
-) -> tuple[list[Peer], list[str]]:
-    """Return the peers in the family of `pods`, and a message for each lease that is refused."""
+) -> tuple[list[Peer], dict[str, str]]:
+    """Return the peers in the family of `pods`, and the node of each refusal, by its message."""
     found = _Peers(pods, own_subnet, underlay, backend)
     oldest_first = sorted(
         leases, key=lambda lease: (lease.metadata.creation_timestamp or "", lease.metadata.name)
     )
-    refused = [
-        f"subnet lease {lease.metadata.name} of node {lease.node}: {why}"
+    refused = {
+        f"subnet lease {lease.metadata.name} of node {lease.node}: {why}": lease.node
         for lease in oldest_first
         if (why := found.add(lease))
-    ]
+    }
     return found.peers, refused
 
 

@@ -133,4 +133,4 @@ def lost_workload(service: Service, reader: CachedReader) -> tuple[Ref, Change] 
 def _lost_pods(ref: Ref, reader: CachedReader) -> Iterator[Evidence]:
     service = reader.one(k.SERVICE, Service, ref.name, ref.namespace)
     if service is not None and (lost := lost_workload(service, reader)):
-        yield Evidence("change", describe(*lost, reader), lost[0])
+        yield Evidence("change", describe(*lost, reader), lost[0], deleted=True)

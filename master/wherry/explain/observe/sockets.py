@@ -28,6 +28,8 @@ class Deaf:
     state: State
     text: str
     helps: str
+    elsewhere: bool = False
+    """It listens, but only on other ports."""
 
 
 def pod_path(pod: Pod, subresource: str) -> str:
@@ -91,7 +93,10 @@ def deafness(
     ):
         helps = f"the container declares {port}/{other.protocol}: set that protocol beside {field}, and {helps}"
     return Deaf(
-        state, f"{listed(sockets)}, and not on {port}/{protocol}" if sockets else listed(()), helps
+        state,
+        f"{listed(sockets)}, and not on {port}/{protocol}" if sockets else listed(()),
+        helps,
+        bool(sockets),
     )
 
 

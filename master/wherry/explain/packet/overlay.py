@@ -98,14 +98,14 @@ def _route(
     key = ("peers", own, to.version)
     peers, refused = reader.once(key, lambda: _peers(own, to.version, network, reader))
     outside = f"{address} is not in its subnet"
-    why = next((each for each in refused if f" of node {other}: " in each), outside)
+    why = next((why for why, node in refused.items() if node == other), outside)
     lacking = f"node {own} has no route to the pods of node {other}: {why}"
     return next((peer for peer in peers if peer.node == other and to in peer.subnet), lacking)
 
 
 def _peers(
     node: str, version: int, network: Network, reader: CachedReader
-) -> tuple[list[Peer], list[str]]:
+) -> tuple[list[Peer], dict[str, str]]:
     lease, subnet = _leases(node, version, reader)[0]
     pods = next((each for each in network.ranges if each.cidr.version == version), None)
     try:

@@ -62,7 +62,6 @@ _LOOP_RUN_S: Final = 3600.0
 STARTING_S: Final = 60.0
 """For this long after a start, a failing readiness probe, mount or sandbox is not a fault."""
 _PROBED: Final = "the agent on node {} goes on probing it; the pod gets traffic once it is ready"
-LOOK_AT_OUTPUT: Final = "look at its last output"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +75,9 @@ class Trouble:
     state: State = BROKEN
     container: str = ""
     """The container whose output may tell more."""
+    probe: str = ""
+    logs: str = ""
+    """`probe` and `logs` are those of `Answer`."""
 
 
 def unwrapped(message: str) -> str:
@@ -190,7 +192,7 @@ class Container:
             patience_s += Probe.of("Startup", self._manifest).patience_s
         state: State = WAITING if self._runs_s < patience_s else BROKEN
         cause = f"{self._name} runs and is not ready: {unwrapped(said)}"
-        return Trouble("ProbeFailed", cause, probe.remedy(said), again, state, name)
+        return Trouble("ProbeFailed", cause, probe.remedy(said), again, state, name, said)
 
     def _waiting(self, reason: str, message: str) -> Trouble:
         status, name, node = self._status, self._name, self._node
@@ -258,7 +260,7 @@ class Container:
             return Trouble("CannotStart", cause, start_remedy(end.message, manifest, self._node))
         if said := self._fatal_probe(end):
             cause = f"{ended}, because the agent stops it: {said}"
-            return found("ProbeFailed", cause, Probe.of(said, manifest).remedy(said))
+            return found("ProbeFailed", cause, Probe.of(said, manifest).remedy(said), probe=said)
         if end.exit_code in _STOPPED and (said := _last(self._events, "FailedPostStartHook")):
             cause = f"{ended}, because the agent stops it: {said}"
             return found("ContainerExited", cause, start_remedy(said, manifest, self._node))
@@ -270,8 +272,9 @@ class Container:
             return found("ContainerExited", ended, helps)
         if end.reason not in ("", "Error"):
             ended += f" ({end.reason})"
-        known = _EXIT_HELPS.get(end.exit_code, LOOK_AT_OUTPUT)
-        return found("ContainerExited", ended, f"{known}: {self._logs()}")
+        known, logs = _EXIT_HELPS.get(end.exit_code), self._logs()
+        helps = f"{known or 'look at its last output'}: {logs}"
+        return found("ContainerExited", ended, helps, logs="" if known else logs)
 
     def _has_default_limit(self) -> bool:
         """Tell whether the container's memory limit is a default that a LimitRange filled in."""

@@ -122,7 +122,16 @@ def _finished(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answ
         )
     found = _first_trouble(pod, events, reader) or Trouble("PodFailed", "")
     cause = f"has failed: {found.cause}"
-    return Answer(about, BROKEN, found.reason, cause, found.helps, container=found.container)
+    return Answer(
+        about,
+        BROKEN,
+        found.reason,
+        cause,
+        found.helps,
+        container=found.container,
+        probe=found.probe,
+        logs=found.logs,
+    )
 
 
 _FAILURES: Final = (
@@ -175,6 +184,8 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
             found.helps,
             found.next,
             container=found.container,
+            probe=found.probe,
+            logs=found.logs,
         )
     if pod.ready:
         return Answer(about, FINE, "Ready", f"runs on node {node} and is ready")
@@ -187,7 +198,7 @@ def _beside_twin(found: Trouble, pod: Pod, reader: CachedReader) -> Trouble:
     The unready pod may then be a standby.
     """
     owner, meta = pod.metadata.controller, pod.metadata
-    if owner is None or "Readiness probe failed" not in found.cause:
+    if owner is None or not found.probe.startswith("Readiness probe failed"):
         return found
     with suppress(ForbiddenError):
         twins = reader.by(POD, Pod, meta.namespace, _ready_template).get(_template(pod), ())

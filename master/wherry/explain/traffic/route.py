@@ -89,7 +89,7 @@ def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
         )
     served = f"is served at {', '.join(addresses)}"
     if told.state == FINE:
-        told = replace(told, reason="Ready", cause=served)
+        told = replace(told, reason="Ready", cause=served, so_far=served)
     else:
         told = replace(told, cause=f"{served}, but {told.cause}")
     with suppress(ForbiddenError):

@@ -369,7 +369,8 @@ def _complete(
         cause = f"has pods that keep restarting: {count}"
         return answer_for(kind, meta, reader, pods, BROKEN, "Restarting", cause, because=because)
     cause = f"is as it should be: {count}"
-    return answer_for(kind, meta, reader, pods, FINE, "Ready", cause, because=because)
+    answer = answer_for(kind, meta, reader, pods, FINE, "Ready", cause, because=because)
+    return replace(answer, so_far=f"is complete: {count}")
 
 
 def refusal_of(meta: ObjectMeta, reader: CachedReader) -> str:
@@ -404,8 +405,10 @@ def explain_stateful_set(ss: StatefulSet, reader: CachedReader) -> Answer:
             f"{answer.cause}. It changes pods one by one and waits for each, so a broken one also "
             "stops the update that would repair it"
         )
-        helps = f"once the template is right: kubectl delete pod -n {namespace} {name}"
-        return replace(answer, cause=cause, helps=helps)
+        command = f"kubectl delete pod -n {namespace} {name}"
+        return replace(
+            answer, cause=cause, helps=f"once the template is right: {command}", command=command
+        )
     return answer
 
 
