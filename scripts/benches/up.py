@@ -1,7 +1,8 @@
 """`wherry up`: cold start, memory and idle CPU of one master, 10,000 pods on 1,000 hollow nodes.
 
 The goals for a master's start, memory and idle CPU are in `scripts/bench versus`. Those for many
-nodes are ratios to a cluster of a tenth the size: a cost that grows with the size gives 10.
+nodes are ratios to a cluster of a tenth the size: a cost that grows with the size gives 10. The large
+cluster also runs on one etcd member with TLS, whose costs are counted too.
 """
 
 import argparse
@@ -23,6 +24,7 @@ from typing import Any
 from _report import Report, cpu_s, wait_until
 
 from support.ports import claim_row
+from support.store.real.etcd_of_page import Etcd, etcd_of_page
 from wherry.machine.plan import PORTS
 
 PODS_A_NODE = 10
@@ -41,7 +43,7 @@ GOALS = {
 class Cluster:
     """One `wherry up` on ports of its own."""
 
-    def __init__(self, nodes: int) -> None:
+    def __init__(self, nodes: int, *flags: str) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="wherry-bench-"))
         self.port = claim_row(len(PORTS))
         self.began = time.perf_counter()
@@ -49,7 +51,7 @@ class Cluster:
             [
                 *(sys.executable, "-m", "wherry.cli", "up", "--runtime", "hollow"),
                 *("--nodes", str(nodes), "--ports-from", str(self.port)),
-                *("--data-dir", str(self.directory), "--health-port", "0"),
+                *("--data-dir", str(self.directory), "--health-port", "0", *flags),
             ],
             stdout=subprocess.DEVNULL,
             stderr=(self.directory / "up.log").open("wb"),
@@ -151,22 +153,26 @@ def idle_percent(pids: dict[str, int]) -> dict[str, float]:
     return {name: (cpu_s(pid) - before[name]) / IDLE_S * 100 for name, pid in pids.items()}
 
 
-def many(report: Report, nodes: int) -> dict[str, float]:
+def many(report: Report, nodes: int, etcd: Etcd | None = None) -> dict[str, float]:
     """Register nodes, run ten pods on each, rest, and delete the pods; return the costs of `GOALS`."""
-    cluster, replicas = Cluster(nodes), nodes * PODS_A_NODE
+    cluster, replicas = Cluster(nodes, *(etcd.flags if etcd else ())), nodes * PODS_A_NODE
+    label = f"{nodes:,} nodes on etcd" if etcd else f"{nodes:,} nodes"
     costs: dict[str, float] = {}
+
+    def processes() -> dict[str, int]:
+        return cluster.children() | ({"etcd": etcd.running["e1"].pid} if etcd else {})
 
     def total(what: str, parts: dict[str, float], unit: str) -> None:
         costs[what] = sum(parts.values())
-        report.add(f"{nodes:,} nodes: {what}", costs[what], unit)
+        report.add(f"{label}: {what}", costs[what], unit)
         for name, part in sorted(parts.items()):
-            report.add(f"{nodes:,} nodes: {what}, {name}", part, unit)
+            report.add(f"{label}: {what}, {name}", part, unit)
 
     def phase(what: str, done: Callable[[], bool]) -> None:
-        before = {name: cpu_s(pid) for name, pid in cluster.children().items()}
+        before = {name: cpu_s(pid) for name, pid in processes().items()}
         took_s = wait_until(done, within_s=LONGEST_S, what=what, every_s=max(0.1, nodes / 1000))
-        report.add(f"{nodes:,} nodes: {what} after", took_s, "s")
-        used = {name: cpu_s(pid) - before.get(name, 0) for name, pid in cluster.children().items()}
+        report.add(f"{label}: {what} after", took_s, "s")
+        used = {name: cpu_s(pid) - before.get(name, 0) for name, pid in processes().items()}
         total(f"CPU until {what}", used, "s")
 
     def available() -> int:
@@ -179,7 +185,7 @@ def many(report: Report, nodes: int) -> dict[str, float]:
         cluster.call("POST", DEPLOYMENTS, deployment(replicas))
         phase("the pods are Running", lambda: available() == replicas)
         time.sleep(max(5.0, IDLE_S * nodes / 1000))  # events are still being written
-        pids = {**cluster.children(), "up": cluster.process.pid}
+        pids = {**processes(), "up": cluster.process.pid}
         total("idle CPU with these pods", idle_percent(pids), "%")
         total("memory with these pods", {name: pss_mb(pid) for name, pid in pids.items()}, "MB")
         cluster.call("DELETE", f"{DEPLOYMENTS}/many")
@@ -215,6 +221,10 @@ def main() -> int:
     small, large = (many(report, nodes) for nodes in (options.nodes // 10, options.nodes))
     for what, goal in GOALS.items():
         report.add(f"{what}, to a tenth the size", large[what] / small[what], "x", f"<= {goal}")
+    with tempfile.TemporaryDirectory() as scratch, etcd_of_page(Path(scratch)) as etcd:
+        on_etcd = many(report, options.nodes, etcd)
+    for what in GOALS:
+        report.add(f"{what}, on etcd to our store", on_etcd[what] / large[what], "x")
     return report.finish(options.json)
 
 

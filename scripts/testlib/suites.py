@@ -70,6 +70,7 @@ SUITES: Final = (
     _tests("lab-agent", "cluster/agent/"),
     _tests("lab-machine", "cluster/machine/"),
     _tests("lab-rotation", "cluster/machine/test_cluster_rotation"),
+    _tests("lab-etcd", "cluster/machine/test_cluster_etcd"),
     _tests("lab-volumes", "cluster/cli/test_cluster_volume"),
     _tests("lab-addons", "cluster/addons/"),
     _tests("lab-backup", "cluster/addons/backup/"),

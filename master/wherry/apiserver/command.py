@@ -101,10 +101,22 @@ class Flags:
         "Use only stores or etcd members with this cluster id, in hexadecimal.  [default: that of "
         "the store at unix:///PATH, or of the first that answers]",
     ] = ""
+    etcd_cafile: Annotated[
+        Path | None, FILE, "The authority of etcd.  [default: --client-ca-file]"
+    ] = None
+    etcd_certfile: Annotated[
+        Path | None, FILE, "Client certificate for etcd.  [default: --tls-cert-file]"
+    ] = None
+    etcd_keyfile: Annotated[Path | None, FILE, "Its private key."] = None
+    etcd_holds: Annotated[
+        str,
+        "Use etcd only while it holds the cluster with this id, as 'wherry up' records it.",
+        Flag(metavar="ID"),
+    ] = ""
     refuse_retired_credentials: Annotated[
         bool,
         "Listen only once the store has confirmed that 'wherry rotate' has not retired this "
-        "server's authority, ServiceAccount key or join token.",
+        "server's authority, ServiceAccount key or join token, and that it is not being moved.",
     ] = False
     service_cluster_ip_range: Annotated[
         str, "Cluster IPs of Services.", Flag(metavar="CIDR[,CIDR]")
@@ -255,6 +267,14 @@ def _tls(flags: Flags) -> TlsFiles:
     return TlsFiles(flags.tls_cert_file, flags.tls_private_key_file, flags.client_ca_file)
 
 
+def _etcd_tls(flags: Flags) -> TlsFiles | None:
+    if flags.etcd_certfile and flags.etcd_keyfile and flags.etcd_cafile:
+        return TlsFiles(flags.etcd_certfile, flags.etcd_keyfile, flags.etcd_cafile)
+    if flags.etcd_certfile or flags.etcd_keyfile or flags.etcd_cafile:
+        raise ConfigError("give all of --etcd-cafile, --etcd-certfile and --etcd-keyfile")
+    return None
+
+
 def bootstrap_config(flags: Flags, config: RegistryConfig) -> BootstrapConfig:
     """Return the configuration of the objects created at start-up, such as Service `kubernetes`."""
     return BootstrapConfig(
@@ -290,7 +310,15 @@ async def assembled(
     clock, rng = runtime.clock, runtime.rng
     endpoints = [url for value in flags.store for url in value.split(",") if url]
     encryption = Encryption(flags.encryption_provider_config)
-    opened = open_store(endpoints, tls, clock=clock, rng=rng, cluster=flags.store_cluster_id)
+    opened = open_store(
+        endpoints,
+        tls,
+        clock=clock,
+        rng=rng,
+        cluster=flags.store_cluster_id,
+        etcd=_etcd_tls(flags),
+        holds=flags.etcd_holds,
+    )
     await opened.prepare()
     plain = TransformingStore(
         opened.store, encryption, skip_unreadable=flags.unsafe_skip_unreadable_objects

@@ -9,7 +9,7 @@ from wherry.machine.certificates.obtain import TIMEOUT_S
 from wherry.machine.directory import installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.run import join
-from wherry.machine.settings.files import set_flag
+from wherry.machine.settings.files import set_flags
 from wherry.process.flags import DIRECTORY, Flag, with_parameters
 
 
@@ -60,5 +60,5 @@ def command(
     )
     click.echo(report)
     if proxy_mode:
-        set_flag(directory, "proxy-mode", proxy_mode)
+        set_flags(directory, {"proxy-mode": proxy_mode})
         click.echo(f"'wherry up' will use --proxy-mode {proxy_mode}")

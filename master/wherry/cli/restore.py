@@ -5,9 +5,11 @@ from pathlib import Path
 from typing import Annotated
 
 import click
+from click.core import ParameterSource
 
 from wherry.api.times import format_time
 from wherry.machine.backup.restore import restore
+from wherry.machine.datastore.flags import Datastore
 from wherry.machine.directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.settings.last_start import last_settings
@@ -25,6 +27,7 @@ class Flags:
     ] = None
     name: Annotated[str, "This master's name.  [default: that of the saved one]"] = ""
     address: Annotated[str, "The address others reach it at.  [default: the saved one]"] = ""
+    datastore: Datastore
     keep_credentials: Annotated[
         bool, "Keep this master's keys, certificates and tokens, as after a 'wherry rotate'."
     ] = False
@@ -43,6 +46,7 @@ def command(flags: Flags, file: Path) -> None:
     replaced files are kept in the data directory, and volumes are not touched.
     """
     directory = (flags.data_dir or default_directory()).absolute()
+    source = click.get_current_context().get_parameter_source("datastore_endpoint")
     done = restore(
         file,
         directory,
@@ -50,6 +54,7 @@ def command(flags: Flags, file: Path) -> None:
         address=flags.address,
         force=flags.force,
         keep_credentials=flags.keep_credentials,
+        datastore=None if source is ParameterSource.DEFAULT else flags.datastore,
     )
     click.echo(
         f"Restored master {done.host.name} ({done.host.address}) to {directory}: {done.keys} keys, "

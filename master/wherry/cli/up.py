@@ -10,8 +10,9 @@ import contextlib
 import logging
 import os
 import shlex
+import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -39,16 +40,17 @@ from wherry.machine.up.address import choose_address
 from wherry.machine.up.preload import preload
 from wherry.machine.up.prepare import discard_directory
 from wherry.machine.up.real_node import refuse_default_runtime, refuse_installed
-from wherry.machine.up.supervise import supervise
+from wherry.machine.up.supervise import MovedError, supervise
 from wherry.process.command import process_command
 from wherry.process.flags import with_flags
-from wherry.process.run import ProcessOptions, run
+from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.spare import fork_spares
 from wherry.process.supervisor import STOP_ALL_S
 
 log = logging.getLogger(__name__)
 _GIVEN = "wherry.up.given"
-"""The key in click's `Context.meta` of the flags from files and command line, and of `--config`."""
+"""The key in click's `Context.meta` of the flags from files and command line, of `--config`, and
+of the command line itself."""
 
 
 class _Command(click.Command):
@@ -62,7 +64,7 @@ class _Command(click.Command):
         file = given.pop("config", None)
         config = None if file is None else Path(str(file))
         values = effective(given, config)
-        ctx.meta[_GIVEN] = values, config
+        ctx.meta[_GIVEN] = values, config, tuple(args)
         return super().parse_args(ctx, as_arguments(values))
 
 
@@ -70,7 +72,7 @@ class _Command(click.Command):
 @with_flags(Settings)
 def command(process: ProcessOptions, flags: Settings) -> None:
     """Run and supervise all processes of this machine, until told to stop."""
-    values, config = click.get_current_context().meta[_GIVEN]
+    values, config, arguments = click.get_current_context().meta[_GIVEN]
     directory = flags.data_dir or own_directory()
     scratch = flags.ephemeral and flags.data_dir is None
     if not scratch:
@@ -100,12 +102,24 @@ def command(process: ProcessOptions, flags: Settings) -> None:
                 during=in_kubeconfig,
                 on_ready=_greet,
             )
-            run(partial(record_exit, main, lock), process)
+            run(partial(record_exit, partial(_again_after_move, main, arguments), lock), process)
     finally:
         for spare in spares:
             spare.dismiss()
         if scratch:
             discard_directory(machine.directory)
+
+
+async def _again_after_move(
+    main: Callable[[Runtime], Awaitable[None]], arguments: Sequence[str], runtime: Runtime
+) -> None:
+    """Run `main`; when its processes have ended for a move to etcd, become a new `wherry up`."""
+    try:
+        await main(runtime)
+    except* MovedError:
+        log.info("the cluster has moved to etcd; starting again")
+        python = [sys.executable, *(["-I"] if sys.flags.isolated else [])]
+        os.execv(sys.executable, [*python, "-m", "wherry.cli", "up", *arguments])  # noqa: S606  # no shell
 
 
 def _address(flags: Settings) -> str:

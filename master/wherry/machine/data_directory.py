@@ -20,6 +20,8 @@ CREDENTIALS: Final = {
     "token": ("tokens.csv", "join.token"),
 }
 """The files of each credential of `wherry rotate`, which are the same on all masters."""
+MOVE: Final = "move.json"
+"""The order of a `wherry datastore move` in which this master takes part."""
 LAST_RESTORE: Final = "last-restore.json"
 """Lists the files that restores have written for flags and for `wherry backup --include`."""
 
@@ -113,15 +115,15 @@ ENTRIES: Final = (
     ),
     Entry(
         "before-restore-* store.before-restore-* store.before-recovery-* store.before-rejoin-* "
-        f"{DIVERGED}",
-        "what a restore or a recovery has replaced; only a purge deletes them",
+        f"store.before-move-* {DIVERGED}",
+        "what a restore, a recovery or a move has replaced; only a purge deletes them",
     ),
     Entry("before-upgrade.tar", "the backup that the last [upgrade](upgrades.md) has saved"),
     Entry("lock store.restoring restore.unfinished", reserved=True),
     Entry("join.unfinished recovery.unfinished store.recovering store.rejoining restore.unstarted"),
     Entry("containerd dns overlay proxy run restic-cache store.sock* apiservers stores masters"),
     Entry(f"last-start.json last-backup.json {LAST_RESTORE} {ARCHIVE_FOLDER} .*.[0-9]*.tmp"),
-    Entry(f".before-upgrade.tar.*.wherry-part {FORMER_MASTERS}"),
+    Entry(f".before-upgrade.tar.*.wherry-part {FORMER_MASTERS} {MOVE}"),
 )
 SAVED: Final = tuple(name for e in ENTRIES if e.saved for name in e.patterns.split())
 REPLACED: Final = tuple(name for e in ENTRIES if e.replaced for name in e.patterns.split())

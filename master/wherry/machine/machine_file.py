@@ -18,7 +18,9 @@ from wherry.process.config_file import parse_config
 
 log = logging.getLogger(__name__)
 FILE_NAME = "machine.yaml"
-_HEAD = "# Written by 'wherry join': defaults of 'wherry up --data-dir' with this directory.\n"
+SIGNATURE = b"# Written by 'wherry join'"
+"""Part of the format: it tells the file of a joined machine from one that the owner wrote."""
+_HEAD = f"{SIGNATURE.decode()}: defaults of 'wherry up --data-dir' with this directory.\n"
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from wherry.machine.datastore.flags import Datastore
 from wherry.machine.layout import Host, addon_identity
 from wherry.machine.parts import controller_flags
 from wherry.machine.ports import TCP, Port
@@ -89,6 +90,10 @@ class Machine:
     """The virtual IP address shared by all API servers, which the masters announce by ARP."""
     arguments: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Further flags of each process, by its name; they come last, so they win."""
+    datastore: Datastore = field(default_factory=Datastore)
+    """The etcd that stands in the place of the masters' own store, if there is one."""
+    datastore_id: str = ""
+    """The id of the cluster that this etcd must hold."""
     disabled: tuple[str, ...] = ()
     """The built-in parts that `--disable` turns off (see `wherry.machine.parts`)."""
     addons: tuple[Addon, ...] = ()
@@ -106,6 +111,11 @@ class Machine:
     def manifests(self) -> Path:
         """Return the directory of manifests that a master applies to the cluster automatically."""
         return self.directory / "manifests"
+
+    @property
+    def has_store(self) -> bool:
+        """Tell whether this machine runs a member of Wherry's own store."""
+        return "master" in self.roles and not (self.ephemeral or self.datastore)
 
     @property
     def is_worker(self) -> bool:
@@ -164,7 +174,7 @@ def plan(machine: Machine) -> list[Planned]:
     master: list[Planned] = []
     node: list[Planned] = []
     if "master" in machine.roles:
-        master += [] if machine.ephemeral else [_store(machine)]
+        master += [_store(machine)] if machine.has_store else []
         master += [_apiserver(machine), *_deciders(machine), *_addons(machine)]
     if "node" in machine.roles:
         node += [_hollow(machine)] if machine.runtime == "hollow" else _node(machine)
@@ -186,7 +196,7 @@ def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> 
     arguments = (name, *map(str, flags), *machine.flags_of(name), "--health-port", str(port))
     after: tuple[str, ...] = ()
     uses: tuple[str, ...] = ()
-    if name == "apiserver" and not machine.ephemeral:
+    if name == "apiserver" and machine.has_store:
         uses = ("store",)
     elif "master" in machine.roles and name not in ("store", "apiserver"):
         if name in _NODE and machine.runtime != "hollow":
@@ -236,7 +246,10 @@ def _store(machine: Machine) -> Planned:
 
 def _apiserver(machine: Machine) -> Planned:
     pki, ports = machine.pki, machine.ports
-    stores = f"unix://{machine.directory / 'store.sock'},file://{machine.stores_file}"
+    own = f"unix://{machine.directory / 'store.sock'},file://{machine.stores_file}"
+    stores = ["--store", "memory://" if machine.ephemeral else own]
+    if machine.datastore:
+        stores = [*machine.datastore.arguments(), f"--etcd-holds={machine.datastore_id}"]
     front_proxy: list[str | Path] = [
         *("--proxy-client-cert-file", pki / "front-proxy-client.crt"),
         *("--proxy-client-key-file", pki / "front-proxy-client.key"),
@@ -252,7 +265,7 @@ def _apiserver(machine: Machine) -> Planned:
             *(("--floating-address", machine.api_address) if machine.api_address else ()),
             *("--secure-port", ports["secure"]),
             *("--grpc-port", ports["grpc"]),
-            *("--store", "memory://" if machine.ephemeral else stores),
+            *stores,
             *("--history-dir", "memory://" if machine.ephemeral else machine.directory / "history"),
             *(() if machine.ephemeral else ("--refuse-retired-credentials",)),
             *("--service-cluster-ip-range", machine.service_cidr),

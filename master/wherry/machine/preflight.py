@@ -18,7 +18,6 @@ from wherry.machine.plan import Machine, listeners
 from wherry.machine.ranges import CLUSTER_CIDR, Ranges
 from wherry.machine.remedy import SetFlags
 from wherry.machine.up.address import has_address
-from wherry.store.rpc.pin import pin_file
 
 log = logging.getLogger(__name__)
 _OTHER_PORTS: Final = "choose other ports with --ports-from"
@@ -70,14 +69,13 @@ def check_master_files(machine: Machine) -> None:
     lost = [path for name in ("ca.crt", "sa.key") if not (path := machine.pki / name).exists()]
     if len(masters) > 1 and lost:
         raise ConfigError(f"{lost[0]} is missing: copy it from another master")
-    have = machine_file.parse_machine(read_or_empty(directory / machine_file.FILE_NAME))
-    joined = have is not None and (have.apiservers or pin_file(directory / "store.sock").exists())
+    joined = read_or_empty(directory / machine_file.FILE_NAME).startswith(machine_file.SIGNATURE)
     if joined and not masters and not has_store:
         raise ConfigError(
             f"{directory / cluster_file.FILE_NAME} and the store are missing or empty: copy that "
             "file from another master; a machine that joined as a node is started with --role node"
         )
-    if len(masters) == 1 and not has_store:
+    if len(masters) == 1 and not has_store and not machine.datastore:
         log.warning(
             "%s holds no store, so the cluster starts empty; if it had objects, stop it and "
             "restore them (see 'wherry docs backup')",

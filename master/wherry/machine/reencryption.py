@@ -19,6 +19,7 @@ from wherry.apiserver.history.database import DiskError, providers_in
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine.backup.contents import BEFORE_UPGRADE
 from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
+from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import at
 from wherry.store.kv import CompactedError, Range
 from wherry.store.rpc.client import StoreClient
@@ -54,6 +55,11 @@ async def check_objects(
         ConfigError: no store of this user runs in `directory`.
     """
     socket = directory / "store.sock"
+    if read_masters(directory).datastore:
+        raise ConfigError(
+            "the objects are in etcd, whose files this command can neither search nor replace: see "
+            "'wherry docs etcd#what-differs'"
+        )
     if not os.access(socket, os.W_OK):
         raise ConfigError(
             f"cannot use {socket}: run this on a master, with the user and --data-dir of 'wherry up'"

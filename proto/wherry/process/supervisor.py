@@ -101,6 +101,8 @@ class _Life:
     """The present process is to be replaced."""
     outcome: asyncio.Event = field(default_factory=asyncio.Event)
     """A process that began after the last `restart` is ready, or failing."""
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+    """A process has ended since the last `end`."""
     started: bool = False
     outdated: bool = False
     """The running process has read void data, so it is killed and not left to finish its work."""
@@ -190,6 +192,13 @@ class Supervisor:
         if life.state is not State.RUNNING:
             raise ConfigError(life.failure)
 
+    async def end(self, name: str) -> None:
+        """End a child's process, and return when it has ended; the next one starts at once."""
+        life = self._lives[name]
+        life.ended.clear()
+        life.restart.set()
+        await life.ended.wait()
+
     async def run(self) -> None:
         """Start the children and restart those that exit; stop them in order on cancellation.
 
@@ -226,6 +235,7 @@ class Supervisor:
                 life.restart.clear()
                 life.outdated = False
                 code = await self._run_once(child, life)
+                life.ended.set()
                 if self._stopping.is_set():
                     break
                 if life.restart.is_set():

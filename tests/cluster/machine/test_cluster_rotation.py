@@ -8,17 +8,14 @@ import base64
 import json
 import os
 from collections.abc import Iterator
-from dataclasses import dataclass
 
 import pytest
 
-from lablib import bringup, containerd, demo, mounts, network, ranges, state, teardown
+from lablib import demo
 from lablib.chaos import clients
 from lablib.kubectl import debian_build
-from lablib.layout import Layout
-from lablib.names import Role, Runtime
-from lablib.processes import Processes
 from support.clusters.lab import Kubectl
+from support.clusters.lab_hosts import containers, lab_hosts
 from support.clusters.master_hosts import Load, Machines
 from support.clusters.rotation import (
     accepting,
@@ -31,7 +28,6 @@ from support.clusters.rotation import (
     rotate_and_kill,
     watching,
 )
-from support.store.real.process import Host
 from support.waiting import until
 
 pytestmark = [pytest.mark.release, pytest.mark.needs("kubectl", "etcdctl")]
@@ -61,65 +57,10 @@ SECRET = {
 }
 
 
-@dataclass(frozen=True)
-class LabHosts:
-    hosts: dict[str, Host]
-
-
 @pytest.fixture
-def layout() -> Iterator[Layout]:
-    with state.exclusive("ranges"):
-        made = Layout(LAB, ranges.choose(LAB, network.routed_networks()), 3, 2, Runtime.CRI)
-        state.write(made, state.Phase.STARTING)
-        network.create(made)
-    try:
-        made.data.mkdir(parents=True)
-        bringup.fill_registry(made)
-        bringup.launch(made, Processes(made), made.of(Role.REGISTRY), "registry")
-        for host in made.of(Role.NODE):
-            mounts.create(made, host)
-            containerd.write_files(made, host)
-        bringup.launch(made, Processes(made), made.of(Role.NODE), "containerd")
-        yield made
-    finally:
-        teardown.destroy(LAB)
-
-
-@pytest.fixture
-def made(layout: Layout) -> Iterator[Machines]:
-    hosts = {
-        host.name: Host(
-            str(layout.address(host)),
-            (
-                "nsenter",
-                f"--net=/run/netns/{layout.netns(host)}",
-                "--",
-                *mounts.inside(layout, host, ()),
-            ),
-        )
-        for host in layout.hosts
-    }
-    five, first = Machines(layout.data, LabHosts(hosts)), MASTERS[0]
-    try:
-        five.up(first, "--role", "master", "--name", first, "--address", five.address(first))
-        for name in MASTERS[1:]:
-            five.become_master(name, first)
-        for host in layout.of(Role.NODE):
-            five.done(host.name, *five.join_words(host.name, join_token(five, first), first))
-            five.up(
-                host.name,
-                *("--runtime=cri", f"--runtime-endpoint=unix://{layout.containerd_socket(host)}"),
-                f"--kubelet-arg=cgroup-root={layout.cgroup(host)}",
-                f"--kubelet-arg=registry-config-path={containerd.certs(layout, host)}",
-                f"--overlay-arg=cni-conf-dir={containerd.cni_conf(layout, host)}",
-                f"--overlay-arg=cni-data-dir={containerd.cni_data(layout, host)}",
-            )
-        until(lambda: not five.not_ready(first), "both nodes are Ready")
+def made() -> Iterator[Machines]:
+    with lab_hosts(LAB, len(MASTERS)) as five:
         yield five
-    finally:
-        for name in (*MASTERS, *NODES):
-            print(f"---- {name}\n{five.log(name)}")
-        five.close()
 
 
 def start_load(kubectl: Kubectl) -> None:
@@ -136,14 +77,6 @@ def start_load(kubectl: Kubectl) -> None:
         pod["spec"]["containers"].append(operator)
         kubectl("apply", "-f", "-", stdin=json.dumps(pod))
     kubectl("wait", "--for=condition=Ready", "pods", "--all", "--timeout=280s", timeout_s=300)
-
-
-def containers(kubectl: Kubectl) -> set[tuple[str, str, int]]:
-    return {
-        (pod["metadata"]["uid"], status["containerID"], status["restartCount"])
-        for pod in kubectl.json("pods")["items"]
-        for status in pod["status"]["containerStatuses"]
-    }
 
 
 def secret_token(kubectl: Kubectl) -> str:

@@ -14,7 +14,7 @@ import pytest
 from google.protobuf.message import Message
 
 from support.pauses import attempts
-from support.store.real.etcd_pair import Server, asked, differences, pair, told
+from support.store.real.etcd_pair import Server, asked, differences, ours, pair, told
 from wherry.client.clock import SystemClock
 from wherry.wire.etcd import election_pb2, lock_pb2, rpc_pb2
 from wherry.wire.etcd.rpc_pb2 import (
@@ -615,3 +615,17 @@ def test_maintenance(servers: tuple[Server, Server]) -> None:
         assert hashed.header.revision == status.header.revision
         assert hashed.hash == server.maintenance.HashKV(m.HashKVRequest()).hash
         assert sum(len(one.blob) for one in server.maintenance.Snapshot(m.SnapshotRequest())) > 0
+
+
+def test_a_watch_from_the_compacted_revision_has_its_deletion() -> None:
+    """Debian 12's etcd leaves it out (etcd-io/etcd#18089), so only our server is asked."""
+    with ours() as server, contextlib.closing(Stream(server)) as stream:
+        server.kv.Put(PutRequest(key=b"/k"))
+        deleted = server.kv.DeleteRange(rpc_pb2.DeleteRangeRequest(key=b"/k")).header.revision
+        server.kv.Put(PutRequest(key=b"/k"))
+        server.kv.Compact(rpc_pb2.CompactionRequest(revision=deleted, physical=True))
+        stream.send(W(key=b"/k", start_revision=deleted))
+        assert stream.next().created
+        assert [(event.type, event.kv.mod_revision) for event in stream.next().events] == [
+            (1, deleted)
+        ]

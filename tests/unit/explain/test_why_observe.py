@@ -2,6 +2,7 @@
 
 import base64
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -435,7 +436,7 @@ def test_advice_is_printed_once() -> None:
     assert format_text(why(POD, "app", pod, *SURROUNDINGS)).count("What helps") == 1
     below = Answer(Ref(POD, "a"), "broken", "ContainerExited", "ends", "kubectl delete pod a")
     above = Answer(Ref(POD, "b"), "broken", "R", "waits", "do: kubectl delete pod a", "", (below,))
-    assert format_text(above).count("What helps") == 1
+    assert format_text(replace(above, command=below.helps)).count("What helps") == 1
 
 
 def test_a_pod_of_an_older_template_needs_only_to_be_deleted() -> None:

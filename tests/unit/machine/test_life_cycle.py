@@ -11,7 +11,7 @@ from wherry.machine.data_directory import is_ours
 from wherry.machine.install import paths
 from wherry.machine.install.record import Record, format_record
 from wherry.machine.life_cycle import STAGES, Stage, begin, refuse_unusable, stage_of
-from wherry.machine.settings.files import adopt, effective, move, set_flag
+from wherry.machine.settings.files import adopt, effective, move, set_flags
 from wherry.machine.settings.flags import read
 from wherry.machine.settings.last_start import last_settings
 
@@ -82,7 +82,7 @@ def test_a_join_edits_the_installations_file_and_leaves_the_identity(installed):
     identity = {"role": ["master"], "runtime": "cri", "name": "m2", "address": "10.0.0.2"}
     (installed / "machine.yaml").write_text(yaml.safe_dump({**identity, "enable": ["mesh"]}))
     adopt(installed)
-    set_flag(installed, "proxy-mode", "nftables")
+    set_flags(installed, {"proxy-mode": "nftables"})
     assert read(installed / "machine.yaml") == identity
     found = read(paths.SETTINGS)
     assert (found["enable"], found["proxy-mode"]) == (["mesh"], "nftables")

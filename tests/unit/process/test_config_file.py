@@ -15,7 +15,7 @@ from wherry.apiserver.audit.policy import Policy
 from wherry.apiserver.encryption.config import Encryption
 from wherry.machine.machine_file import parse_machine
 from wherry.machine.masters.cluster_file import parse_cluster_file
-from wherry.machine.settings.files import set_flag
+from wherry.machine.settings.files import set_flags
 from wherry.process.config_file import parse_config, read_config
 from wherry.scheduler.config.configuration import decode, published, read_document
 from wherry.scheduler.config.profiles import profiles_of
@@ -92,7 +92,7 @@ def registries(path: Path) -> object:
 
 def machine(path: Path) -> object:
     file = path.rename(path.with_name("machine.yaml"))
-    set_flag(path.parent, "proxy-mode", "nftables")
+    set_flags(path.parent, {"proxy-mode": "nftables"})
     found = parse_machine(file.read_bytes())
     return found.host.name, found.roles, found.flags
 

@@ -45,7 +45,7 @@ def short(files):
         ("master/wherry/addons/helm/why.py", "decide docs helm hooks"),
         ("master/wherry/addons/helm/manifests/kinds.yaml", "decide docs helm hooks"),
         ("master/wherry/explain/gone.py", "docs hooks"),
-        ("master/wherry/cli/secrets_encrypt.py", "docs hosts"),
+        ("master/wherry/cli/maintain/secrets_encrypt.py", "docs hosts"),
         ("tests/support/rig.py", "answer dig docs"),
         ("tests/support/fixtures.py", "dig docs helm life"),
         ("tests/netns/dns/test_hosts.py", "docs hosts"),

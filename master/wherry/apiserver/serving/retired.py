@@ -1,13 +1,17 @@
-"""Keeps the listeners closed while this API server holds a credential that was retired."""
+"""Keeps the listeners closed while this API server holds a credential that was retired.
+
+They also stay closed while the store is being moved to etcd, and for ever afterwards.
+"""
 
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, NoReturn
 
 from wherry.api.errors import ConfigError, WherryError
-from wherry.store import retired
-from wherry.store.kv import Store
+from wherry.store import moving, retired
+from wherry.store.kv import Range, Store, prefix_end
 from wherry.store.retired import Fingerprints
 
 log = logging.getLogger(__name__)
@@ -34,7 +38,7 @@ class RetiredGuard:
         The read is linearizable, because a store that was rolled back lacks the list too. New
         files need a restart, since the server has read its keys already.
         """
-        while (found := await self._look(serializable=False)) is None:  # noqa: ASYNC110  # another process
+        while (found := await self._look(serializable=False)) is None or await self._is_moving():  # noqa: ASYNC110  # another process
             await asyncio.sleep(_AGAIN_S)
         self._failure = found or None
         if found:
@@ -52,11 +56,20 @@ class RetiredGuard:
             if found := await self._look(serializable=True):
                 raise ConfigError(found)
 
+    async def _is_moving(self) -> bool:
+        with suppress(WherryError):
+            keys = Range(moving.PREFIX, prefix_end(moving.PREFIX), count_only=True)
+            if not (await self._store.range(keys)).count:
+                return False
+            self._failure = "'wherry datastore move' has stopped the API servers"
+        return True
+
     async def _look(self, *, serializable: bool) -> str | None:
         """Return which credentials are retired, "" if none is, None if the store has no answer."""
         try:
             listed = await retired.read(self._store, serializable=serializable)
-        except WherryError:
+        except WherryError as error:
+            self._failure = self._failure and f"waiting for the store: {error}"
             return None
         found = retired.among(self._at_start | self._held(), listed) if listed else []
         return f"it has a credential that 'wherry rotate {found[0]}' has retired" if found else ""

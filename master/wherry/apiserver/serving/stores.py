@@ -42,7 +42,14 @@ class Opened:
 
 
 def open_store(
-    endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Random, cluster: str = ""
+    endpoints: Sequence[str],
+    tls: TlsFiles,
+    *,
+    clock: Clock,
+    rng: Random,
+    cluster: str = "",
+    etcd: TlsFiles | None = None,
+    holds: str = "",
 ) -> Opened:
     """Return the store that the endpoints name; it connects when it is first used.
 
@@ -56,6 +63,8 @@ def open_store(
         clock: The clock of an in-memory store.
         rng: Jitter of retries.
         cluster: `--store-cluster-id`.
+        etcd: The client certificate and CA for etcd, also on loopback.
+        holds: `--etcd-holds`.
 
     Raises:
         ConfigError: an endpoint is malformed, or kinds of endpoints are mixed.
@@ -70,7 +79,9 @@ def open_store(
         for address in addresses:
             _host(address)
         local = all(_host(address) in _LOOPBACK for address in addresses)
-        return Opened(EtcdStore(addresses, rng, tls=None if local else tls, pin=pin))
+        return Opened(
+            EtcdStore(addresses, rng, tls=etcd or (None if local else tls), pin=pin, holds=holds)
+        )
     for endpoint in endpoints:
         scheme, found, _ = endpoint.partition("://")
         if found and scheme not in ("unix", "file"):

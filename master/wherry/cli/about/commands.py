@@ -50,8 +50,11 @@ HEADINGS: Final = {
             "wherry.cli.recovery", "Name the backup location; write the recovery file."
         ),
         "alerts": Entry("wherry.cli.alerts", "Send a test message to the destinations of alerts."),
-        "rotate": Entry("wherry.cli.rotate", "Replace the join token, ServiceAccount key or CA."),
-        "secrets-encrypt": Entry("wherry.cli.secrets_encrypt", "Encrypt stored Secrets."),
+        "rotate": Entry(
+            "wherry.cli.maintain.rotate", "Replace the join token, ServiceAccount key or CA."
+        ),
+        "secrets-encrypt": Entry("wherry.cli.maintain.secrets_encrypt", "Encrypt stored Secrets."),
+        "datastore": Entry("wherry.cli.maintain.datastore", "Move the cluster to an etcd."),
         "uninstall": Entry(
             "wherry.cli.uninstall", "End this machine's pods; remove the installation."
         ),

@@ -112,9 +112,9 @@ def _peers(
         # No object tells the host's netmask, so all hosts count as one segment.
         underlay = Underlay("", ip_interface(f"{lease.of_version(version)[0]}/0"), 0)
     except ValueError:
-        return [], []
+        return [], {}
     if pods is None or underlay.address.version != version:
-        return [], []
+        return [], {}
     return find_peers(
         reader.all(SUBNET_LEASE, SubnetLease), pods, subnet, underlay, network.backend
     )

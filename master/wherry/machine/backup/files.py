@@ -13,6 +13,7 @@ from typing import Any, Final
 from wherry.api.errors import ConfigError
 from wherry.machine.backup.contents import OUTSIDE, LastStart
 from wherry.machine.data_directory import SAVED
+from wherry.machine.datastore.flags import FILES
 from wherry.machine.directory import service_of
 from wherry.machine.remedy import DropFlag
 from wherry.machine.settings.values import Values
@@ -55,6 +56,9 @@ class Collection:
         for name in SAVED:
             if (directory / name).exists():
                 self._take(directory / name, name, "")
+        for flag in FILES:
+            if isinstance(path := start.flags.get(flag), str):
+                self.add(Path(path), f", which --{flag} names")
         self.flags: Values = {
             flag: [self._argument(flag, each) for each in value]
             if flag.endswith("-arg") and isinstance(value, list)

@@ -11,6 +11,7 @@
 A run that was killed is completed by the next one. Nothing else in the directory is touched.
 """
 
+import asyncio
 import errno
 import itertools
 import os
@@ -30,16 +31,20 @@ from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
 from wherry.machine.backup.last_restore import note_restored
 from wherry.machine.backup.old_masters import ask_old_masters, old_masters
 from wherry.machine.backup.restore_plan import Restored, first_revision, is_outside, restored
-from wherry.machine.data_directory import REPLACED
+from wherry.machine.backup.to_etcd import check_etcd, restore_etcd, with_saved_files
+from wherry.machine.data_directory import MOVE, REPLACED
+from wherry.machine.datastore.flags import Datastore
 from wherry.machine.init import PRIVATE, parse_host
 from wherry.machine.layout import Host
 from wherry.machine.life_cycle import Stage, begin, end, is_in
+from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import at
 from wherry.machine.rotation.retired import retired_in
 from wherry.machine.settings.files import adopt, settings_file
 from wherry.process.files import atomic_write, sync_directory
+from wherry.store.etcd.record import Record
 from wherry.store.members import membership
-from wherry.store.rpc.pin import pin_file, write_pin
+from wherry.store.rpc.pin import pin_file, read_pin, write_pin
 from wherry.store.tools import rebuild, stopped
 from wherry.store.tools.files import held
 from wherry.store.tools.inspection import load
@@ -74,10 +79,12 @@ def restore(
     address: str = "",
     force: bool = False,
     keep_credentials: bool = False,
+    datastore: Datastore | None = None,
 ) -> Outcome:
     """Restore the backup `file`; `name` and `address` default to those of the saved master.
 
-    With `keep_credentials`, the keys, certificates and tokens of `directory` stay.
+    With `keep_credentials`, the keys, certificates and tokens of `directory` stay. The objects
+    go to `datastore`; by default to the etcd of this master or of the backup, if there is one.
 
     Raises:
         ConfigError: the backup is damaged, `directory` is in use or cannot be written, or without
@@ -85,6 +92,8 @@ def restore(
     """
     if (other := lock.holder(directory)) is not None and other.pid:
         raise ConfigError(lock.in_use(directory, other))  # before a large store is read
+    if datastore is None and (present := read_masters(directory).datastore):
+        datastore = present
     with open_archive(file) as archive:
         saved = archive.contents
         host = parse_host(f"{name or saved.name}={address or saved.address}")
@@ -94,11 +103,23 @@ def restore(
             else archive.files
         )
         old = old_masters(directory, archive.files)
-        plan = restored(saved, files, host, directory, in_place=_is_in_place(archive), old=old)
+        plan = restored(
+            saved,
+            files,
+            host,
+            directory,
+            in_place=_is_in_place(archive),
+            old=old,
+            datastore=datastore,
+        )
         known = {} if force else ask_old_masters(directory, archive.files)
         header, state = load(archive.store, SNAPSHOT)
         if LOG in archive.store.names():
             header = stopped.replay(state, header.cluster, archive.store, LOG)
+        if plan.datastore:
+            ours = {header.cluster, read_pin(pin_file(directory / "store.sock"))} - {""}
+            with with_saved_files(plan.datastore, directory, plan.files) as reached:
+                known |= asyncio.run(check_etcd(reached, ours, old.ports["secure"], force=force))
         revived = credentials.revived(archive, header.cluster, directory, known)
     keys = state.live_count
     if keep_credentials:
@@ -108,7 +129,7 @@ def restore(
     origin = rebuild.Origin(state, header.index, header.term)
     with lock.locked(directory, "wherry restore"):
         try:
-            kept, moved = _replace(directory, plan, origin, host)
+            kept, moved = _replace(directory, plan, origin, host, header.cluster)
         except OSError as error:
             why = os.strerror(error.errno) if error.errno else error
             raise ConfigError(
@@ -138,7 +159,7 @@ def _holds(path: Path, data: bytes) -> bool:
 
 
 def _replace(
-    directory: Path, plan: Restored, origin: rebuild.Origin, host: Host
+    directory: Path, plan: Restored, origin: rebuild.Origin, host: Host, source: str
 ) -> tuple[list[Path], Sequence[str]]:
     """Replace the store and the files in `directory` with those of the backup.
 
@@ -160,7 +181,8 @@ def _replace(
         building = directory / "store.restoring"
         cluster = f"{SystemRandom().getrandbits(64):016x}"  # the old members refuse it, and it them
         try:
-            _build(building, origin, host, plan.peer_port, cluster)
+            if not plan.datastore:
+                _build(building, origin, host, plan.peer_port, cluster)
         except BaseException:
             rebuild.clear(building)
             if intact:  # a directory without a store stays marked: `up` would begin a cluster
@@ -168,7 +190,17 @@ def _replace(
             raise
         aside, old_store = _free_names(directory)
         _put_files(directory, plan.files, aside)
-        rebuild.exchange(building, store, old_store)
+        if plan.datastore:
+            if store.exists():
+                store.rename(old_store)
+            _make(aside)
+            record = Record(
+                cluster, first_revision(origin.state.revision, SystemClock().now()), source
+            )
+            asyncio.run(restore_etcd(plan.datastore, origin.state, record, aside / "etcd.snap"))
+        else:
+            rebuild.exchange(building, store, old_store)
+        (directory / MOVE).unlink(missing_ok=True)
         write_pin(pin_file(directory / "store.sock"), cluster)
     begin(directory, Stage.RESTORED)
     if (settings := settings_file(directory)).parent != directory:
@@ -176,7 +208,7 @@ def _replace(
         atomic_write(aside / settings.name, settings.read_bytes(), mode=PRIVATE)
     notes = adopt(directory)
     end(directory, Stage.RESTORING)
-    return [path for path in (aside, old_store) if path.exists()], notes
+    return [path for path in (aside, old_store) if path.exists() and any(path.iterdir())], notes
 
 
 def _build(path: Path, origin: rebuild.Origin, host: Host, peer_port: int, cluster: str) -> None:

@@ -13,6 +13,7 @@ from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
 from wherry.machine.backup.contents import LAST_START, OUTSIDE, Contents, LastStart
 from wherry.machine.data_directory import FORMER_MASTERS, RESERVED
+from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
 from wherry.machine.layout import Host
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
@@ -32,6 +33,7 @@ class Restored:
     files: Mapping[str, bytes]
     peer_port: int
     notes: tuple[str, ...]
+    datastore: Datastore
 
 
 def first_revision(saved: int, now_s: float) -> int:
@@ -61,6 +63,7 @@ def restored(
     *,
     in_place: bool,
     old: ClusterFile | None = None,
+    datastore: Datastore | None = None,
 ) -> Restored:
     """Return the files to write so that a backup becomes the data directory of a single master.
 
@@ -72,6 +75,7 @@ def restored(
         in_place: The files from outside the data directory are where they were, unchanged; flags
             then go on naming them. Otherwise they name copies in the data directory.
         old: The masters of the cluster that it leaves.
+        datastore: The store to use instead of the saved one.
 
     Raises:
         ConfigError: a file would lie in the store or among the volumes.
@@ -89,7 +93,10 @@ def restored(
         found[name] = text.encode(errors="surrogateescape")
     flags = _flags(saved, host, moves)
     before = parse_cluster_file(files.get(cluster_file.FILE_NAME, b"")) or ClusterFile(())
-    cluster = ClusterFile((host,), before.flags)
+    datastore = Datastore.of(flags) if datastore is None else datastore
+    flags = {**{k: v for k, v in flags.items() if k not in (ENDPOINT, *FILES)}, **datastore.flags}
+    shared = {k: v for k, v in before.flags.items() if k not in (ENDPOINT, *FILES)}
+    cluster = ClusterFile((host,), {**shared, **datastore.flags})
     found[cluster_file.FILE_NAME] = format_cluster(cluster)
     found[machine_file.FILE_NAME] = (_HEAD + yaml.safe_dump(flags, sort_keys=False)).encode()
     former = tuple(m for m in old.masters if m.address != host.address) if old else ()
@@ -98,7 +105,7 @@ def restored(
         found[LAST_START] = msgspec.json.encode(LastStart(flags, str(directory), "/"))
     notes = [f"{path} is restored as {copy}." for path, copy in copies.items()]
     notes += _notes(saved, files, host, before)
-    return Restored(found, cluster.ports["peer"], tuple(notes))
+    return Restored(found, cluster.ports["peer"], tuple(notes), datastore)
 
 
 def _flags(saved: Contents, host: Host, moves: Mapping[str, str]) -> Values:

@@ -11,12 +11,17 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Final
 
+from msgspec.structs import replace
+
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
 from wherry.machine.backup.contents import Contents
 from wherry.machine.backup.files import Collection
 from wherry.machine.backup.last_backup import LastBackup, write_last_backup
+from wherry.machine.datastore import keys
+from wherry.machine.datastore.flags import Datastore
+from wherry.machine.datastore.start import cluster_id, has_objects, read_order
 from wherry.machine.directory import service_of
 from wherry.machine.life_cycle import refuse_unusable
 from wherry.machine.masters.lists import read_masters
@@ -65,7 +70,7 @@ def _keep_other_clusters(file: Path, directory: Path, warn: Warn) -> None:
     since `wherry rotate` replaces one at a time.
     """
     try:
-        if not file.is_file() or not (directory / "store").is_dir():
+        if not file.is_file() or not has_objects(directory):
             return
         ours = {name: (directory / name).read_bytes() for name in _IDENTITY}
         with open_archive(file) as older:
@@ -109,7 +114,9 @@ def write_backup(
 def check_master(directory: Path) -> None:
     """Raise `ConfigError` if `directory` has no store, or a restore into it is unfinished."""
     refuse_unusable(directory)
-    if not (directory / "store").is_dir():
+    if (order := read_order(directory)) and order.stop:
+        raise ConfigError("the cluster is moving to etcd: try again when 'wherry status' is OK")
+    if not has_objects(directory):
         raise ConfigError(
             f"{directory} has no store: run this on a master, with the --data-dir of its "
             "'wherry up' (nodes and --ephemeral clusters have nothing to save)"
@@ -125,7 +132,8 @@ def _check_target(file: Path, directory: Path) -> None:
 
 
 def _collect(file: Path, directory: Path, include: Sequence[Path], warn: Warn) -> Collection:
-    found = Collection(directory, known_start(directory))
+    start, etcd = known_start(directory), read_masters(directory).datastore.flags
+    found = Collection(directory, replace(start, flags={**start.flags, **etcd}))
     for path in include:
         found.add(path.resolve(), ", which --include names")
     for path in runtime_settings.to_save(last_settings(directory)):
@@ -140,8 +148,12 @@ def _collect(file: Path, directory: Path, include: Sequence[Path], warn: Warn) -
 async def _write(
     file: Path, directory: Path, found: Collection, now_s: int, warn: Warn
 ) -> Contents:
-    running = in_use(directory / "store")
-    name, parts = await _running(directory, file, warn) if running else _stopped(directory, warn)
+    if datastore := read_masters(directory).datastore:
+        name, parts = last_settings(directory).name, {SNAPSHOT: _of_etcd(datastore, directory)}
+    elif in_use(directory / "store"):
+        name, parts = await _running(directory, file, warn)
+    else:
+        name, parts = _stopped(directory, warn)
     addresses = {master.name: master.address for master in read_masters(directory).masters}
     contents = Contents(
         release=importlib.metadata.version("wherry"),
@@ -186,6 +198,12 @@ def _check_keys(directory: Path, files: Mapping[str, bytes], warn: Warn) -> None
             f"{directory / 'pki/ca.crt'} and ca.key are damaged or do not belong together: copy "
             "them from a backup"
         )
+
+
+async def _of_etcd(datastore: Datastore, directory: Path) -> AsyncIterator[bytes]:
+    async with keys.opened(datastore, cluster := cluster_id(directory)) as etcd:
+        async for piece in keys.export(etcd, cluster):
+            yield piece
 
 
 def _stopped(directory: Path, warn: Warn) -> tuple[str, _Parts]:

@@ -15,6 +15,7 @@ Every step writes the same files again, so a run that was killed is completed by
 import base64
 import errno
 import ipaddress
+import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -34,6 +35,9 @@ from wherry.api.errors import (
 from wherry.api.kinds import SECRET
 from wherry.machine import machine_file
 from wherry.machine.certificates.pairs import Write
+from wherry.machine.datastore import keys
+from wherry.machine.datastore.flags import FILES
+from wherry.machine.datastore.start import cluster_id
 from wherry.machine.init import PRIVATE, Cluster, initialise
 from wherry.machine.join.cluster_info import Server, cluster_info
 from wherry.machine.join.join_token import JoinToken, pinned
@@ -213,6 +217,8 @@ class JoinMaster:
 
     async def _admitted(self, host: Host, cluster: ClusterFile) -> tuple[Host, ...]:
         """Check with the store that `host` may join now; return all masters, including `host`."""
+        if cluster.datastore:
+            return await _admitted_by_etcd(host, cluster, cluster_id(self._directory))
         stores = self._stores(TlsFiles.of(self._directory, "apiserver"))
         others = ClusterFile(
             tuple(m for m in cluster.masters if m != host) or cluster.masters, cluster.flags
@@ -224,6 +230,21 @@ class JoinMaster:
             raise ConfigError(why)
         masters = {master.name: master for master in masters_of(members)}
         return tuple({**masters, host.name: host}.values())
+
+
+async def _admitted_by_etcd(host: Host, cluster: ClusterFile, holds: str) -> tuple[Host, ...]:
+    for path in filter(None, map(cluster.flags.get, FILES)):
+        if not os.path.exists(str(path)):  # noqa: PTH110, ASYNC240  # never raises
+            raise ConfigError(f"the cluster is on etcd: copy {path} from a master, and join again")
+    async with keys.opened(cluster.datastore, holds) as etcd:
+        others = [each for each in await keys.read_hosts(etcd) if each != host]
+    for each in others:
+        if each.name == host.name or each.address == host.address:
+            raise ConfigError(
+                f"{each.name} at {each.address} is a master already: choose another --name and "
+                f"--address, or run on a master: wherry datastore remove-master {each.name}"
+            )
+    return (*others, host)
 
 
 def _own(address: str) -> str:

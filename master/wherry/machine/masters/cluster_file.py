@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 import yaml
 
+from wherry.machine.datastore.flags import Datastore
 from wherry.machine.layout import Host
 from wherry.machine.plan import PORTS, ports_from
 from wherry.machine.ranges import SERVICE_CIDR
@@ -44,6 +45,11 @@ class ClusterFile:
     def api_address(self) -> str:
         """Return the masters' `--api-address`, "" if they have none."""
         return str(self.flags.get("api-address", ""))
+
+    @property
+    def datastore(self) -> Datastore:
+        """Return the masters' etcd; it is false if they have their own store."""
+        return Datastore.of(self.flags)
 
     @property
     def ports(self) -> dict[str, int]:

@@ -12,6 +12,8 @@ from random import SystemRandom
 from typing import Final
 
 from wherry.api.errors import ConfigError, UnavailableError
+from wherry.machine.datastore import keys
+from wherry.machine.datastore.start import cluster_id
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.own_name import name_in_store
 from wherry.machine.plan import at
@@ -40,6 +42,12 @@ async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -
     cluster = read_masters(directory)
     name = name_in_store(directory / "store") or last_settings(directory).name
     others = [master for master in cluster.masters if master.name != name]
+    if cluster.datastore and others:
+        say(f"remove master {name} from the list in etcd")
+        if not dry_run:
+            async with keys.opened(cluster.datastore, cluster_id(directory)) as etcd:
+                await keys.remove_host(etcd, name)
+        return False
     socket = directory / "store.sock"
     if not name or not (directory / "store").is_dir() or not (others or socket.exists()):
         return False

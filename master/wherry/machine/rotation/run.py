@@ -23,6 +23,8 @@ from wherry.client.api import Api
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine import lock
 from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.datastore import keys
+from wherry.machine.datastore.start import cluster_id
 from wherry.machine.directory import service_of
 from wherry.machine.join.server import Address
 from wherry.machine.layout import Host
@@ -51,6 +53,7 @@ from wherry.machine.rotation.steps import (
 )
 from wherry.pki.request import belongs
 from wherry.pki.tls import TlsFiles
+from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 
@@ -88,7 +91,7 @@ class Rotation:
     """
 
     def __init__(
-        self, directory: Path, store: StoreClient, api: Api, say: Say, *, clock: Clock, rng: Random
+        self, directory: Path, store: Store, api: Api, say: Say, *, clock: Clock, rng: Random
     ) -> None:
         self._directory = directory
         self._store = store
@@ -300,7 +303,9 @@ class Rotation:
                     await annotate(self._api, node.name, dict.fromkeys((ORDER, DONE, PROBLEM)))
 
     async def _masters(self) -> Sequence[Host]:
-        return masters_of(await self._store.members())
+        if isinstance(self._store, StoreClient):
+            return masters_of(await self._store.members())
+        return await keys.read_hosts(self._store)
 
     async def _nodes(self) -> list[NodeProgress]:
         port = read_masters(self._directory).ports["agent"]
@@ -319,8 +324,9 @@ class Rotation:
             return True
 
         ready = await asyncio.gather(*map(is_ready, masters))
-        _, answering = await stores_of(self._directory, tls, rng=self._rng).members(cluster)
-        well = {m.name for m, is_well in zip(masters, ready, strict=True) if is_well} & answering
+        well = {m.name for m, is_well in zip(masters, ready, strict=True) if is_well}
+        if not cluster.datastore:
+            well &= (await stores_of(self._directory, tls, rng=self._rng).members(cluster))[1]
         return {master.name for master in masters} - well
 
     def _once(self, state: State, line: str) -> None:
@@ -350,7 +356,8 @@ async def opened(
     """
     socket, pairs = directory / "store.sock", Pairs(directory / "pki")
     await _wait_for_restart(directory, socket)
-    if not os.access(socket, os.W_OK):
+    datastore = read_masters(directory).datastore
+    if not datastore and not os.access(socket, os.W_OK):
         raise ConfigError(
             f"cannot use {socket}: run this on a master while 'wherry up' runs, with its user and "
             "its --data-dir"
@@ -360,7 +367,11 @@ async def opened(
             f"{pairs.path('ca', 'key')} is missing or not the key of ca.crt: every master needs it "
             "for a rotation"
         )
-    store = StoreClient([f"unix://{socket}"], Sockets(), rng)
+    store: Store = (
+        keys.connect(datastore, cluster_id(directory))
+        if datastore
+        else StoreClient([f"unix://{socket}"], Sockets(), rng)
+    )
     api = GrpcApi(
         [f"file://{directory / 'apiservers'}"],
         ca=pairs.path("ca", "crt"),

@@ -2,11 +2,13 @@
 
 import logging
 import os
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
+from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.directory import installed_directory, own_directory
 from wherry.machine.install import paths
 from wherry.machine.install.observe import observe_installed
@@ -99,6 +101,8 @@ def move(own: Values, directory: Path, *, newer: bool = False) -> Moved:
         below, above, loser, winner = above, below, winner, loser
     lost = overridden(below, above) if own else ()
     notes = tuple(f"drop {each} of {loser}, because {winner} sets it too" for each in lost)
+    if is_in(directory, Stage.RESTORED):  # which store it has filled
+        below = {flag: value for flag, value in below.items() if flag not in (ENDPOINT, *FILES)}
     flags = combine(below, above)
     if installed.ran_pods and "containerd" not in installed.data:
         flags.setdefault("runtime-endpoint", paths.MACHINE_ENDPOINT)  # where its pods are
@@ -137,15 +141,17 @@ def adopt(directory: Path) -> tuple[str, ...]:
     return moved.notes
 
 
-def set_flag(directory: Path, flag: str, value: str) -> None:
-    """Set one flag in the settings file of the machine in `directory`."""
+def set_flags(directory: Path, flags: Mapping[str, str]) -> None:
+    """Set some flags in the settings file of the machine in `directory`."""
     file = settings_file(directory)
     try:
-        _write(file, {**read(file), flag: value})
+        _write(file, {**read_if_there(file), **flags})
     except OSError as error:
         raise ConfigError(f"cannot write {file}: {error.strerror}") from error
 
 
 def _write(file: Path, flags: Values) -> None:
-    text = format_settings(flags, read_text(file))
+    if not file.exists():
+        file.touch(0o644)
+    text = format_settings(flags, read_text(file) or "# Flags of 'wherry up'.")
     atomic_write(file.resolve(), text.encode(), mode=file.stat().st_mode & 0o777)

@@ -12,6 +12,7 @@ from wherry.agent.runtime.hollow.flags import HollowFlags
 from wherry.api.errors import ConfigError
 from wherry.apiserver.history.flags import HistoryFlags
 from wherry.machine import addons
+from wherry.machine.datastore.flags import Datastore
 from wherry.machine.init import SAN_HELP
 from wherry.machine.parts import PARTS, parse_parts
 from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP
@@ -97,6 +98,7 @@ class Settings:
         "Size of the store's data above which it refuses writes; negative: no bound.  "
         "[default: that of 'wherry store']",
     ] = None
+    datastore: Datastore
     snapshots: SnapshotFlags
     history: HistoryFlags
     enable: Annotated[

@@ -4,6 +4,7 @@ from pathlib import Path
 
 from wherry.api.errors import ConfigError
 from wherry.machine import addons, preflight
+from wherry.machine.datastore.flags import Datastore
 from wherry.machine.init import parse_host, parse_sans
 from wherry.machine.plan import PORTS, Machine, ports_from
 from wherry.machine.ranges import Ranges
@@ -27,6 +28,10 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
         raise ConfigError(f"{flag} is a flag of the masters; they start its pods on all nodes")
     if flags.ephemeral and len(masters) > 1:
         raise ConfigError("--ephemeral keeps state in one process: it cannot have several masters")
+    if flags.datastore != Datastore():
+        flags.datastore.addresses()
+        if "master" not in flags.role or flags.ephemeral:
+            raise ConfigError("--datastore-endpoint is a flag of masters that are not --ephemeral")
     quota, is_hollow = flags.quota_backend_bytes, "node" in flags.role and flags.runtime == "hollow"
     own = {
         "store": (
@@ -55,6 +60,7 @@ def machine_of(flags: Settings, directory: Path, address: str) -> Machine:
             process: (*own.get(process, ()), *(f"--{each.lstrip('-')}" for each in given))
             for process, given in flags.passed_on.items()
         },
+        datastore=flags.datastore,
         disabled=flags.disable,
         detects_address=flags.address == AUTO,
         sans=parse_sans(flags.tls_san),

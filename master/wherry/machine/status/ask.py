@@ -75,6 +75,16 @@ async def ask_masters(directory: Path, name: str, cluster: ClusterFile) -> tuple
     return sorted(masters, key=lambda master: master.name), cluster_id
 
 
+async def ask_api_servers(directory: Path, cluster: ClusterFile) -> list[Master]:
+    """Probe the masters of a cluster on etcd, which have no stores."""
+    addresses = (at(host.address, cluster.ports["secure"]) for host in cluster.masters)
+    answers = await asyncio.gather(*(ask_readiness(directory, each) for each in addresses))
+    return [
+        Master(host.name, address=host.address, api_server=answer.failure, version=answer.version)
+        for host, answer in zip(cluster.masters, answers, strict=True)
+    ]
+
+
 class _Asking:
     """Collects the answers of stores and API servers, by the name of the master."""
 

@@ -15,6 +15,7 @@ from wherry.client.endpoints import parse_endpoints
 from wherry.machine import lock
 from wherry.machine.backup.contents import LAST_START
 from wherry.machine.backup.last_backup import read_last_backup
+from wherry.machine.datastore.health import ask_etcd
 from wherry.machine.directory import is_installed, service_of
 from wherry.machine.life_cycle import STAGES, Stage, is_in, stage_of
 from wherry.machine.masters import lists
@@ -25,6 +26,7 @@ from wherry.machine.settings.flags import Settings
 from wherry.machine.settings.last_start import last_settings, read_last_start
 from wherry.machine.settings.values import as_arguments
 from wherry.machine.status.ask import (
+    ask_api_servers,
     ask_as_node,
     ask_masters,
     ask_members,
@@ -32,6 +34,7 @@ from wherry.machine.status.ask import (
     ask_settings,
 )
 from wherry.machine.status.daily_backup import daily_backup
+from wherry.machine.status.etcd import Etcd
 from wherry.machine.status.masters import Endpoint, Master
 from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
 from wherry.pki.tls import TlsFiles
@@ -57,11 +60,12 @@ async def gather(directory: Path, now_s: float) -> Facts:
     cluster = lists.read_masters(directory)
     needed = _NEEDED if cluster.masters and not unfinished else ()
     ports = holder.health_ports if holder else {}
-    processes, (masters, cluster_id), api_address, api_servers = await asyncio.gather(
+    processes, (masters, cluster_id), api_address, api_servers, etcd = await asyncio.gather(
         asyncio.gather(*(_process(*each) for each in ports.items())),
         _masters(directory, name, cluster, running="store" in ports),
         _api_address(directory, cluster if ports else ClusterFile(())),
         _api_servers(directory, holder),
+        _etcd(directory, cluster),
     )
     foreign = [one for one in masters if one.cluster_id not in ("", cluster_id)]
     if api_address and foreign:
@@ -97,10 +101,13 @@ async def gather(directory: Path, now_s: float) -> Facts:
         settings=await ask_settings(directory, masters, cluster_id, cluster.ports["secure"]),
         api_address=api_address,
         api_servers=api_servers,
+        etcd=etcd,
         backup=Saved(backup.file, backup.saved_at) if backup else None,
         daily_backup=daily_backup(directory),
-        snapshot=_snapshot(settings.snapshots.snapshot_dir or directory / "snapshots", name),
-        snapshot_interval_s=settings.snapshots.snapshot_interval,
+        snapshot=None
+        if etcd
+        else _snapshot(settings.snapshots.snapshot_dir or directory / "snapshots", name),
+        snapshot_interval_s=0 if etcd else settings.snapshots.snapshot_interval,
     )
 
 
@@ -152,9 +159,15 @@ def _certificates(pki: Path, name: str, settings: Settings) -> Iterator[Certific
 async def _masters(
     directory: Path, name: str, cluster: ClusterFile, *, running: bool
 ) -> tuple[list[Master], str]:
+    if cluster.datastore:
+        return await ask_api_servers(directory, cluster), ""
     if running or len(cluster.masters) > 1:
         return await ask_masters(directory, name, cluster)
     return [Master(master.name, address=master.address) for master in cluster.masters], ""
+
+
+async def _etcd(directory: Path, cluster: ClusterFile) -> Etcd | None:
+    return await ask_etcd(cluster.datastore, directory) if cluster.datastore else None
 
 
 async def _api_address(directory: Path, cluster: ClusterFile) -> Endpoint | None:

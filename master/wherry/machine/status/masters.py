@@ -78,6 +78,7 @@ class Viewpoint:
 def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
     """Yield the rows about the members of the store and their API servers."""
     if all(one.answers is None for one in masters):
+        yield from _api_servers(masters, here)
         return
     foreign = [one for one in masters if one.is_foreign(here.cluster_id)]
     up = [one for one in masters if one.answers and one not in foreign]

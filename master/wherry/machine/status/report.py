@@ -12,6 +12,7 @@ from typing import Any, Final
 from wherry.api.quantity import format_size
 from wherry.api.times import format_time
 from wherry.machine.remedy import Manager, Restart, Service
+from wherry.machine.status.etcd import Etcd, judge_etcd
 from wherry.machine.status.masters import (
     Comparison,
     Endpoint,
@@ -114,6 +115,7 @@ class Facts:
         settings: None if there is nothing to compare, or no API server is ready.
         api_address: The result of probing `--api-address`, if that is set.
         api_servers: The results of probing the API servers that a running node knows.
+        etcd: None unless the masters use one instead of their own store.
         snapshot_interval_s: 0 if none are scheduled.
     """
 
@@ -141,6 +143,7 @@ class Facts:
     settings: Comparison | None = None
     api_address: Endpoint | None = None
     api_servers: Sequence[Endpoint] = ()
+    etcd: Etcd | None = None
     backup: Saved | None = None
     daily_backup: DailyBackup | None = None
     snapshot: Saved | None = None
@@ -401,6 +404,7 @@ def _masters(facts: Facts) -> Iterator[Row]:
         peer_port=facts.peer_port,
         manager=facts.manager,
     )
+    yield from judge_etcd(facts.etcd)
     yield from compare(facts.masters, here)
     yield from judge_api_address(facts.api_address, facts.cluster_id)
     yield from judge_settings(facts.settings)

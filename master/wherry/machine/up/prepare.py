@@ -15,6 +15,7 @@ from wherry.machine import addons, preflight
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.watch import issue
+from wherry.machine.datastore.start import check_store, cluster_id
 from wherry.machine.disk import when_writable
 from wherry.machine.init import Cluster, parse_host
 from wherry.machine.layout import Host
@@ -72,6 +73,8 @@ async def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, C
 def _checked(machine: Machine, name: str) -> Machine:
     refuse_unusable(machine.directory)
     machine = _with_own_name(machine, name)
+    if "master" in machine.roles and not machine.ephemeral:
+        check_store(machine)
     Pairs(machine.pki).settle("ca")  # a crash in `wherry rotate ca` may have split the pair
     preflight.check(machine)
     check_api_address(machine)
@@ -108,7 +111,7 @@ def _write_files(machine: Machine, clock: Clock) -> tuple[Machine, Cluster | Non
         addons.check_certificates(machine)
         check_certificate(machine)
         made = ensure_front_proxy(machine.pki, now_s=clock.now())
-        machine = replace(machine, front_proxy=made)
+        machine = replace(machine, front_proxy=made, datastore_id=cluster_id(machine.directory))
     return machine, cluster
 
 
@@ -144,6 +147,7 @@ def remember_masters(machine: Machine, masters: Sequence[Host]) -> None:
         **Ranges(pods=machine.cluster_cidr).flags,
         "service-cidr": machine.service_cidr,
         "cluster-signing-duration": machine.signing_duration,
+        **machine.datastore.flags,
     }
     if machine.api_address:
         flags["api-address"] = machine.api_address

@@ -7,11 +7,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from wherry.machine import life_cycle, preflight
 from wherry.machine.certificates.sockets import RenewedSockets
 from wherry.machine.certificates.watch import Peers, keep_issued, why_not_valid
 from wherry.machine.data_directory import DIVERGED
+from wherry.machine.datastore.follow import MoveFollower
 from wherry.machine.disk import LatestWrite, is_accident, why_unwritable
 from wherry.machine.layout import Host
 from wherry.machine.life_cycle import Stage
@@ -38,10 +40,18 @@ from wherry.process.health import not_ready
 from wherry.process.run import Runtime
 from wherry.process.spare import Spare
 from wherry.process.supervisor import Child, Supervisor
+from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 from wherry.store.rpc.pin import ClusterPin, pin_file
 from wherry.system.write_probe import WriteProbe
+
+if TYPE_CHECKING:
+    from wherry.machine.datastore.member import EtcdMember
+
+
+class MovedError(Exception):
+    """The cluster has moved to etcd, and the settings file says so: `wherry up` has to start again."""
 
 
 async def supervise(
@@ -71,11 +81,12 @@ async def supervise(
     supervisor = Supervisor(children, rng=runtime.rng, spares=spares)
     lists = LatestWrite()
     stores = "master" in machine.roles and not machine.ephemeral
+    store = _store(machine, runtime) if stores else None
     ready = partial(supervisor.ready, unless_failing=[p.name for p in planned if p.dispensable])
     member = _member(machine, lists, runtime, ready) if stores else None
     fellows = (
         fellows_of(machine, RenewedSockets(TlsFiles.of(machine.directory, "apiserver")))
-        if stores
+        if machine.has_store
         else None
     )
     identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
@@ -87,7 +98,7 @@ async def supervise(
         if machine.api_address
         else None
     )
-    rotation = _rotation(machine, supervisor, floating, runtime)
+    rotation = _rotation(machine, store, supervisor, floating, runtime)
     retired = rotation.retired if isinstance(rotation, MasterRotation) else None
     shared = None
     if stores:
@@ -146,6 +157,9 @@ async def supervise(
             for part in (floating, rotation, retired, shared, member, fellows):
                 if part is not None:
                     group.create_task(part.run())
+            if store is not None and machine.has_store:
+                follower = MoveFollower(machine, store, partial(supervisor.end, "apiserver"))
+                group.create_task(_start_again(follower))
             await ready()
             if member is not None:
                 await member.voter()
@@ -156,24 +170,48 @@ async def supervise(
             on_ready(machine)
 
 
+async def _start_again(follower: MoveFollower) -> None:
+    await follower.moved()
+    raise MovedError
+
+
+def _store(machine: Machine, runtime: Runtime) -> Store:
+    if machine.datastore:
+        from wherry.machine.datastore.keys import connect  # late: gRPC
+
+        return connect(machine.datastore, machine.datastore_id)
+    return StoreClient([f"unix://{machine.directory}/store.sock"], Sockets(), runtime.rng)
+
+
 def _rotation(
-    machine: Machine, supervisor: Supervisor, floating: ApiAddress | None, runtime: Runtime
+    machine: Machine,
+    store: Store | None,
+    supervisor: Supervisor,
+    floating: ApiAddress | None,
+    runtime: Runtime,
 ) -> MasterRotation | NodeRotation | None:
     """Return the task that takes this machine's steps of `wherry rotate`."""
     if machine.is_worker:
         api = connect_as_node(machine, runtime.rng)
         return NodeRotation(machine, api, supervisor.restart, runtime.rng)
-    if "master" not in machine.roles or machine.ephemeral:
+    if store is None:
         return None
-    store = StoreClient([f"unix://{machine.directory}/store.sock"], Sockets(), runtime.rng)
     resigned = floating.resigned if floating else nullcontext
     return MasterRotation(machine, store, supervisor.restart, runtime.clock, resigned)
 
 
 def _member(
     machine: Machine, lists: LatestWrite, runtime: Runtime, ready: Callable[[], Awaitable[None]]
-) -> Member:
+) -> "Member | EtcdMember":
     """Return the task that makes this machine's store a voter and learns of other masters."""
+
+    def remember(masters: Sequence[Host]) -> None:
+        lists.do(partial(remember_masters, machine, masters))
+
+    if machine.datastore:
+        from wherry.machine.datastore import keys, member  # late: gRPC
+
+        return member.EtcdMember(machine, keys.connect(machine.datastore), remember)
     tls, socket = TlsFiles.of(machine.directory, "apiserver"), machine.directory / "store.sock"
     pin = ClusterPin(file=pin_file(socket))
 
@@ -187,7 +225,7 @@ def _member(
         machine.ports["peer"],
         machine.masters,
         connect=connect,
-        remember=lambda masters: lists.do(partial(remember_masters, machine, masters)),
+        remember=remember,
         new_disk=lambda: not any((machine.directory / "store").glob("*.wal")),
         rng=runtime.rng,
         ready=ready,

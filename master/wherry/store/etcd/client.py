@@ -7,6 +7,10 @@ frozen, cut off or without a leader is noticed by the read, and the write goes e
 surely was not proposed goes elsewhere, too. Reads, renewals and watches can be repeated, and are.
 A member that answers with another cluster id counts as one that does not answer.
 
+The content was replaced if all members show a new id, if the revision has gone back, or if the
+record (`record.py`) was rewritten. Every watch then ends with `FutureRevisionError`, and until it
+has, reads and writes wait: their answers would not fit the caches that the watches feed.
+
     frozen or cut off     noticed by                          after
     at rest               the read before the next write      1.5 s
     with reads under way  a read that is not answered         3 s
@@ -15,9 +19,10 @@ A member that answers with another cluster id counts as one that does not answer
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from random import Random
-from typing import Final, Protocol, TypeVar
+from typing import Final, NoReturn, Protocol, TypeVar
 
 import grpc
 
@@ -26,6 +31,7 @@ from wherry.client.backoff import Backoff
 from wherry.client.grpc_failure import was_never_sent
 from wherry.pki.tls import TlsFiles
 from wherry.store.etcd import client_messages as wire
+from wherry.store.etcd import record
 from wherry.store.etcd.client_watch import EOF, WatchStream, open_stream
 from wherry.store.etcd.endpoints import Endpoint, Endpoints
 from wherry.store.kv import (
@@ -47,6 +53,7 @@ from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 _ATTEMPT_S: Final = 3.0  # of a read; the next one may take twice as long
 _AGREED_S: Final = 1.0  # for so long after an answer a member is taken to have a majority
+_RELOAD_S: Final = 0.05
 _CHECK_S: Final = 1.5  # of the read that shows it again
 _ELSEWHERE: Final = (
     grpc.StatusCode.UNAVAILABLE,
@@ -67,6 +74,11 @@ class _HasHeader(Protocol):
 
 
 Reply = TypeVar("Reply", bound=_HasHeader)
+T = TypeVar("T")
+
+
+class _ReplacedError(UnavailableError):
+    """A read has shown that etcd's content is no longer what this client has followed."""
 
 
 class EtcdStore:
@@ -78,6 +90,7 @@ class EtcdStore:
         tls: Client certificate; None for plaintext.
         timeout_s: Deadline of every request; then `UnavailableError`.
         pin: The cluster's id; by default it is learned from the members, and kept in memory.
+        holds: The id that the record must have; by default any content is served.
     """
 
     def __init__(
@@ -88,7 +101,12 @@ class EtcdStore:
         tls: TlsFiles | None = None,
         timeout_s: float = 10.0,
         pin: ClusterPin | None = None,
+        holds: str = "",
     ) -> None:
+        self._holds = holds
+        self._offset: int | None = None
+        self._newest = 0  # of etcd's revisions, in a linearizable answer
+        self._watches: dict[object, bool] = {}  # whether each began before the content was replaced
         self._addresses = tuple(endpoints)
         self._pin = pin or ClusterPin()
         self._endpoints = Endpoints(endpoints, tls)
@@ -101,9 +119,41 @@ class EtcdStore:
     def _check_cluster(self, endpoint: Endpoint, reply: _HasHeader) -> None:
         """Raise `UnavailableError` for the reply of another cluster's member."""
         number = reply.header.cluster_id  # 0 in a reply without a header
-        cluster = f"{number:016x}"
+        cluster, before = f"{number:016x}", self._pin.cluster
         if number and not self._pin.admits(endpoint.address, cluster, self._addresses, own=False):
             raise UnavailableError(f"{endpoint.address}: {self._pin.mismatch(cluster)}")
+        if before not in ("", self._pin.cluster):
+            self._replaced()
+
+    def _replaced(self) -> NoReturn:
+        self._offset, self._newest = None, 0
+        self._watches = dict.fromkeys(self._watches, True)
+        raise _ReplacedError("etcd was restored, or its content replaced")
+
+    async def _current_offset(self) -> int:
+        """Return the record's offset.
+
+        Raises:
+            UnavailableError: etcd does not answer, or does not hold the cluster `holds`.
+        """
+        if self._offset is None:
+            request = rpc_pb2.RangeRequest(key=record.KEY)
+            reply = await self._read(lambda ch: rpc_pb2_grpc.KVStub(ch).Range(request), agreed=True)
+            found = record.parse_record(reply.kvs[0].value if reply.kvs else b"")
+            if self._holds not in ("", found.id):
+                raise UnavailableError(f"etcd does not hold the cluster {self._holds}")
+            self._offset = found.offset
+        return self._offset
+
+    async def _settled(self, attempt: Callable[[int], Awaitable[T]]) -> T:
+        """Call `attempt` with the offset, once no watch follows replaced content."""
+        deadline = asyncio.get_running_loop().time() + self._timeout_s
+        while asyncio.get_running_loop().time() < deadline:
+            if not any(self._watches.values()):
+                with suppress(_ReplacedError):
+                    return await attempt(await self._current_offset())
+            await asyncio.sleep(_RELOAD_S)
+        raise UnavailableError("etcd was restored, and its content is being read again")
 
     async def _read(
         self,
@@ -127,11 +177,17 @@ class EtcdStore:
         backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
         why = "no answer"
         while (now := loop.time()) < deadline:
-            endpoint = self._endpoints.current
+            endpoint, newest = self._endpoints.current, self._newest
             try:
                 async with asyncio.timeout_at(min(deadline, now + patience_s)):
                     reply = await call(endpoint.channel)
                 self._check_cluster(endpoint, reply)
+                if agreed and isinstance(reply, rpc_pb2.RangeResponse):
+                    if reply.header.revision < newest:
+                        self._replaced()
+                    self._newest = max(self._newest, reply.header.revision)
+            except _ReplacedError:
+                raise
             except UnavailableError as error:
                 why = str(error)
             except TimeoutError:
@@ -173,7 +229,11 @@ class EtcdStore:
                     raise _error(error) from error
                 await asyncio.sleep(backoff.next_s())
             else:
-                self._check_cluster(endpoint, reply)
+                try:
+                    self._check_cluster(endpoint, reply)
+                except _ReplacedError as error:  # it was applied, so it must not be repeated
+                    raise UnavailableError(str(error)) from error
+                self._newest = max(self._newest, reply.header.revision)
                 endpoint.agreed(loop.time())
                 return reply
 
@@ -202,11 +262,16 @@ class EtcdStore:
     # ---- Store
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
-        message = wire.range_request(request, serializable=serializable)
-        reply = await self._read(
-            lambda channel: rpc_pb2_grpc.KVStub(channel).Range(message), agreed=not serializable
-        )
-        return wire.range_result(reply, reply.header.revision)
+        async def attempt(offset: int) -> RangeResult:
+            if 0 < request.revision <= offset:
+                raise CompactedError(offset + 1)
+            message = wire.range_request(request, offset, serializable=serializable)
+            reply = await self._read(
+                lambda channel: rpc_pb2_grpc.KVStub(channel).Range(message), agreed=not serializable
+            )
+            return wire.range_result(reply, reply.header.revision, offset)
+
+        return await self._settled(attempt)
 
     def known_revision(self) -> int:
         """Return 0: etcd's revision is never known without asking it."""
@@ -219,10 +284,14 @@ class EtcdStore:
         failure: Sequence[Op] = (),
     ) -> TxnResult:
         transaction(NOBODY, compares, success, failure)  # raises what ours would
-        message = wire.txn_request(compares, success, failure)
-        reply = await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Txn(message))
-        revision = reply.header.revision
-        return TxnResult(revision, reply.succeeded, wire.op_results(reply.responses, revision))
+
+        async def attempt(offset: int) -> TxnResult:
+            message = wire.txn_request(compares, success, failure, offset)
+            reply = await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Txn(message))
+            results = wire.op_results(reply.responses, reply.header.revision, offset)
+            return TxnResult(reply.header.revision + offset, reply.succeeded, results)
+
+        return await self._settled(attempt)
 
     async def watch(
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
@@ -231,7 +300,28 @@ class EtcdStore:
 
         A progress batch repeats the last revision seen, which may be old.
         """
-        position = revision
+        own = object()
+        self._watches[own] = False
+        try:
+            offset = await self._current_offset()
+            if revision < offset:
+                raise CompactedError(offset + 1)
+            batches = self._watch(key, end, revision - offset, offset, progress_s)
+            async with aclosing(batches):
+                async for batch in batches:
+                    if self._watches[own]:
+                        raise FutureRevisionError("etcd was restored, or its content replaced")
+                    if batch is not None:
+                        yield batch
+        except _ReplacedError as error:
+            raise FutureRevisionError(str(error)) from error
+        finally:
+            del self._watches[own]
+
+    async def _watch(
+        self, key: bytes, end: bytes | None, position: int, offset: int, progress_s: float
+    ) -> AsyncGenerator[WatchBatch | None, None]:
+        """Follow etcd from its revision `position`; yield None before each new connection."""
         backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
         while True:
             request = rpc_pb2.WatchRequest(
@@ -253,10 +343,15 @@ class EtcdStore:
                     if response is not None:
                         self._check_cluster(endpoint, response)
                         backoff.reset()
-                        _check_canceled(response)
+                        _check_canceled(response, offset)
                         position = max(position, _reached(response))
-                        events = [wire.event(one) for one in response.events]
-                    yield WatchBatch(position, events)
+                        self._newest = max(self._newest, position if response.events else 0)
+                        if self._holds and any(e.kv.key == record.KEY for e in response.events):
+                            self._replaced()
+                        events = [wire.event(one, offset) for one in response.events]
+                    yield WatchBatch(position + offset, events)
+            except _ReplacedError:
+                raise
             except grpc.aio.AioRpcError as error:
                 if error.code() not in _ELSEWHERE:
                     raise _error(error) from error
@@ -266,6 +361,21 @@ class EtcdStore:
                 stream.close()
             self._endpoints.leave(endpoint)
             await asyncio.sleep(backoff.next_s())
+            while not await self._answers():
+                yield None
+            yield None
+
+    async def _answers(self) -> bool:
+        """Tell whether a majority answers; the read notices a revision that has gone back."""
+        try:
+            await self._read(
+                lambda ch: rpc_pb2_grpc.KVStub(ch).Range(_CHECK), patience_s=_CHECK_S, agreed=True
+            )
+        except _ReplacedError:
+            raise
+        except UnavailableError:
+            return False
+        return True
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
         message = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease)
@@ -299,7 +409,10 @@ class EtcdStore:
         await self._write(lambda channel: rpc_pb2_grpc.LeaseStub(channel).LeaseRevoke(message))
 
     async def compact(self, revision: int) -> None:
-        message = rpc_pb2.CompactionRequest(revision=revision, physical=True)
+        offset = await self._current_offset()
+        if revision <= offset and offset:
+            raise CompactedError(offset + 1)
+        message = rpc_pb2.CompactionRequest(revision=revision - offset, physical=True)
         await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Compact(message))
 
     async def close(self) -> None:
@@ -307,9 +420,9 @@ class EtcdStore:
         await self._endpoints.close()
 
 
-def _check_canceled(response: rpc_pb2.WatchResponse) -> None:
+def _check_canceled(response: rpc_pb2.WatchResponse, offset: int) -> None:
     if response.compact_revision:
-        raise CompactedError(response.compact_revision)
+        raise CompactedError(response.compact_revision + offset)
     if response.canceled:
         raise UnavailableError(response.cancel_reason or "etcd cancelled the watch")
 

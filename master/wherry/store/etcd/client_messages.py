@@ -1,4 +1,8 @@
-"""Converts the store's types to and from etcd's messages, for a client of etcd. Pure."""
+"""Converts the store's types to and from etcd's messages, for a client of etcd. Pure.
+
+`offset` is what the store's revisions have more than etcd's (`record.py`). Revision 0 means "none"
+or "now" on both sides.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -17,61 +21,67 @@ from wherry.store.kv import (
     PutResult,
     Range,
     RangeResult,
+    Target,
 )
 from wherry.wire.etcd import kv_pb2, rpc_pb2
 
 
-def key_value(message: kv_pb2.KeyValue) -> KeyValue:
+def key_value(message: kv_pb2.KeyValue, offset: int = 0) -> KeyValue:
     """Convert etcd's KeyValue message to the store's type."""
     return KeyValue(
         message.key,
         message.value,
-        message.create_revision,
-        message.mod_revision,
+        message.create_revision and message.create_revision + offset,
+        message.mod_revision + offset,
         message.version,
         message.lease,
     )
 
 
-def range_request(request: Range, *, serializable: bool = False) -> rpc_pb2.RangeRequest:
+def range_request(
+    request: Range, offset: int = 0, *, serializable: bool = False
+) -> rpc_pb2.RangeRequest:
     """Convert a `Range` to etcd's range request."""
     return rpc_pb2.RangeRequest(
         key=request.key,
         range_end=request.end or b"",
         limit=request.limit,
-        revision=request.revision,
+        revision=_in_etcd(request.revision, offset),
         keys_only=request.keys_only,
         count_only=request.count_only,
         serializable=serializable,
     )
 
 
-def range_result(message: rpc_pb2.RangeResponse, revision: int) -> RangeResult:
+def range_result(message: rpc_pb2.RangeResponse, revision: int, offset: int = 0) -> RangeResult:
     """Convert etcd's range response to a `RangeResult`."""
-    kvs = [key_value(kv) for kv in message.kvs]
-    return RangeResult(message.header.revision or revision, kvs, message.count, message.more)
-
-
-def txn_request(
-    compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]
-) -> rpc_pb2.TxnRequest:
-    """Build etcd's transaction request, asking for all that `Store.txn` returns."""
-    return rpc_pb2.TxnRequest(
-        compare=[_compare_message(one) for one in compares],
-        success=[_request_op(one) for one in success],
-        failure=[_request_op(one) for one in failure],
+    kvs = [key_value(kv, offset) for kv in message.kvs]
+    return RangeResult(
+        (message.header.revision or revision) + offset, kvs, message.count, message.more
     )
 
 
-def _compare_message(one: Compare) -> rpc_pb2.Compare:
+def txn_request(
+    compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op], offset: int = 0
+) -> rpc_pb2.TxnRequest:
+    """Build etcd's transaction request, asking for all that `Store.txn` returns."""
+    return rpc_pb2.TxnRequest(
+        compare=[_compare_message(one, offset) for one in compares],
+        success=[_request_op(one, offset) for one in success],
+        failure=[_request_op(one, offset) for one in failure],
+    )
+
+
+def _compare_message(one: Compare, offset: int) -> rpc_pb2.Compare:
     number, field = next((n, f) for n, (target, f) in TARGETS.items() if target is one.target)
     result = next(number for number, text in OPERATORS.items() if text == one.op)
     message = rpc_pb2.Compare(result=result, target=number, key=one.key, range_end=one.end or b"")
-    setattr(message, field, one.operand)
+    is_revision = one.target in (Target.MOD, Target.CREATE) and isinstance(one.operand, int)
+    setattr(message, field, _in_etcd(int(one.operand), offset) if is_revision else one.operand)
     return message
 
 
-def _request_op(one: Op) -> rpc_pb2.RequestOp:
+def _request_op(one: Op, offset: int) -> rpc_pb2.RequestOp:
     match one:
         case Put():
             put = rpc_pb2.PutRequest(
@@ -87,33 +97,42 @@ def _request_op(one: Op) -> rpc_pb2.RequestOp:
             delete = rpc_pb2.DeleteRangeRequest(key=one.key, range_end=one.end or b"", prev_kv=True)
             return rpc_pb2.RequestOp(request_delete_range=delete)
         case Range():
-            return rpc_pb2.RequestOp(request_range=range_request(one))
+            return rpc_pb2.RequestOp(request_range=range_request(one, offset))
         case Nested():
-            nested = txn_request(one.compares, one.success, one.failure)
+            nested = txn_request(one.compares, one.success, one.failure, offset)
             return rpc_pb2.RequestOp(request_txn=nested)
 
 
-def op_results(messages: Iterable[rpc_pb2.ResponseOp], revision: int) -> list[OpResult]:
+def op_results(
+    messages: Iterable[rpc_pb2.ResponseOp], revision: int, offset: int = 0
+) -> list[OpResult]:
     """Convert the `responses` of etcd's TxnResponse to the store's operation results."""
     results: list[OpResult] = []
     for message in messages:
         match message.WhichOneof("response"):
             case "response_range":
-                results.append(range_result(message.response_range, revision))
+                results.append(range_result(message.response_range, revision, offset))
             case "response_put":
                 put = message.response_put
-                prev = key_value(put.prev_kv) if put.HasField("prev_kv") else None
+                prev = key_value(put.prev_kv, offset) if put.HasField("prev_kv") else None
                 results.append(PutResult(prev))
             case "response_txn":
                 txn = message.response_txn
-                results.append(NestedResult(txn.succeeded, op_results(txn.responses, revision)))
+                results.append(
+                    NestedResult(txn.succeeded, op_results(txn.responses, revision, offset))
+                )
             case _:
-                gone = [key_value(kv) for kv in message.response_delete_range.prev_kvs]
+                gone = [key_value(kv, offset) for kv in message.response_delete_range.prev_kvs]
                 results.append(DeleteResult(gone))
     return results
 
 
-def event(message: kv_pb2.Event) -> Event:
+def event(message: kv_pb2.Event, offset: int = 0) -> Event:
     """Convert an etcd watch event to the store's `Event`."""
-    prev = key_value(message.prev_kv) if message.HasField("prev_kv") else None
-    return Event(key_value(message.kv), prev, deleted=message.type == kv_pb2.Event.DELETE)
+    prev = key_value(message.prev_kv, offset) if message.HasField("prev_kv") else None
+    return Event(key_value(message.kv, offset), prev, deleted=message.type == kv_pb2.Event.DELETE)
+
+
+def _in_etcd(revision: int, offset: int) -> int:
+    """Return etcd's number for a revision. One from before the offset becomes 1, which no key has."""
+    return max(revision - offset, 1) if revision > 0 else revision

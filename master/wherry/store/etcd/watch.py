@@ -6,8 +6,8 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd import messages as wire
-from wherry.store.kv import CompactedError, Event, Range, WatchBatch
-from wherry.store.mvcc.entry import MAX_COMMAND_BYTES
+from wherry.store.kv import CompactedError, Event, WatchBatch
+from wherry.store.mvcc.entry import MAX_COMMAND_BYTES, covers
 from wherry.store.mvcc.watch import Watcher, WatchHub
 from wherry.wire.etcd import kv_pb2, rpc_pb2
 
@@ -89,15 +89,15 @@ class WatchSession:
         return self._next_id - 1
 
     def _left_at(self, revision: int, key: bytes, end: bytes | None) -> list[Event] | None:
-        """Return the put events of `revision` if it is the compact revision, otherwise None.
+        """Return the events of `revision` if it is the compact revision and they are known.
 
-        etcd lets a watch start at the compact revision, and reports the puts whose keys compaction
-        has kept.
+        etcd lets a watch start at the compact revision. Before 3.4.34 and 3.5.16 it left out the
+        deletions (etcd-io/etcd#18089).
         """
         if not 0 < revision == self._hub.state.compact_revision:
             return None
-        kvs = self._hub.state.range(Range(key, end, revision=revision)).kvs
-        return [Event(kv, None) for kv in kvs if kv.mod_revision == revision]
+        events = self._hub.state.events_of_compact_revision()
+        return events and [event for event in events if covers(key, end, event.kv.key)]
 
     async def _watch(
         self,
@@ -117,7 +117,8 @@ class WatchSession:
                     header=self._header(0),
                     watch_id=number,
                     canceled=True,
-                    compact_revision=error.compact_revision,
+                    # A client goes on from this revision, so it must not be the refused one.
+                    compact_revision=max(error.compact_revision, request.start_revision + 1),
                 )
             )
         except UnavailableError:

@@ -68,6 +68,7 @@ class Keyspace:
         self._live: SortedList[bytes] = SortedList()
         self._log: list[tuple[Event, ...]] = []  # events of revision `_swept + 1 + i`
         self._swept = 1  # what is not newer than this was freed
+        self._last_swept: tuple[Event, ...] = ()  # the events of revision `_swept`, if known
         self._pending: list[Event] = []
         self._size = 0  # bytes of keys and values of all kept versions
 
@@ -133,6 +134,7 @@ class Keyspace:
         for events in self._log[:count]:
             for event in events:
                 self._prune(event.kv.key)
+        self._last_swept = self._log[count - 1]
         del self._log[:count]
         self._swept += count
         return self._swept < self.compact_revision
@@ -261,6 +263,17 @@ class Keyspace:
         if after < self.compact_revision:
             raise CompactedError(self.compact_revision)
         return self.kept_events(after, upto)
+
+    def events_of_compact_revision(self) -> list[Event] | None:
+        """Return that revision's events, without previous versions; None if a snapshot lacked them."""
+        revision = self.compact_revision
+        if revision > self._swept:
+            events = self._log[revision - self._swept - 1]
+        else:
+            events = self._last_swept
+        if revision > 1 and not (events and events[0].kv.mod_revision == revision):
+            return None
+        return [Event(event.kv, None, deleted=event.deleted) for event in events]
 
     def kept_events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
         """Yield the events of each revision in (after, upto], even if compacted but not freed."""

@@ -183,6 +183,16 @@ def refounded(
     yield from chunks
 
 
+def header_chunk(revision: int, leases: list[tuple[int, int, int]]) -> bytes:
+    """Return the first chunk of a snapshot without history; `key_chunk` gives the others."""
+    return _encode(Header(FORMAT, 0, revision, revision, 1, leases, []))
+
+
+def key_chunk(kvs: Sequence[KeyValue]) -> bytes:
+    """Return a snapshot's chunk with these keys."""
+    return _encode((list(kvs), []))
+
+
 class Restorer:
     """Builds a state from a snapshot's chunks, and then replaces the current state with it."""
 

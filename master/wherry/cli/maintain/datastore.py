@@ -1,0 +1,68 @@
+"""`wherry datastore`: moves a cluster to etcd, and removes a master from a cluster there."""
+
+import asyncio
+import logging
+from dataclasses import dataclass
+from typing import Annotated
+
+import click
+
+from wherry.api.errors import ConfigError
+from wherry.cli.access import DataDir
+from wherry.client.clock import SystemClock
+from wherry.machine.datastore import keys
+from wherry.machine.datastore.flags import Datastore
+from wherry.machine.datastore.move import move
+from wherry.machine.datastore.start import cluster_id
+from wherry.machine.directory import default_directory
+from wherry.machine.masters.lists import read_masters
+from wherry.process.flags import with_flags, with_parameters
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MoveFlags:
+    """The flags of `wherry datastore move`."""
+
+    datastore: Datastore
+    data_dir: DataDir = None
+    timeout: Annotated[
+        float, click.FloatRange(min=1), "Seconds to wait for the masters in each step."
+    ] = 120
+
+
+@click.group("datastore", context_settings={"show_default": True})
+def command() -> None:
+    """Move the cluster to an etcd that you run."""
+
+
+@command.command("move")
+@with_flags(MoveFlags)
+def move_command(flags: MoveFlags) -> None:
+    """Copy all objects to an empty etcd, and have every master use it; run it on any master.
+
+    The API is down meanwhile, and pods keep running. Every master needs the three files at the
+    same paths. If the command is interrupted, the cluster goes on by itself, on one of the stores.
+    """
+    directory = (flags.data_dir or default_directory()).absolute()
+    logging.disable(logging.WARNING)  # the clients warn of each restart
+    asyncio.run(move(directory, flags.datastore, click.echo, SystemClock(), flags.timeout))
+    click.echo("the cluster is on etcd; each master keeps its old store in store.before-move-*")
+
+
+@command.command("remove-master")
+@click.argument("name")
+@with_parameters
+def remove_master(*, name: str, data_dir: DataDir = None) -> None:
+    """Remove a master that is gone for good from a cluster on etcd."""
+    directory = (data_dir or default_directory()).absolute()
+    if not (datastore := read_masters(directory).datastore):
+        raise ConfigError("this is no master on etcd: see 'wherry docs masters#remove-a-master'")
+
+    async def remove() -> None:
+        async with keys.opened(datastore, cluster_id(directory)) as etcd:
+            if name not in (names := [host.name for host in await keys.read_hosts(etcd)]):
+                raise ConfigError(f"there is no master {name}, only {', '.join(names)}")
+            await keys.remove_host(etcd, name)
+
+    asyncio.run(remove())
+    click.echo(f"removed {name}; it lists itself again if it starts")

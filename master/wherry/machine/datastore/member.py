@@ -1,0 +1,86 @@
+"""Keeps a master in etcd's list of masters."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from wherry.api.errors import WherryError
+from wherry.machine.datastore import keys
+from wherry.machine.layout import Host
+from wherry.machine.plan import Machine
+from wherry.store.etcd.record import KEY, Record
+from wherry.store.kv import Compare, Put, Store, Target
+from wherry.store.rpc.pin import pin_file, read_pin, write_pin
+
+log = logging.getLogger(__name__)
+LOOK_S: Final = 5.0
+
+
+class EtcdMember:
+    """Founds the cluster in an empty etcd, lists this master there, and follows the list.
+
+    Args:
+        machine: This master.
+        etcd: Its etcd, whatever that holds.
+        remember: Is told the masters whenever they have changed.
+    """
+
+    def __init__(
+        self, machine: Machine, etcd: Store, remember: Callable[[Sequence[Host]], None]
+    ) -> None:
+        self._machine = machine
+        self._etcd = etcd
+        self._remember = remember
+        self._masters: Sequence[Host] = ()
+        self._listed = asyncio.Event()
+        self.problem: str | None = None
+
+    async def voter(self) -> None:
+        """Wait until etcd lists this master."""
+        await self._listed.wait()
+
+    async def run(self) -> None:
+        """Look at etcd every `LOOK_S` seconds, until cancelled."""
+        try:
+            while True:
+                try:
+                    self.problem = await self._look()
+                except WherryError as error:
+                    self.problem = (
+                        f"{error}; check that a majority of etcd's members runs, and the "
+                        "--datastore flags"
+                    )
+                await asyncio.sleep(LOOK_S if self._listed.is_set() else 1)
+        finally:
+            await self._etcd.close()
+
+    async def _look(self) -> str | None:
+        machine, etcd = self._machine, self._etcd
+        pin, own = pin_file(machine.directory / "store.sock"), machine.datastore_id
+        found = await keys.read_record(etcd)
+        if found is None and not read_pin(pin):
+            await etcd.txn([Compare(KEY, Target.VERSION, "=", 0)], [Record(own).put()])
+            found = await keys.read_record(etcd)
+        if found is None:
+            return (
+                "etcd is empty, so the API server does not serve; restore a backup (see 'wherry "
+                f"docs etcd'), or remove {pin} to begin an empty cluster"
+            )
+        if found.id != own:
+            return (
+                "etcd does not hold this master's cluster, so its API server does not serve. After "
+                "a restore on another master, join this one again (see 'wherry docs etcd'); a new "
+                "cluster needs an empty etcd"
+            )
+        write_pin(pin, own)
+        if machine.host not in (masters := await keys.read_hosts(etcd)):
+            name, address = machine.host.name.encode(), machine.host.address.encode()
+            await etcd.txn((), [Put(keys.MASTERS + name, address)])
+            masters = await keys.read_hosts(etcd)
+        if masters != self._masters:
+            log.info("the masters are %s", ", ".join(each.name for each in masters))
+            self._masters = masters
+            self._remember(masters)
+        self._listed.set()
+        return None

@@ -1,0 +1,192 @@
+"""Moves a running cluster from Wherry's own store to etcd: the work of `wherry datastore move`.
+
+    1  order        every master tries etcd with the same flags, and answers
+    2  order: stop  every master stops its API server, and answers; now nothing is written
+    3  the keys are copied to etcd
+    4  done         every master changes its settings file, and starts again on etcd
+
+The order and the answers have a lease that this command renews. If the command dies before step 4,
+they disappear, and the API servers go on with the old store. Step 4 is one write, which succeeds
+only if the order is still there: so no API server has run since step 2. After it, the masters
+finish the move by themselves (`follow.py`).
+"""
+
+import asyncio
+import secrets
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from random import SystemRandom
+from typing import Final
+
+import msgspec
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError, UnavailableError, WherryError
+from wherry.machine import lock
+from wherry.machine.backup.restore_plan import first_revision
+from wherry.machine.datastore import keys
+from wherry.machine.datastore.flags import Datastore
+from wherry.machine.datastore.start import Order, cluster_id, read_order
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.masters.membership import masters_of
+from wherry.machine.plan import at
+from wherry.machine.rotation.records import STATE
+from wherry.machine.status.ask import ask_readiness
+from wherry.store import moving
+from wherry.store.etcd.record import Record
+from wherry.store.kv import Compare, Put, Range, Store, Target, prefix_end
+from wherry.store.quota.space import ESSENTIAL
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
+
+LEASE_S: Final = 15
+_LOOK_S: Final = 0.25
+Say = Callable[[str], None]
+
+
+async def move(
+    directory: Path, datastore: Datastore, say: Say, clock: Clock, timeout_s: float
+) -> None:
+    """Move the cluster of the master in `directory`, and wait until every master serves from etcd.
+
+    Raises:
+        ConfigError: the cluster stays on its old store, or has moved and a master is not ready.
+    """
+    async with keys.opened(datastore) as etcd:
+        names = [master.name for master in read_masters(directory).masters]
+        if not await _has_moved(directory, etcd):
+            if not (lock.holder(directory) or lock.Holder()).health_ports.get("store"):
+                raise ConfigError(
+                    f"no store runs in {directory}: run this on a master that is ready"
+                )
+            socket = f"unix://{directory / 'store.sock'}"
+            store = StoreClient([socket], Sockets(), SystemRandom())
+            try:
+                await _Move(store, etcd, say, timeout_s).run(datastore, clock.now())
+            finally:
+                await store.close()
+        say("the masters start again, on etcd")
+        await _until_serving(directory, etcd, names, timeout_s)
+
+
+async def _has_moved(directory: Path, etcd: Store) -> bool:
+    found, order = await keys.read_record(etcd), read_order(directory)
+    if read_masters(directory).datastore:
+        if found is None or found.id != cluster_id(directory):
+            raise ConfigError(
+                "this cluster is on another etcd; to change it, see 'wherry docs etcd'"
+            )
+        return True
+    return bool(
+        order and found and order.id == found.id and (order.done or await keys.read_hosts(etcd))
+    )
+
+
+class _Move:
+    def __init__(self, store: StoreClient, etcd: Store, say: Say, timeout_s: float) -> None:
+        self._store = store
+        self._etcd = etcd
+        self._say = say
+        self._timeout_s = timeout_s
+
+    async def run(self, datastore: Datastore, now_s: float) -> None:
+        store, source = self._store, (await self._store.status()).cluster
+        for _ in range(int(2 * LEASE_S / _LOOK_S)):  # the order of a command that was killed
+            if (
+                not (await store.range(Range(moving.ORDER))).kvs
+                or (await store.range(Range(moving.DONE))).kvs
+            ):
+                break
+            await asyncio.sleep(_LOOK_S)
+        if (await store.range(Range(moving.DONE))).kvs:
+            return
+        if (await store.range(Range(STATE))).kvs:
+            raise ConfigError(
+                "a 'wherry rotate' has not finished; 'wherry status' says how it goes on"
+            )
+        found = await keys.read_record(self._etcd)
+        if found is not None and (found.source != source or await keys.read_hosts(self._etcd)):
+            raise ConfigError(
+                "this etcd is not empty, and the move would delete its keys: take another"
+            )
+        order = Order(secrets.token_hex(8), datastore.flags)
+        lease = await store.lease_grant(LEASE_S)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                renewing = tasks.create_task(self._renew(lease))
+                revision = await self._ask(order, lease, 0, "every master reaches etcd")
+                order = msgspec.structs.replace(order, stop=True)
+                revision = await self._ask(order, lease, revision, "the API servers have stopped")
+                await self._copy(
+                    order, revision, Record(order.id, first_revision(revision, now_s), source)
+                )
+                renewing.cancel()
+        except* WherryError as errors:
+            raise ConfigError(
+                f"{errors.exceptions[0]}; the cluster stays on its old store, unless 'wherry status' shows etcd"
+            ) from None
+        finally:
+            with suppress(WherryError, TimeoutError):
+                async with asyncio.timeout(1):  # after step 4, the store stops
+                    await store.lease_revoke(lease)
+
+    async def _renew(self, lease: int) -> None:
+        while True:
+            await asyncio.sleep(LEASE_S / 5)
+            with suppress(UnavailableError):
+                await self._store.lease_keepalive(lease)
+
+    async def _write(self, put: Put, revision: int) -> int:
+        """Write `put` if the order is still that of `revision`; return the new revision."""
+        done = await self._store.txn(
+            [Compare(moving.ORDER, Target.MOD, "=", revision), ESSENTIAL], [put]
+        )
+        if not done.succeeded:
+            raise ConfigError("another move runs, or this one was too slow to renew its lease")
+        return done.revision
+
+    async def _ask(self, order: Order, lease: int, revision: int, said: str) -> int:
+        """Give the masters an order, and wait for all answers; return the order's revision."""
+        revision = await self._write(Put(moving.ORDER, msgspec.json.encode(order), lease), revision)
+        deadline = asyncio.get_running_loop().time() + self._timeout_s
+        while True:
+            names = {master.name for master in masters_of(await self._store.members())}
+            kvs = (await self._store.range(Range(moving.ANSWERS, prefix_end(moving.ANSWERS)))).kvs
+            answers = {
+                kv.key.removeprefix(moving.ANSWERS).decode(): kv.value.decode()
+                for kv in kvs
+                if kv.mod_revision > revision
+            }
+            for name in filter(answers.get, answers):
+                raise ConfigError(f"master {name}: {answers[name]}")
+            if not (silent := sorted(names - answers.keys())):
+                self._say(said)
+                return revision
+            if asyncio.get_running_loop().time() > deadline:
+                raise ConfigError(
+                    f"{', '.join(silent)} did not answer: every master must run, with this version"
+                )
+            await asyncio.sleep(_LOOK_S)
+
+    async def _copy(self, order: Order, revision: int, record: Record) -> None:
+        count = await keys.fill(self._etcd, keys.keys_of(self._store), record)
+        self._say(f"copied {count} keys")
+        await self._write(Put(moving.DONE, msgspec.json.encode(order)), revision)
+
+
+async def _until_serving(
+    directory: Path, etcd: Store, names: Sequence[str], timeout_s: float
+) -> None:
+    port, waiting = read_masters(directory).ports["secure"], set(names)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while waiting:
+                for host in (each for each in await keys.read_hosts(etcd) if each.name in waiting):
+                    if not (await ask_readiness(directory, at(host.address, port))).failure:
+                        waiting.remove(host.name)
+                await asyncio.sleep(_LOOK_S)
+    if waiting:
+        raise ConfigError(
+            f"the cluster has moved, but {', '.join(sorted(waiting))} is not ready yet: run 'wherry status' there"
+        )

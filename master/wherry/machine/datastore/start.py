@@ -1,0 +1,75 @@
+"""Makes sure that a master starts on the store that has its objects."""
+
+import hashlib
+import itertools
+from pathlib import Path
+
+import msgspec
+
+from wherry.api.errors import ConfigError
+from wherry.machine.data_directory import MOVE
+from wherry.machine.directory import service_of
+from wherry.machine.masters.lists import read_masters, read_or_empty
+from wherry.machine.plan import Machine
+from wherry.machine.remedy import SetFlags
+from wherry.process.files import sync_directory
+from wherry.store.rpc.pin import pin_file, read_pin, write_pin
+
+
+class Order(msgspec.Struct, frozen=True):
+    """A move to etcd, as the old store and each master's `MOVE` file have it.
+
+    Attributes:
+        id: The cluster's id in etcd; each attempt has another.
+        flags: Those of the `Datastore`.
+        stop: The masters are to stop their API servers; before that, they only try etcd.
+        done: etcd has all keys, and the old store is abandoned.
+    """
+
+    id: str
+    flags: dict[str, str]
+    stop: bool = False
+    done: bool = False
+
+
+def read_order(directory: Path) -> Order | None:
+    """Return the move in which this master has taken part, if there is one."""
+    data = read_or_empty(directory / MOVE)
+    return msgspec.json.decode(data, type=Order) if data else None
+
+
+def check_store(machine: Machine) -> None:
+    """Complete a move by setting the old store aside, and refuse a start on the wrong store.
+
+    Raises:
+        ConfigError: the objects are in etcd and the flags name none, or the other way round.
+    """
+    directory, was = machine.directory, read_masters(machine.directory).datastore
+    store, order = directory / "store", read_order(directory)
+    if was and not machine.datastore:
+        back = SetFlags(service_of(directory), was.flags)
+        raise ConfigError(f"this cluster's objects are in etcd: {back}")
+    if machine.datastore and order and order.done:
+        write_pin(pin_file(directory / "store.sock"), order.id)
+        if store.exists():
+            names = (directory / f"store.before-move-{number}" for number in itertools.count(1))
+            store.rename(next(name for name in names if not name.exists()))
+        (directory / MOVE).unlink()
+        sync_directory(directory)
+    if machine.datastore and any(store.glob("*.wal")):
+        raise ConfigError(
+            f"this cluster's objects are in {store}, and --datastore-endpoint would leave them "
+            "behind: run it without that flag, and then 'wherry datastore move' (see 'wherry docs etcd')"
+        )
+
+
+def cluster_id(directory: Path) -> str:
+    """Return the id of a master's cluster; all masters of a new one derive the same."""
+    if known := read_pin(pin_file(directory / "store.sock")):
+        return known
+    return hashlib.sha256(read_or_empty(directory / "pki/ca.crt")).hexdigest()[:16]
+
+
+def has_objects(directory: Path) -> bool:
+    """Tell whether `directory` is that of a master with a store, its own or an etcd."""
+    return (directory / "store").is_dir() or bool(read_masters(directory).datastore)

@@ -1,0 +1,59 @@
+"""The rows of `wherry status` about an etcd. Pure."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from wherry.api.quantity import format_size
+from wherry.machine.status.rows import Level, Row
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdMember:
+    """The answer of one endpoint; `members` is the size of its cluster, 0 without a majority."""
+
+    address: str
+    name: str = ""
+    failure: str = ""
+    leads: bool = False
+    size_bytes: int = 0
+    members: int = 0
+    alarms: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Etcd:
+    """The endpoints' answers, and the endpoints that a node's certificate can read from."""
+
+    members: Sequence[EtcdMember]
+    open_to_nodes: Sequence[str] = ()
+
+
+def judge_etcd(etcd: Etcd | None) -> Iterator[Row]:
+    """Yield the rows about etcd's members, size, alarms and access."""
+    if etcd is None:
+        return
+    up = [each for each in etcd.members if not each.failure]
+    total = max((each.members for each in up), default=0)
+    for each in etcd.members:
+        if each.failure:
+            text = f"{each.address} does not answer ({each.failure}): start that member, or check the network"
+            yield Row("etcd", Level.WARNING, text)
+    if not total:
+        text = "no majority of its members answers, so no API server is ready: start those that are down"
+        yield Row("etcd", Level.CRITICAL, text)
+    elif len(up) < total and len(up) == len(etcd.members):
+        text = f"it has {total} members, and only {len(up)} are used and checked: add the others to --datastore-endpoint"
+        yield Row("etcd", Level.WARNING, text)
+    if total:
+        names = (f"{each.name or each.address}{' (leader)' if each.leads else ''}" for each in up)
+        size = format_size(max(each.size_bytes for each in up))
+        yield Row("etcd", Level.OK, f"{', '.join(names)}; {size}")
+    for alarm in sorted({alarm for each in up for alarm in each.alarms}):
+        text = f"the alarm {alarm} is raised, and writes are refused: see 'wherry docs etcd#when-etcd-is-full'"
+        yield Row("etcd alarms", Level.CRITICAL, text)
+    if etcd.open_to_nodes:
+        text = (
+            f"{', '.join(etcd.open_to_nodes)} can be read with a node's certificate, Secrets included: "
+            "give etcd an authority of its own and --client-cert-auth (see 'wherry docs etcd')"
+        )
+        yield Row("etcd access", Level.WARNING, text)

@@ -1,0 +1,209 @@
+"""`wherry up` on the etcd of docs/etcd.md, with one member on loopback."""
+
+import asyncio
+import json
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from support import ROOT, forks
+from support.apiserver.encryption_files import IDENTITY, write_config
+from support.clusters.hollow import DOWN_S, READY, first_port
+from support.store.real.etcd_of_page import Etcd, block, etcd_of_page
+from support.waiting import until
+from wherry.client.clock import SystemClock
+from wherry.machine.recovery.nightly import archive
+
+pytestmark = pytest.mark.needs("etcd", "etcdctl", "kubectl")
+MAPS = "/api/v1/namespaces/default/configmaps"
+
+
+@pytest.fixture
+def etcd(tmp_path: Path) -> Iterator[Etcd]:
+    with etcd_of_page(tmp_path / "etcd") as made:
+        yield made
+
+
+class Master:
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.log = directory, directory.with_suffix(".log")
+        self._own = (f"--ports-from={first_port()}", "--name=m1", "--health-port=0")
+
+    def run(self, *words: object) -> tuple[int, str]:
+        argv = [
+            sys.executable,
+            "-m",
+            "wherry.cli",
+            *map(str, words),
+            f"--data-dir={self.directory}",
+        ]
+        done = forks.run(argv, timeout=300)
+        return done.returncode, done.stdout + done.stderr
+
+    def done(self, *words: object) -> str:
+        code, said = self.run(*words)
+        assert code == 0, said + self.log.read_text()
+        return said
+
+    def refused(self, *words: object) -> str:
+        code, said = self.run(*words, *(self._own if words[0] == "up" else ()))
+        assert code == 2, said
+        return said
+
+    def says(self, fragment: str) -> None:
+        until(lambda: fragment in self.run("status")[1], fragment)
+
+    def kubectl(self, *words: str) -> str:
+        config = (
+            f"--kubeconfig={self.directory}/admin.kubeconfig",
+            f"--cache-dir={self.directory}-cache",
+        )
+        done = subprocess.run(
+            ["kubectl", *config, *words], capture_output=True, text=True, check=False
+        )
+        return "" if done.returncode else done.stdout
+
+    def maps(self) -> set[str]:
+        listed = json.loads(until(lambda: self.kubectl("get", "--raw", MAPS), "a list"))
+        return {each["metadata"]["name"] for each in listed["items"]} - {"kube-root-ca.crt"}
+
+    def create(self, name: str) -> str:
+        create = ("create", "configmap", name, "-o=jsonpath={.metadata.resourceVersion}")
+        return until(lambda: self.kubectl(*create), "a write")
+
+    def has_expired(self, version: str) -> bool:
+        watch = f"{MAPS}?watch=1&timeoutSeconds=20&resourceVersion={version}"
+        return '"code":410' in self.kubectl("get", "--raw", watch)
+
+    @contextmanager
+    def up(self, *flags: str, ready: bool = True) -> Iterator[None]:
+        argv = [sys.executable, "-m", "wherry.cli", "up", f"--data-dir={self.directory}"]
+        with (
+            self.log.open("wb") as output,
+            forks.popen([*argv, *self._own, *flags], stdout=output, stderr=output) as process,
+        ):
+            try:
+                if ready:
+                    until(lambda: process.poll() is not None or READY in self.log.read_text(), "up")
+                    assert process.poll() is None, self.log.read_text()
+                yield
+            finally:
+                process.terminate()
+                process.wait(DOWN_S)
+
+
+def test_a_new_cluster_runs_the_readmes_shop_and_is_saved_and_restored(etcd, tmp_path):
+    master, file = Master(tmp_path / "m1"), tmp_path / "b.tar"
+    with master.up(*etcd.flags):
+        assert until(lambda: master.kubectl("apply", "-f", str(ROOT / "examples/mistakes.yaml")))
+        why = [sys.executable, "-m", "wherry.cli", "why", "service/search"]
+        why.append(f"--kubeconfig={master.directory}/admin.kubeconfig")
+        until(lambda: "(app=serach), but pod/" in forks.run(why, timeout=60).stdout, "the mistake")
+        assert "etcd           e1 (leader); " in master.done("status")
+        assert not (master.directory / "store").exists()
+        assert "/registry/services/" in etcd.shell("etcdctl get --prefix --keys-only /registry")
+        keys = f"--encryption-provider-config={write_config(tmp_path, IDENTITY)}"
+        assert "in etcd" in master.refused("secrets-encrypt", "status", keys)
+
+        master.create("saved")
+        master.done("backup", file)
+        version = master.create("lost")
+        assert "Stop all masters" in Master(tmp_path / "other").refused("restore", file, "--force")
+    assert "objects are in etcd" in master.refused("up")
+
+    master.done("restore", file)
+    with master.up():
+        assert master.maps() == {"saved"}
+        assert master.has_expired(version)
+    assert b"lost" in (master.directory / "before-restore-1/etcd.snap").read_bytes()
+
+    master.done("restore", file, "--datastore-endpoint=")
+    etcd.kill("e1")
+    with master.up():
+        assert master.maps() == {"saved"}
+
+
+def test_a_cluster_moves_and_follows_a_restore_of_etcd(etcd, tmp_path):
+    master = Master(tmp_path / "m1")
+    with master.up():
+        version = master.create("before")
+        etcd.shell("etcdctl put foreign key")
+        assert "not empty" in master.refused("datastore", "move", *etcd.flags)
+        etcd.shell("etcdctl del foreign")
+        assert "the cluster is on etcd" in master.done("datastore", "move", *etcd.flags)
+        assert master.maps() == {"before"}
+        assert master.has_expired(version)
+        assert [path.name for path in master.directory.glob("store*/")] == ["store.before-move-1"]
+        assert "the cluster is on etcd" in master.done("datastore", "move", *etcd.flags)
+
+        # The same members get the same id again, so only the revision tells.
+        assert etcd.shell(f"etcdctl snapshot save {tmp_path}/db")
+        master.create("lost")
+        etcd.shell("for n in $(seq 30); do etcdctl put other $n; done")
+        etcd.kill("e1")
+        shutil.rmtree(etcd.directory / "e1")
+        peer = f"https://127.0.0.1:{etcd.port + 1}"
+        etcd.shell(
+            f"etcdctl snapshot restore {tmp_path}/db --name e1 --initial-cluster e1={peer} "
+            f"--initial-advertise-peer-urls {peer} --data-dir {etcd.directory}/e1"
+        )
+        etcd.start("e1")
+        master.create("after")
+        assert master.maps() == {"before", "after"}
+
+        etcd.kill("e1")
+        shutil.rmtree(etcd.directory / "e1")
+        etcd.start("e1")
+        master.says("etcd is empty")
+        assert etcd.shell("etcdctl get --prefix --keys-only /registry") == ""
+
+
+@pytest.mark.release
+def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
+    master = Master(tmp_path / "m1")
+    with master.up():
+        pass
+    assert "wherry datastore move" in master.refused("up", *etcd.flags)
+    with master.up():
+        master.done("datastore", "move", *etcd.flags)
+        master.create("recorded")
+        for credential in (["token"], ["service-account", "--grace=0s"], ["ca", "--grace=0s"]):
+            assert "Every master refuses" in master.done("rotate", *credential)
+        history = [sys.executable, "-m", "wherry.cli", "history", "configmap/recorded"]
+        history.append(f"--kubeconfig={master.directory}/admin.kubeconfig")
+        assert "created" in forks.run(history, timeout=60).stdout.lower()
+
+        async def send(file: Path) -> str:
+            assert b"/registry/configmaps/default/recorded" in await asyncio.to_thread(
+                file.read_bytes
+            )
+            return "sent"
+
+        asyncio.run(archive(master.directory, SystemClock(), send))
+        assert master.kubectl("create", "secret", "generic", "s")
+        rewrite = f"export KUBECONFIG={master.directory}/admin.kubeconfig; kubectl get secrets -A -o json | kubectl replace -f -"
+        assert "replaced" in etcd.shell(rewrite)
+
+        etcd.kill("e1")
+        master.says("no majority of its members")
+        both = tmp_path / "both.crt"
+        both.write_text(
+            (etcd.directory / "ca.crt").read_text() + (master.directory / "pki/ca.crt").read_text()
+        )
+        etcd.start("e1", ETCD_TRUSTED_CA_FILE=str(both))
+        master.says("can be read with a node's certificate")
+
+        etcd.kill("e1")
+        etcd.start("e1", ETCD_QUOTA_BACKEND_BYTES="1000")
+        master.says("the alarm NOSPACE")
+        etcd.kill("e1")
+        etcd.start("e1")
+        etcd.wait()
+        assert etcd.shell(etcd.localize(block("export ETCDCTL_API")))
+        master.says("OK: ")
+        assert "no master m2" in master.refused("datastore", "remove-master", "m2")

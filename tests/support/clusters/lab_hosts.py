@@ -1,0 +1,92 @@
+"""Hosts of a lab, with its registry and containerd, that run `wherry up` and `wherry join`."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from lablib import bringup, containerd, mounts, network, ranges, state, teardown
+from lablib.layout import Layout
+from lablib.names import Role, Runtime
+from lablib.processes import Processes
+from support.clusters.lab import Kubectl
+from support.clusters.master_hosts import Machines
+from support.clusters.rotation import join_token
+from support.store.real.process import Host
+from support.waiting import until
+
+
+@dataclass(frozen=True)
+class LabHosts:
+    hosts: dict[str, Host]
+
+
+@contextmanager
+def _layout(name: str, masters: int) -> Iterator[Layout]:
+    with state.exclusive("ranges"):
+        made = Layout(name, ranges.choose(name, network.routed_networks()), masters, 2, Runtime.CRI)
+        state.write(made, state.Phase.STARTING)
+        network.create(made)
+    try:
+        made.data.mkdir(parents=True)
+        bringup.fill_registry(made)
+        bringup.launch(made, Processes(made), made.of(Role.REGISTRY), "registry")
+        for host in made.of(Role.NODE):
+            mounts.create(made, host)
+            containerd.write_files(made, host)
+        bringup.launch(made, Processes(made), made.of(Role.NODE), "containerd")
+        yield made
+    finally:
+        teardown.destroy(name)
+
+
+@contextmanager
+def _machines(layout: Layout) -> Iterator[Machines]:
+    masters = [host.name for host in layout.of(Role.MASTER)]
+    hosts = {
+        host.name: Host(
+            str(layout.address(host)),
+            (
+                "nsenter",
+                f"--net=/run/netns/{layout.netns(host)}",
+                "--",
+                *mounts.inside(layout, host, ()),
+            ),
+        )
+        for host in layout.hosts
+    }
+    made, first = Machines(layout.data, LabHosts(hosts)), masters[0]
+    try:
+        made.up(first, "--role", "master", "--name", first, "--address", made.address(first))
+        for name in masters[1:]:
+            made.become_master(name, first)
+        for host in layout.of(Role.NODE):
+            made.done(host.name, *made.join_words(host.name, join_token(made, first), first))
+            made.up(
+                host.name,
+                *("--runtime=cri", f"--runtime-endpoint=unix://{layout.containerd_socket(host)}"),
+                f"--kubelet-arg=cgroup-root={layout.cgroup(host)}",
+                f"--kubelet-arg=registry-config-path={containerd.certs(layout, host)}",
+                f"--overlay-arg=cni-conf-dir={containerd.cni_conf(layout, host)}",
+                f"--overlay-arg=cni-data-dir={containerd.cni_data(layout, host)}",
+            )
+        until(lambda: not made.not_ready(first), "both nodes are Ready")
+        yield made
+    finally:
+        for name in hosts:
+            print(f"---- {name}\n{made.log(name)}")
+        made.close()
+
+
+@contextmanager
+def lab_hosts(name: str, masters: int) -> Iterator[Machines]:
+    """Yield a cluster of so many masters and two nodes with real containers."""
+    with _layout(name, masters) as layout, _machines(layout) as made:
+        yield made
+
+
+def containers(kubectl: Kubectl) -> set[tuple[str, str, int]]:
+    return {
+        (pod["metadata"]["uid"], status["containerID"], status["restartCount"])
+        for pod in kubectl.json("pods")["items"]
+        for status in pod["status"]["containerStatuses"]
+    }

@@ -1,0 +1,62 @@
+"""The flags of an etcd, and the rows of `wherry status` about it."""
+
+from pathlib import Path
+
+import pytest
+
+from wherry.api.errors import ConfigError
+from wherry.machine.plan import plan
+from wherry.machine.settings.flags import build, parse
+from wherry.machine.settings.machine import machine_of
+from wherry.machine.status.etcd import Etcd, EtcdMember, judge_etcd
+from wherry.machine.status.rows import Level
+
+FILES = "--datastore-cafile=/ca --datastore-certfile=/c --datastore-keyfile=/k"
+
+
+def planned(flags: str):
+    machine = machine_of(build(parse(flags.split())), Path("/d"), "10.0.0.1")
+    return {each.name: each.arguments for each in plan(machine)}
+
+
+def test_a_master_on_etcd_runs_no_store():
+    found = planned(f"--datastore-endpoint=https://a,https://[::1]:1/ {FILES}")
+    assert "store" not in found
+    assert {"--store=etcd://a:2379,[::1]:1", "--etcd-cafile=/ca"} <= set(found["apiserver"])
+
+
+@pytest.mark.parametrize(
+    ("flags", "said"),
+    [
+        ("--datastore-endpoint=postgres://me:secret@db/k3s", "no SQL datastore"),
+        ("--datastore-endpoint=10.0.0.9:2379", "expected https://"),
+        ("--datastore-endpoint=https://a:port", "Port could not be cast"),
+        ("--datastore-endpoint=https://a", "needs --datastore-cafile"),
+        ("--datastore-endpoint=http://10.0.0.9:2379", "every node could read"),
+        (FILES, "expected https://"),
+        (f"--datastore-endpoint=https://a {FILES} --role=node", "a flag of masters"),
+    ],
+)
+def test_what_names_no_usable_etcd_is_refused(flags, said):
+    with pytest.raises(ConfigError, match=said) as refused:
+        planned(flags)
+    assert "secret" not in str(refused.value)
+
+
+UP, DOWN = EtcdMember("a:1", "e1", members=2), EtcdMember("b:1", failure="refused")
+
+
+@pytest.mark.parametrize(
+    ("etcd", "level", "said"),
+    [
+        (Etcd([UP, UP]), Level.OK, "e1, e1"),
+        (Etcd([UP]), Level.WARNING, "add the others"),
+        (Etcd([UP, DOWN]), Level.WARNING, "b:1 does not answer"),
+        (Etcd([EtcdMember("a:1"), DOWN]), Level.CRITICAL, "no majority"),
+        (Etcd([EtcdMember("a:1", members=1, alarms=["NOSPACE"])]), Level.CRITICAL, "NOSPACE"),
+        (Etcd([UP, UP], ["a:1"]), Level.WARNING, "a node's certificate"),
+    ],
+)
+def test_the_worst_row(etcd, level, said):
+    worst = max(judge_etcd(etcd), key=lambda row: row.level)
+    assert (worst.level, said in worst.text) == (level, True)
