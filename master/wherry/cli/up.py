@@ -151,7 +151,9 @@ def _in_kubeconfig(name: str, directory: Path) -> Iterator[None]:
 def _greet(machine: Machine) -> None:
     lines = [f"logs are in {machine.directory / 'logs'}"]
     if "master" in machine.roles:
-        server = f"https://{machine.api_address or machine.host.address}:{machine.ports['secure']}"
+        server = (
+            f"https://{machine.own_api_address or machine.host.address}:{machine.ports['secure']}"
+        )
         lines.insert(0, f"the cluster is ready at {server}")
         lines.append(
             f"export KUBECONFIG={shlex.quote(str(machine.directory / 'admin.kubeconfig'))}"

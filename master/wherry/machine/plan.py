@@ -88,6 +88,8 @@ class Machine:
     """Further subject alternative names for the API server's certificate, on a single master."""
     api_address: str = ""
     """The virtual IP address shared by all API servers, which the masters announce by ARP."""
+    yields_address: bool = False
+    """Whether that address leads to the cluster that this restored master has left."""
     arguments: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Further flags of each process, by its name; they come last, so they win."""
     datastore: Datastore = field(default_factory=Datastore)
@@ -101,6 +103,11 @@ class Machine:
     def flags_of(self, process: str) -> tuple[str, ...]:
         """Return the further flags of a process."""
         return self.arguments.get(process, ())
+
+    @property
+    def own_api_address(self) -> str:
+        """Return the `api_address` if it leads to this cluster, and "" otherwise."""
+        return "" if self.yields_address else self.api_address
 
     @property
     def pki(self) -> Path:

@@ -309,7 +309,9 @@ def _why(error: Exception) -> str:
 def _why_in_file(error: Exception, text: str) -> str:
     if not isinstance(error, yaml.MarkedYAMLError) or error.problem_mark is None:
         return _why(error)
-    mark, lines = error.problem_mark, text.split("\n")
+    # A line without a colon is noticed only in the next one.
+    lacks_colon = error.context == "while scanning a simple key" and error.context_mark
+    mark, lines = lacks_colon or error.problem_mark, text.split("\n")
     line = min(mark.line + 1, len(lines))  # libyaml puts the end of a file on a line of its own
     character = lines[line - 1][mark.column : mark.column + 1]
     if character == "\t":

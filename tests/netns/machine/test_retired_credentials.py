@@ -99,6 +99,9 @@ def test_a_restored_master_leaves_the_api_address_to_the_majority(tmp_path: Path
         assert restore(made, "m1", "--force").returncode == 0
         owner.start("m1")
         owner.line("m1", "leaves --api-address")
+        assert f"ready at {made.server('m1')}" in made.log("m1")
+        assert made.kubectl("m1", "create", "configmap", "drill")
+        assert "drill" not in until(lambda: made.kubectl("m2", "get", "configmaps"), "a list")
         for name in ("m2", "m3"):
             owner.restart(name)
             until(lambda n=name: made.kubectl("m2", "create", "configmap", n), "a write")

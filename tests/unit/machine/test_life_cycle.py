@@ -1,11 +1,14 @@
 """The stages of a machine, and the one settings file that `join` and `restore` edit."""
 
+import re
 from pathlib import Path
 
 import pytest
 import yaml
+from click.testing import CliRunner
 
 from wherry.api.errors import ConfigError
+from wherry.cli import status
 from wherry.machine import lock
 from wherry.machine.data_directory import is_ours
 from wherry.machine.install import paths
@@ -94,3 +97,23 @@ def test_a_flag_of_a_later_release_costs_no_other_setting(tmp_path):
     (tmp_path / "last-start.json").write_text(record)
     found = last_settings(tmp_path)
     assert (found.name, found.runtime, found.enable, found.address) == ("m", "cri", (), "")
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("snapshot-retention: five", "'--snapshot-retention': 'five'"),
+        ("token=1", "line 7: could not"),
+    ],
+)
+def test_status_names_a_settings_file_that_keeps_the_service_down(installed, line, said):
+    (installed / "pki").mkdir()
+    paths.SETTINGS.write_text(f"{paths.SETTINGS.read_text()}{line}\n")
+    done = CliRunner().invoke(status.command, [f"--data-dir={installed}"])
+    assert re.search(rf"CRITICAL +settings file .*config\.yaml.*{said}", done.output)
+
+
+def test_a_value_that_the_command_line_gives_is_not_called_lost(installed, caplog):
+    (installed / "machine.yaml").write_text("enable: [mesh]")
+    assert effective({"enable": ["mesh"]}, paths.SETTINGS)["enable"] == ["mesh"]
+    assert not caplog.text

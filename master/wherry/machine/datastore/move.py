@@ -122,9 +122,11 @@ class _Move:
                     order, revision, Record(order.id, first_revision(revision, now_s), source)
                 )
                 renewing.cancel()
-        except* WherryError as errors:
+        except ExceptionGroup as failed:
+            if not isinstance(error := failed.exceptions[0], WherryError):
+                raise
             raise ConfigError(
-                f"{errors.exceptions[0]}; the cluster stays on its old store, unless 'wherry status' shows etcd"
+                f"{error}; the cluster stays on its old store, unless 'wherry status' shows etcd"
             ) from None
         finally:
             with suppress(WherryError, TimeoutError):

@@ -112,6 +112,14 @@ class Fellows:
             cluster, members = own.status.cluster, {one.name: one for one in own.members}
         else:
             cluster, members = read_pin(pin_file(self._socket)), {}
+        if 2 * answers.count(NotFound.OTHER_AUTHORITY) > len(others):
+            # This master may be the one that is wrong, so removing the others is no advice.
+            return {
+                f"master-{master.name}": f"{master.name} ({master.address}) runs another cluster: "
+                "its certificate is of another authority; 'wherry status' says what to do"
+                for master, answer in zip(others, answers, strict=True)
+                if answer is NotFound.OTHER_AUTHORITY
+            }
         return {
             f"master-{master.name}": why
             for master, answer in zip(others, answers, strict=True)

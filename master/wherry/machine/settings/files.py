@@ -45,7 +45,7 @@ def effective(given: Values, config: Path | None) -> Values:
     for flag in sorted(below.keys() & {"data-dir", "ephemeral"}):
         log.warning("%s: %s has no effect in this file", file, flag)
         del below[flag]
-    for lost in overridden(below, above):
+    for lost in overridden({k: v for k, v in below.items() if k not in given}, above):
         log.warning("%s: %s has no effect, because %s sets it too", file, lost, config)
     return absolute(combine(below, above)) | given
 

@@ -183,7 +183,11 @@ def build(values: Values) -> Settings:
     Raises:
         click.UsageError: `wherry up` would refuse them.
     """
-    parameters = _PARSER.make_context("wherry up", as_arguments(values)).params
+    try:
+        parameters = _PARSER.make_context("wherry up", as_arguments(values)).params
+    except click.UsageError as error:
+        error.ctx = None  # or the message begins with the usage of `wherry up`
+        raise
     return from_parameters(Settings, parameters)
 
 

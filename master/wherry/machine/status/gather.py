@@ -9,10 +9,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+import click
 from cryptography import x509
 
 from wherry.client.endpoints import parse_endpoints
-from wherry.machine import lock
+from wherry.machine import lock, machine_file
 from wherry.machine.backup.contents import LAST_START
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.datastore.health import ask_etcd
@@ -22,7 +23,8 @@ from wherry.machine.masters import lists
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.plan import at
 from wherry.machine.remedy import Start
-from wherry.machine.settings.flags import Settings
+from wherry.machine.settings.files import read_if_there, settings_file
+from wherry.machine.settings.flags import Settings, build
 from wherry.machine.settings.last_start import last_settings, read_last_start
 from wherry.machine.settings.values import as_arguments
 from wherry.machine.status.ask import (
@@ -92,6 +94,7 @@ async def gather(directory: Path, now_s: float) -> Facts:
         quota_bytes=int(metrics.get("etcd_server_quota_backend_bytes", 0)),
         certificates=certificates,
         missing=[file for file in needed if not (pki / file).exists()],
+        bad_settings=_bad_settings(directory),
         last_exit=last_exit,
         start_command=_start_command(directory) if last_exit or is_installed(directory) else "",
         name=name,
@@ -185,6 +188,20 @@ async def _api_servers(directory: Path, holder: lock.Holder | None) -> list[Endp
         tls = TlsFiles.of(directory, "hollow")
     addresses = parse_endpoints((directory / "apiservers").read_text(errors="replace"))
     return await asyncio.gather(*(ask_as_node(tls, holder.name, one) for one in addresses))
+
+
+def _bad_settings(directory: Path) -> str:
+    """Return why `wherry up` would refuse a settings file; it ends too early to record that."""
+    for file in dict.fromkeys((settings_file(directory), directory / machine_file.FILE_NAME)):
+        try:
+            values = read_if_there(file)
+        except click.UsageError as error:
+            return error.message
+        try:
+            build(values)
+        except click.UsageError as error:
+            return f"{file}: {error.format_message()}"
+    return ""
 
 
 def _last_exit(directory: Path) -> Exit | None:

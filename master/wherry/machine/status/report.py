@@ -105,6 +105,7 @@ class Facts:
         manager: Who starts `wherry up`.
         unfinished: The command that has begun here and not come to its end, as "wherry restore".
         usable: `wherry up` would start in spite of that.
+        bad_settings: Why a settings file cannot be used.
         started_at_s: When `wherry up` last started, if that is known.
         stored_bytes, quota_bytes: The store's size and quota, if it answers; a quota of 0 or less
             means no limit.
@@ -127,6 +128,7 @@ class Facts:
     manager: Manager = Manager.OWNER
     unfinished: str = ""
     usable: bool = True
+    bad_settings: str = ""
     started_at_s: float | None = None
     free_bytes: int
     read_only: bool = False
@@ -241,6 +243,9 @@ def _processes(facts: Facts) -> Iterator[Row]:
         yield Row("processes", Level.WARNING, text)
     elif ready := [one.name for one in facts.processes if not one.not_ready]:
         yield Row("processes", Level.OK, f"{facts.holder} runs {', '.join(ready)}")
+    if facts.bad_settings:
+        text = f"{facts.bad_settings.rstrip('.')}; correct that, or 'wherry up' does not start"
+        yield Row("settings file", Level.WARNING if facts.holder else Level.CRITICAL, text)
     if facts.unfinished and facts.usable:
         text = f"has not finished; if it does not run any more, run '{facts.unfinished}'"
         yield Row("upgrade", Level.WARNING, text)

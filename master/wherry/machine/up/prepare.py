@@ -14,6 +14,7 @@ from wherry.api.errors import ConfigError
 from wherry.machine import addons, preflight
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.sockets import RenewedSockets
 from wherry.machine.certificates.watch import issue
 from wherry.machine.datastore.start import check_store, cluster_id
 from wherry.machine.disk import when_writable
@@ -21,6 +22,7 @@ from wherry.machine.init import Cluster, parse_host
 from wherry.machine.layout import Host
 from wherry.machine.life_cycle import refuse_unusable
 from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.former import former_majority
 from wherry.machine.masters.lists import (
     read_api_servers,
     read_masters,
@@ -37,6 +39,7 @@ from wherry.machine.ranges import Ranges
 from wherry.machine.shared.start import refuse_harm
 from wherry.machine.up.api_address import check_api_address, check_certificate
 from wherry.machine.up.node import settle_certificates
+from wherry.pki.tls import TlsFiles
 
 log = logging.getLogger(__name__)
 
@@ -67,6 +70,11 @@ async def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, C
     """
     machine = await when_writable(machine.directory, partial(_checked, machine, name))
     await refuse_harm(machine)
+    if machine.api_address:
+        network = RenewedSockets(TlsFiles.of(machine.directory, "apiserver"))
+        with contextlib.suppress(OSError, ConfigError):  # the certificate is made below
+            if await former_majority(machine.directory, network):
+                machine = replace(machine, yields_address=True)
     return await when_writable(machine.directory, partial(_write_files, machine, clock))
 
 
@@ -93,8 +101,8 @@ def _write_files(machine: Machine, clock: Clock) -> tuple[Machine, Cluster | Non
             machine.service_cidr,
             machine.ports["secure"],
             hollow="node" in machine.roles and machine.runtime == "hollow",
-            sans=machine.sans,
-            api_address=machine.api_address,
+            sans=(*machine.sans, *filter(None, [machine.api_address])),
+            api_address=machine.own_api_address,
         )
         issue(cluster, clock.now())
     elif machine.sans:

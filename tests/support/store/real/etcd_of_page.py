@@ -16,7 +16,7 @@ PAGE = (ROOT / "docs/etcd.md").read_text()
 
 
 def block(beginning: str) -> str:
-    return re.search(rf"(?ms)^```\w+\n({re.escape(beginning)}.*?)^```", PAGE)[1]
+    return str(re.findall(rf"(?ms)^```\w+\n({re.escape(beginning)}.*?)^```", PAGE)[0])
 
 
 class Etcd:
@@ -41,7 +41,7 @@ class Etcd:
 
     @property
     def flags(self) -> list[str]:
-        return self.localize(re.search(r"datastore move (.*)", PAGE)[1]).split()
+        return self.localize(re.findall(r"datastore move (.*)", PAGE)[0]).split()
 
     def start(self, name: str, **further: str) -> None:
         def own(line: str) -> str:
