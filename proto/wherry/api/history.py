@@ -41,6 +41,8 @@ class Span(msgspec.Struct, frozen=True):
     problem: str = ""
     now: float = 0.0
     """The server's current time; it equals `until` unless there is a `problem`."""
+    trimmed: dict[str, float] = {}
+    """When the history of each namespace begins that has used more than its share of the file."""
 
 
 class Change(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):

@@ -230,11 +230,12 @@ async def test_every_time_reads_as_it_was_or_is_refused(tmp_path: Path, seed: in
                 await m.compact()
         async with m.recording(tmp_path, most_bytes=most_bytes):
             span, read = await m.past.span(), 0
-            assert span.since > states[0][0]
+            since = max(span.since, span.trimmed["default"])
+            assert since > states[0][0]
             assert span.gaps
             assert not span.problem
             for time, expected in states:
-                if time < span.since or any(g.since < time < g.until for g in span.gaps):
+                if time < since or any(g.since < time < g.until for g in span.gaps):
                     with pytest.raises(ExpiredError, match=r"reach back|has a gap"):
                         await m.at(time)
                 else:
@@ -242,6 +243,43 @@ async def test_every_time_reads_as_it_was_or_is_refused(tmp_path: Path, seed: in
                     read += 1
             assert read > 30
             assert await m.at(span.until) == objects
+
+
+@in_a_loop
+async def test_a_namespace_that_fills_the_history_loses_only_its_own() -> None:
+    rng = random.Random(1)
+    async with master() as m, m.recording(most_bytes=400_000):
+        await m.namespace("loud")
+        await m.put("settings", "old")
+        await m.put("kept", "1", "loud")
+        then = await m.round()
+        for number in range(60):
+            await m.put("settings", str(number))
+            await m.put("large", noise(rng, 20_000), "loud")
+            await m.round()
+        assert await m.at(then) == await m.at(then, "") == {"settings": "old"}
+        assert len(await m.changes("settings")) == 61
+        with pytest.raises(ExpiredError, match="that of namespace loud begins at"):
+            await m.at(then, "loud")
+        span = await m.past.span()
+        assert list(span.trimmed) == ["loud"]
+        assert set(await m.at(span.trimmed["loud"], "loud")) == {"kept", "large"}
+
+
+@in_a_loop
+async def test_without_a_large_namespace_the_oldest_changes_of_all_go() -> None:
+    rng = random.Random(1)
+    async with master() as m, m.recording(most_bytes=300_000):
+        names = [f"n{number}" for number in range(12)]
+        for name in names:
+            await m.namespace(name)
+        then = await m.round()
+        for _ in range(20):
+            for name in names:
+                await m.put("a", noise(rng, 2000), name)
+            await m.round()
+        span = await m.past.span()
+        assert (span.since > then, span.trimmed, span.problem) == (True, {}, "")
 
 
 @in_a_loop

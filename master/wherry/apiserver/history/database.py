@@ -7,6 +7,7 @@
 
 Times are microseconds, and each row has its own. The state at time T is each key's last row up to
 T, unless that is a deletion. So dropping the past before T keeps one row for each living object.
+One namespace's past can be dropped alone (`shares.py`), so a block has versions of one namespace.
 
 Every call runs in the file's own thread, so a disk that hangs stalls nothing else. Python's sqlite3
 releases the GIL at each row, and gets it back from a busy event loop only after 5 ms. Statements
@@ -29,6 +30,7 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from wherry.apiserver.history import shares
 from wherry.apiserver.history.block import Block, DamagedError
 from wherry.apiserver.history.keys import NAMESPACES
 
@@ -55,6 +57,8 @@ PRAGMA user_version = {_FORMAT};
 COMMIT;
 """  # noqa: S608
 _ROWS: Final = "SELECT json_group_array(json_array(time, key, type, revision, block, slot)) FROM"
+_ROW_BYTES: Final = 150
+"""About what a row of `changes` takes with its indexes."""
 _PASSING: Final = {
     *(sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_NOMEM, sqlite3.SQLITE_PERM),
     *(sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY),
@@ -115,6 +119,7 @@ class State(msgspec.Struct, frozen=True):
         interrupted: The reason for a gap that begins at `until` and has not ended.
         foreign: That gap is due to another store, whose revisions cannot be compared with the
             recorded ones.
+        trimmed: For each namespace whose history begins later than `since`, that time.
     """
 
     since: _Time = 0
@@ -125,6 +130,7 @@ class State(msgspec.Struct, frozen=True):
     gaps: tuple[tuple[_Time, _Time, str], ...] = ()
     interrupted: str = ""
     foreign: bool = False
+    trimmed: dict[str, _Time] = {}
 
 
 class Batch(msgspec.Struct):
@@ -221,7 +227,7 @@ class Tables:
         """Append `batch`, save `state`, drop old history, and return the new state.
 
         Changes before the time `oldest` are dropped, and further old changes until the file fits in
-        `most_bytes`.
+        `most_bytes`, first those of the largest namespace.
 
         Raises:
             TooSmallError: the file is too large, and nothing more can be dropped.
@@ -236,6 +242,9 @@ class Tables:
         while self._size() > most_bytes:
             if state.since >= state.until:
                 raise TooSmallError
+            if trim := shares.choose(self._extents(state), state.trimmed, most_bytes):
+                state = self._trim(state, trim)
+                continue
             span = "FROM changes WHERE time > ? AND time <= ?"
             count = self._one(f"SELECT count(*) {span}", state.since, state.until)
             query = f"SELECT time {span} ORDER BY time LIMIT 1 OFFSET ?"
@@ -262,6 +271,7 @@ class Tables:
                 gaps=gaps,
                 interrupted=reason,
                 foreign=True,
+                trimmed={name: min(since, until) for name, since in state.trimmed.items()},
             )
         )
 
@@ -282,6 +292,28 @@ class Tables:
         used = self._one("PRAGMA page_count") - self._one("PRAGMA freelist_count")
         return int((used + 1) * self._one("PRAGMA page_size"))
 
+    def _extents(self, state: State) -> list[shares.Extent]:
+        query = (
+            "SELECT json_group_array(json_array(last, key, count * ? + length(data))) FROM"
+            " (SELECT block, max(time) AS last, key, count(*) AS count FROM changes"
+            "  WHERE time > ? AND time <= ? GROUP BY block)"
+            " CROSS JOIN blocks ON id = block"
+        )
+        found = self._one(query, _ROW_BYTES, state.since, state.until)
+        return msgspec.json.decode(found, type=list[shares.Extent])
+
+    def _trim(self, state: State, trim: shares.Trim) -> State:
+        """Delete one namespace's history as `_drop` deletes that of all."""
+        for directory in trim.directories:
+            span = {"first": directory, "end": f"{directory[:-1]}0", "horizon": trim.horizon}
+            self._execute(
+                "DELETE FROM changes WHERE time IN (SELECT time FROM changes old INDEXED BY by_key"
+                " WHERE key >= :first AND key < :end AND time <= :horizon AND (type & 3 = 2 OR EXISTS"
+                "  (SELECT 1 FROM changes WHERE key = old.key AND time > old.time AND time <= :horizon)))",
+                span,
+            )
+        return replace(state, trimmed={**state.trimmed, trim.namespace: trim.horizon})
+
     def _drop(self, state: State, horizon: int) -> State:
         """Delete history before `horizon`, except the last version of each object alive then."""
         horizon = next((end for start, end, _ in state.gaps if start < horizon < end), horizon)
@@ -300,7 +332,9 @@ class Tables:
             "DELETE FROM namespaces WHERE NOT EXISTS (SELECT 1 FROM changes WHERE key = ? || name)",
             (NAMESPACES,),
         )
-        return replace(state, since=horizon, gaps=tuple(g for g in state.gaps if g[0] >= horizon))
+        gaps = tuple(gap for gap in state.gaps if gap[0] >= horizon)
+        trimmed = {name: time for name, time in state.trimmed.items() if time > horizon}
+        return replace(state, since=horizon, gaps=gaps, trimmed=trimmed)
 
 
 class Database:

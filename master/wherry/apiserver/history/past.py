@@ -125,7 +125,9 @@ class Past:
             problem = "the master is reading the current objects"
         until = (state.until or now) if problem else max(now, state.until)
         gaps = tuple(Gap(start / 1e6, end / 1e6, why) for start, end, why in state.gaps)
-        return Span((state.since or now) / 1e6, until / 1e6, gaps, problem, max(now, until) / 1e6)
+        trimmed = {name: time / 1e6 for name, time in state.trimmed.items()}
+        since = (state.since or now) / 1e6
+        return Span(since, until / 1e6, gaps, problem, max(now, until) / 1e6, trimmed)
 
     async def at(self, time: int) -> "Moment":
         """Return a reader for the cluster's objects as of `time`, in Unix microseconds."""
@@ -181,7 +183,7 @@ class Past:
                 for place, uid in uids.items()
             }
             state = tables.state()  # rows may have gone since the scan
-            kept = [row for row in rows if state.since < row.time <= state.last]
+            kept = [row for row in rows if _begin(state, row) < row.time <= state.last]
             return self._steps(tables, kept, floors.__getitem__)
 
         for _ in range(_MAX_STEPS):
@@ -304,7 +306,7 @@ class Moment:
         entries: list[Entry] = []
         size = 0
         while first and len(entries) <= limit and size < _PAGE_BYTES:
-            found, first = await self._step(request.namespace, time, first, end)
+            found, first = await self._step(request, time, first, end)
             for row, value in found:
                 with suppress(InternalError):  # written with etcdctl; the cache leaves it out too
                     entry = codec.entry(row.key.encode(), value, row.revision)
@@ -321,26 +323,33 @@ class Moment:
         return Page(items, max((entry.revision for entry in entries), default=0), token)
 
     async def _step(
-        self, namespace: str, time: int, first: str, end: str
+        self, request: ApiRequest, time: int, first: str, end: str
     ) -> tuple[Sequence[tuple[Row, bytes]], str]:
         """Read one batch of the objects that existed at `time`, from the key `first` on.
 
-        Return (row, value) pairs, and the key to continue with, which is "" at the end.
+        Return (row, value) pairs, and the key to continue with, which is "" at the end. A list
+        of all namespaces lacks those whose history begins later, and gets a warning.
         """
+        namespace = request.namespace
         uid = self._past.uid_of(namespace)
 
         def read(tables: Tables) -> tuple[Sequence[tuple[Row, bytes]], str]:
-            _check_time(tables.state(), time)
+            state = tables.state()
+            _check_time(state, time, namespace)
             floor, versions = (
                 floor_of(tables, namespace, uid),
                 _Versions(self._past.recorder, tables),
             )
             found: list[tuple[Row, bytes]] = []
             rows = tables.at(time, first, end, _STEP_ROWS + 1, floor)
-            for row in rows:
-                if len(found) == _STEP_ROWS or versions.full:
+            late = sorted(name for name, since in state.trimmed.items() if since > time)
+            if late and not namespace and request.resource.kind.namespaced:
+                request.advise(f"left out, as their history begins later: {', '.join(late)}")
+            for index, row in enumerate(rows):
+                if index == _STEP_ROWS or versions.full:
                     return found, row.key
-                found.append((row, versions[row][0]))
+                if not state.trimmed or _begin(state, row) <= time:
+                    found.append((row, versions[row][0]))
             return found, ""
 
         return await self._past.read(read)
@@ -364,7 +373,19 @@ def floor_of(tables: Tables, namespace: str, uid: str) -> int:
     return time if uid in ("", recorded) else _NEVER
 
 
-def _check_time(state: State, time: int) -> None:
+def _begin(state: State, row: Row) -> int:
+    """Return the time at which the history of a row's namespace begins."""
+    place = place_of(row.key.encode())
+    return state.trimmed.get(place.namespace if place else "", state.since)
+
+
+def _check_time(state: State, time: int, namespace: str) -> None:
+    if time < state.trimmed.get(namespace, 0):
+        raise ExpiredError(
+            f"the history does not reach back to {_shown(time)}: that of namespace {namespace} "
+            f"begins at {_shown(state.trimmed[namespace])}, because it has the most changes; "
+            "--history-max-bytes keeps more"
+        )
     if time < state.since or not state.since:
         begins = f"it begins at {_shown(state.since)}" if state.since else "it begins anew"
         raise ExpiredError(f"the history does not reach back to {_shown(time)}: {begins}")

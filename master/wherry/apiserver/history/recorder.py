@@ -47,7 +47,7 @@ from wherry.apiserver.history.database import (
     Type,
 )
 from wherry.apiserver.history.flags import HistoryFlags
-from wherry.apiserver.history.keys import NAMESPACES, ROOTS, SECRETS, place_of, without_data
+from wherry.apiserver.history.keys import NAMESPACES, ROOTS, SECRETS, Place, place_of, without_data
 from wherry.apiserver.registry.author import AUTHOR_KEY, by_server, stamped_at
 from wherry.store.kv import (
     CompactedError,
@@ -102,7 +102,7 @@ class _Packer:
         self.last = last
         self.size_bytes = 0
         self._batch = Batch()
-        self._open: dict[str, _OpenBlock] = {}  # by resource
+        self._open: dict[Place, _OpenBlock] = {}
 
     def add(self, kv: KeyValue, change: int, time: int, author: bytes = b"") -> None:
         """Add a change of `kv` to the batch, unless the history does not record its key."""
@@ -116,16 +116,16 @@ class _Packer:
             with suppress(msgspec.DecodeError, ValueError):
                 meta = _decode_index(value).metadata
                 self._batch.namespaces.append((key.removeprefix(NAMESPACES), meta.uid, time))
-        block = self._open.get(resource)
+        block = self._open.get(place)
         if block is None:
-            block = self._open[resource] = _OpenBlock(time)
+            block = self._open[place] = _OpenBlock(time)
         self._batch.rows.append((time, key, change, kv.mod_revision, block.id, len(block.versions)))
         block.versions.append((value, author))
         size = len(value) + len(key) + len(author)
         self.size_bytes += size
         block.size_bytes += size
         if block.size_bytes >= BLOCK_BYTES:
-            self._close(resource)
+            self._close(place)
 
     def add_events(self, events: Iterable[Event], until: int, revision: int) -> None:
         """Add the store's watch events up to `revision`, each with its author and time.
@@ -148,14 +148,14 @@ class _Packer:
 
     def take(self) -> Batch:
         """Return the collected `Batch` with all its blocks packed, and start an empty one."""
-        for resource in [*self._open]:
-            self._close(resource)
+        for place in [*self._open]:
+            self._close(place)
         batch, self._batch, self.size_bytes = self._batch, Batch(), 0
         return batch
 
-    def _close(self, resource: str) -> None:
-        block = self._open.pop(resource)
-        self._batch.blocks.append(pack(self._encryption, block.id, resource, block.versions))
+    def _close(self, place: Place) -> None:
+        block = self._open.pop(place)
+        self._batch.blocks.append(pack(self._encryption, block.id, place.prefix, block.versions))
 
 
 class Recorder:
@@ -377,7 +377,10 @@ class Recorder:
         if len(gaps) > _MAX_GAPS:
             gaps = ((gaps[0][0], *gaps[1][1:]), *gaps[2:])
         since = state.since or packer.last
-        await self._append(packer, State(since, packer.last, packer.last, revision, author, gaps))
+        whole = State(
+            since, packer.last, packer.last, revision, author, gaps, trimmed=state.trimmed
+        )
+        await self._append(packer, whole)
 
     async def _compare_page(
         self, packer: _Packer, kvs: Sequence[KeyValue], first: str, end: str, *, foreign: bool

@@ -35,6 +35,7 @@ from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.rest.info import READS, parse, request_info
 from wherry.apiserver.rest.objects import Objects
+from wherry.apiserver.rest.render import warning_headers
 from wherry.apiserver.verbs import ApiRequest, Attributes, User, Verbs
 from wherry.http.message import NO_CACHE, Query, Reply, Request, Response
 
@@ -112,7 +113,10 @@ class OwnRoutes:
         if (past := self._past) is None:
             raise NotFoundError("this API server keeps no history: see --history-max-age")
         if len(parts) == 1:
-            return _json(await past.span())
+            span = await past.span()
+            pods = (Place("", "", "pods", name) for name in span.trimmed)
+            own = {p.namespace: span.trimmed[p.namespace] for p in pods if self._may_list(user, p)}
+            return _json(replace(span, trimmed=own))
         if target.open:
             allowed = partial(self._may_list, user)
             return _json(await past.timeline(query.text("namespace"), _window(query), allowed))
@@ -123,9 +127,11 @@ class OwnRoutes:
             return _json(await past.changes(request, _window(query)))
         moment = await past.at(_microseconds(parts[2]))
         verbs = Versions(cast("Verbs", moment), clock=moment)
-        return await Objects(verbs, moment, self._metrics, lambda: None).perform(
-            request, http, query
-        )
+        objects = Objects(verbs, moment, self._metrics, lambda: None)
+        reply = await objects.perform(request, http, query)
+        if isinstance(reply, Response) and request.warnings:
+            reply.headers = [*reply.headers, *warning_headers(request.warnings)]
+        return reply
 
     async def _members(self, parts: Sequence[str]) -> Raft:
         if self._raft is None or len(parts) > 1:
