@@ -6,6 +6,7 @@
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -25,6 +26,7 @@ from wherry.agent.stats.model import (
     PodStats,
     RunningContainer,
     Space,
+    total,
 )
 from wherry.agent.storage.tree import measure
 from wherry.agent.storage.volumes import Volumes
@@ -142,7 +144,8 @@ class LinuxInspector(Inspector):
         if uid in self._files and not fresh:
             return self._files[uid][1]
         logs = await asyncio.to_thread(_measure_each, self._logs.directory(pod_ref(pod)))
-        files = Files(await self._volumes.usage(pod), logs)
+        own = await asyncio.to_thread(_measure_all, self._volumes.own_files(uid))
+        files = Files(await self._volumes.usage(pod), logs, own)
         now = self._clock.monotonic()
         self._files[uid] = (now + min((now - began) * REST, MAX_REST_S), files)
         return files
@@ -175,3 +178,11 @@ class LinuxInspector(Inspector):
 
 def _measure_each(directory: Path) -> dict[str, Space]:
     return {child.name: Space(*measure(child)) for child in directory.glob("*")}
+
+
+def _measure_all(paths: Iterable[Path]) -> Space:
+    spaces = []
+    for path in paths:
+        with suppress(OSError):
+            spaces.append(Space(path.stat().st_blocks * 512, 1))
+    return total(*spaces)

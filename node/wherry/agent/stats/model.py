@@ -78,16 +78,20 @@ def total(*spaces: Space) -> Space:
 
 @dataclass(frozen=True, slots=True)
 class Files:
-    """The disk usage of a pod's volumes, and of its logs by container name."""
+    """The disk usage of a pod's volumes, and of its logs by container name.
+
+    `own` is that of /etc/hosts and the termination messages, which containers can write too.
+    """
 
     volumes: Sequence[VolumeUsage] = ()
     logs: Mapping[str, Space] = field(default_factory=dict)
+    own: Space = field(default_factory=Space)
 
     @property
     def ephemeral(self) -> Space:
-        """Return the usage of logs and ephemeral volumes on the node's disk."""
+        """Return the usage of logs, ephemeral volumes and `own` on the node's disk."""
         local = (Space(v.used_bytes, v.inodes_used) for v in self.volumes if v.ephemeral)
-        return total(*local, *self.logs.values())
+        return total(*local, *self.logs.values(), self.own)
 
 
 @dataclass(frozen=True, slots=True)

@@ -315,6 +315,11 @@ class Volumes:
         """Return the node's path of the termination message file of one run of a container."""
         return self.pod_dir(uid) / "containers" / container / str(attempt)
 
+    def own_files(self, uid: str) -> Iterator[Path]:
+        """Yield the files outside volumes that the pod's containers can write."""
+        yield self.pod_dir(uid) / "etc-hosts"
+        yield from self.pod_dir(uid).glob("containers/*/*")
+
     def write_hosts(self, uid: str, text: str) -> None:
         """Write the pod's /etc/hosts file in place, since containers bind-mount its inode."""
         path = self.pod_dir(uid) / "etc-hosts"
