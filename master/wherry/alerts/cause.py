@@ -11,60 +11,103 @@ from typing import Final
 
 import msgspec
 
-from wherry.alerts.decide import Cause
-from wherry.alerts.message import shortened
-from wherry.api.kinds import POD, SECRET
+from wherry.alerts.decide import BACKUPS, CLUSTER, Cause
+from wherry.alerts.message import shortened, without_queries
+from wherry.api.kinds import LEASE, NAMESPACE, POD, SECRET
 from wherry.control.explanation import Ref
-from wherry.explain.answer import Answer, evidence_lines, plain, sentence, walk
+from wherry.explain.answer import (
+    Answer,
+    evidence_lines,
+    output_lines,
+    plain,
+    sentence,
+    telling,
+    walk,
+)
 from wherry.explain.evidence import with_evidence
-from wherry.explain.owners import owners
+from wherry.explain.owners import meta_of, owners
 from wherry.explain.reader import CachedReader
 from wherry.explain.survey import Problem
 
-SOURCE: Final = "objects"
 HIDDEN: Final = "(hidden)"
 MIN_SECRET: Final = 4
 """The shortest value of a Secret that is hidden in messages; a shorter one would match ordinary
 words."""
+_MAX_SECRET_BYTES: Final = 8 << 20
+"""A namespace with more than this in Secrets gets messages without a text."""
 _NAMED: Final = 3
 _NOT_READ: Final = "type!=helm.sh/release.v1"
+_OWN_WORDS: Final = frozenset(
+    """address affects answer claim cluster code command config configmap container create default
+    delete deployment each ends error exist exit false from have helps host http https image ingress
+    kubectl listens logs memory name namespace node output path pods port probe program ready restart
+    secret server service since starts time true variable volume what wherry with""".split()  # noqa: SIM905
+)
+"""Words of `wherry why`'s own sentences. To hide one would garble them, and betray the value."""
 
 
 class _Values(msgspec.Struct):
     data: Mapping[str, bytes] = {}
 
 
-def cause_of(problem: Problem, reader: CachedReader, *, logs: bool) -> Cause:
-    """Turn a `wherry why` problem into the cause of an alert, with Secret values hidden.
+def cause_of(source: str, problem: Problem, reader: CachedReader) -> Cause:
+    """Turn a `wherry why` problem into the cause of an alert, without its text."""
+    answer = problem.answer
+    ref = answer.culprit or answer.about
+    workload = [ref, *owners(ref, reader)][-1]
+    title = plain(f"{ref.namespace}: {workload}" if ref.namespace else str(workload))
+    lane = _lane(problem, ref, reader)
+    return Cause(source, problem.key, title, "", ref.namespace, str(workload), answer.reason, lane)
+
+
+def _lane(problem: Problem, ref: Ref, reader: CachedReader) -> str:
+    """Return whose problem it is. A missing node or class is that of the pod that names it."""
+    if problem.answer.reason == "NoRecentBackup":
+        return BACKUPS
+    if ref.kind == LEASE and problem.answer.reason == "NoLeader":
+        return CLUSTER
+    if ref.kind == NAMESPACE:
+        return ref.name
+    if not ref.kind.namespaced and meta_of(ref, reader) is not None:
+        return CLUSTER
+    users = (each.namespace for each in (problem.answer.about, *problem.affected, ref))
+    own = ref.namespace if ref.kind.namespaced and meta_of(ref, reader) is not None else ""
+    return own or next(filter(None, users), CLUSTER)
+
+
+def word(problem: Problem, cause: Cause, reader: CachedReader, *, logs: bool) -> str:
+    """Return the text of a problem's alert, with Secret values hidden; "" if they cannot be.
 
     With `logs`, the text includes the container's last log lines.
     """
     answer = with_evidence(problem.answer, reader)
-    ref = answer.culprit or answer.about
-    workload = [ref, *owners(ref, reader)][-1]
-    title = title_of(workload)
-    lines = [line for each in walk(answer) for line in _lines(each, logs=logs)]
-    names = " ".join([title, *(f"{each.subject} {each.container}" for each in walk(answer))])
-    text = "\n".join([*lines, *_affected(problem)])
+    lines = [line for each in walk(answer) for line in _lines(each)]
+    lines += _affected(problem)
+    output = [line for each in walk(answer) if logs for line in output_lines(each)]
+    names = " ".join([cause.title, *(f"{each.subject} {each.container}" for each in walk(answer))])
+    text, printed = "\n".join(lines), "\n".join(output)
     for namespace in sorted({each.about.namespace for each in walk(answer)} - {""}):
-        for word in _secret_words_in(namespace, reader):
+        secrets = reader.raw(SECRET, namespace, _NOT_READ)
+        if sum(map(len, secrets)) > _MAX_SECRET_BYTES:
+            return ""
+        values = (msgspec.json.decode(raw, type=_Values).data.values() for raw in secrets)
+        for found in secret_words(value for each in values for value in each):
             # The user name `postgres` would hide which Deployment is meant, and a name is no secret.
-            if word not in names:
-                text = text.replace(word, HIDDEN)
-    body = shortened(text)
-    return Cause(SOURCE, problem.key, title, body, ref.namespace, str(workload), answer.reason)
+            if found not in names:
+                printed = printed.replace(found, HIDDEN)
+                text = text if found.lower() in _OWN_WORDS else text.replace(found, HIDDEN)
+    return shortened(without_queries(f"{text}\n{printed}".rstrip()))
 
 
-def title_of(ref: Ref) -> str:
-    """Return the alert title for the object `ref`: its namespace, kind and name."""
-    return plain(f"{ref.namespace}: {ref}" if ref.namespace else str(ref))
-
-
-def _lines(answer: Answer, *, logs: bool) -> Iterator[str]:
+def _lines(answer: Answer) -> Iterator[str]:
+    """Yield an answer's lines. The first has the cause, since a locked phone shows no more."""
+    if found := telling(answer):
+        yield sentence(found.text[:1].upper() + found.text[1:])
+        answer = replace(answer, evidence=tuple(e for e in answer.evidence if e is not found))
     yield sentence(f"{answer.subject} {answer.cause}")
     if answer.helps:
         yield f"What helps: {sentence(answer.helps)}"
-    yield from evidence_lines(answer if logs else replace(answer, output=()))
+    yield from evidence_lines(replace(answer, output=()))
 
 
 def _affected(problem: Problem) -> Iterator[str]:
@@ -77,15 +120,6 @@ def _affected(problem: Problem) -> Iterator[str]:
         named.append(f"{pods} {other}pod" if pods == 1 else f"{pods} {other}pods")
     if named:
         yield f"Affects {', '.join(named)}."
-
-
-def _secret_words_in(namespace: str, reader: CachedReader) -> list[str]:
-    def read() -> list[str]:
-        secrets = reader.raw(SECRET, namespace, _NOT_READ)
-        decoded = (msgspec.json.decode(raw, type=_Values) for raw in secrets)
-        return secret_words(value for secret in decoded for value in secret.data.values())
-
-    return reader.once(("secret words", namespace), read)
 
 
 def secret_words(values: Iterable[bytes]) -> list[str]:

@@ -8,9 +8,17 @@ cannot be read changes none of its alerts: an API server that is away is no all-
 node, which only hides the crash of its pods.
 
 The alerts are also the queue. Each records which destinations know of it, so a destination that was
-away gets what it has missed, in order, and a new leader goes on where the last one stopped.
+away gets what it has missed, and a new leader goes on where the last one stopped.
+
+Places and messages are shared between lanes, so that no namespace can silence another or a node:
+
+    lane                 goes     messages in ten minutes
+    masters and nodes    first    ten, and then one for all that is due, without waiting
+    backups              second   ten
+    each namespace       in turn  ten, and thirty for all of them
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, Literal
 
@@ -22,16 +30,27 @@ MAX_ALERTS: Final = 200
 """The most alerts that are tracked, so that with `message.MAX_BODY` the state fits into one
 Secret."""
 MAX_MESSAGES: Final = 10
+MAX_OF_NAMESPACES: Final = 30
 WINDOW_S: Final = 600.0
-"""A destination gets at most `MAX_MESSAGES` in this time."""
+"""A destination gets at most `MAX_MESSAGES` of a lane in this time."""
 KEEP_ENDED_S: Final = 7 * 86_400.0
 OVERFLOW: Final = "overflow"
+CLUSTER: Final = ""
+BACKUPS: Final = "(backups)"
+_OTHERS: Final = "(others)"
+_RANKS: Final = {CLUSTER: 0, BACKUPS: 1}
+_OF_NAMESPACES: Final = 2
+Sent = Mapping[str, Sequence[float]]
+"""The times of a destination's messages, by lane."""
 
 
 class Cause(msgspec.Struct, frozen=True):
     """A problem that can become an alert; `key` identifies it for as long as it lasts.
 
-    `namespace`, `subject` and `reason` are the labels of its Prometheus metric.
+    Attributes:
+        body: The text; "" for a problem of an object, which is worded when it is sent.
+        namespace, subject, reason: The labels of its Prometheus metric.
+        lane: `CLUSTER`, `BACKUPS`, or the namespace that causes it.
     """
 
     source: str
@@ -41,6 +60,25 @@ class Cause(msgspec.Struct, frozen=True):
     namespace: str = ""
     subject: str = ""
     reason: str = ""
+    lane: str = CLUSTER
+
+
+class Unknown(msgspec.Struct, frozen=True):
+    """What could not be observed, so that the absence of a cause there is no all-clear.
+
+    Attributes:
+        sources: The sources that could not be read.
+        objects: Namespace and subject of the objects whose state a lost node hides.
+        reasons: Namespace and reason of the causes for which evidence is missing.
+    """
+
+    sources: frozenset[str] = frozenset()
+    objects: frozenset[tuple[str, str]] = frozenset()
+    reasons: frozenset[tuple[str, str]] = frozenset()
+
+    def hides(self, cause: Cause) -> bool:
+        hidden = (cause.namespace, cause.subject) in self.objects
+        return hidden or (cause.namespace, cause.reason) in self.reasons
 
 
 class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -64,31 +102,60 @@ def observe(
     alerts: Sequence[Alert],
     causes: Sequence[Cause],
     *,
-    unread: Collection[str],
+    unknown: Unknown,
     now_s: float,
     for_s: float,
 ) -> list[Alert]:
     """Return the `alerts` advanced by the problems that were just found, `causes`.
 
-    A problem fires after `for_s` seconds. An alert stays unchanged if `unread` has its source,
-    which could not be read, or its title, for an object whose state a lost node hides.
+    A problem fires after `for_s` seconds. An alert about what is `unknown` stays unchanged.
     """
     new = {cause.key: cause for cause in causes}
     known = {alert.cause.key for alert in alerts if alert.phase != "ended"}
-    unknown = [key for key in new if key not in known]
-    if left_out := unknown[max(0, MAX_ALERTS - len(alerts)) :]:
-        for key in left_out:
-            del new[key]
-        body = f"Only {MAX_ALERTS} causes get messages of their own. Run 'wherry why -A'."
-        new[OVERFLOW] = Cause(OVERFLOW, OVERFLOW, f"{len(left_out)} more causes", body)
+    fresh = [Alert(cause, now_s) for key, cause in new.items() if key not in known]
+    placed, left_out = _place([*alerts, *fresh])
+    if left_out:
+        new[OVERFLOW] = _overflow(left_out)
+        if OVERFLOW not in known:
+            placed.append(Alert(new[OVERFLOW], now_s))
     result = []
-    for alert in alerts:
-        hidden = alert.phase == "firing" and alert.cause.title in unread
-        if alert.phase == "ended" or alert.cause.source in unread or hidden:
+    for alert in placed:
+        cause = new.get(alert.cause.key)
+        hidden = cause is None and alert.phase == "firing" and unknown.hides(alert.cause)
+        unread = alert.cause.source in unknown.sources
+        if alert.cause.key == OVERFLOW:
+            unread = cause is None and bool(unknown.sources)
+        if alert.phase == "ended" or unread or hidden or alert.cause.key not in known:
             result.append(alert)
-        elif after := _step(alert, new.pop(alert.cause.key, None), now_s, for_s):
+        elif after := _step(alert, cause, now_s, for_s):
             result.append(after)
-    return [*result, *(Alert(cause, now_s) for key, cause in new.items() if key not in known)]
+    return result
+
+
+def _place(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
+    """Return the alerts that get one of the `MAX_ALERTS` places, and the problems that get none.
+
+    Masters and nodes come first. Then each namespace gets a first place before any gets a second, and
+    gives it to an alert that is announced and still needs its all-clear.
+    """
+    taken: Counter[tuple[str, str]] = Counter()
+    order = {}
+    for index, alert in sorted(enumerate(alerts), key=lambda each: not each[1].told):
+        cause = alert.cause
+        if cause.key != OVERFLOW:
+            owner = cause.lane, cause.namespace if cause.lane == BACKUPS else ""
+            taken[owner] += 1
+            order[index] = cause.lane != CLUSTER, taken[owner], index
+    lost = set(sorted(order, key=order.__getitem__)[MAX_ALERTS:])
+    placed = [alert for index, alert in enumerate(alerts) if index not in lost]
+    return placed, [alerts[index] for index in sorted(lost) if alerts[index].phase != "ended"]
+
+
+def _overflow(left_out: Sequence[Alert]) -> Cause:
+    lanes = Counter(alert.cause.lane or "masters and nodes" for alert in left_out)
+    most = ", ".join(f"{count} in {lane}" for lane, count in lanes.most_common(3))
+    body = f"Only {MAX_ALERTS} causes get messages, which leaves out {most}. Run 'wherry why -A'."
+    return Cause(OVERFLOW, OVERFLOW, f"{len(left_out)} more causes", body, lane=_OTHERS)
 
 
 def _step(alert: Alert, cause: Cause | None, now_s: float, for_s: float) -> Alert | None:
@@ -103,8 +170,11 @@ def _step(alert: Alert, cause: Cause | None, now_s: float, for_s: float) -> Aler
     return replace(alert, phase="ended") if alert.phase == "firing" else None
 
 
-def due(alerts: Iterable[Alert], destination: str) -> list[Due]:
-    """Return the alert notifications that `destination` has not received, oldest alert first."""
+def due(alerts: Sequence[Alert], destination: str) -> list[Due]:
+    """Return the notifications that `destination` has not received, the most important first.
+
+    What is broken now precedes what is over. The notifications of one cause keep their order.
+    """
     found = []
     for alert in alerts:
         told = alert.told.get(destination)
@@ -112,19 +182,42 @@ def due(alerts: Iterable[Alert], destination: str) -> list[Due]:
             found.append(Due(alert, "firing"))
         if alert.phase == "ended" and told != "ended":
             found.append(Due(alert, "ended"))
-    return found
+    broken = {alert.cause.key for alert in alerts if alert.phase == "firing"}
+    return sorted(found, key=lambda one: (one.alert.cause.key not in broken, _rank(_lane(one))))
 
 
-def next_message(waiting: Sequence[Due], sent_s: Sequence[float], now_s: float) -> Sequence[Due]:
-    """Choose which `waiting` notifications go into a destination's next message.
+def next_message(waiting: Sequence[Due], sent: Sent, now_s: float) -> tuple[str, Sequence[Due]]:
+    """Choose the lane and the notifications of a destination's next message; () for none.
 
-    Normally it is the first alone. The last message that the rate limit allows takes all, and after
-    that the result is empty. `sent_s` has the times of earlier messages.
+    Normally it is one notification. A lane's last message before its limit takes all of that lane.
     """
-    left = MAX_MESSAGES - len(recent(sent_s, now_s))
-    if left <= 0:
-        return ()
-    return waiting if left == 1 else waiting[:1]
+    counts = Counter({lane: len(recent(times, now_s)) for lane, times in sent.items()})
+    shared_left = MAX_OF_NAMESPACES - sum(n for lane, n in counts.items() if lane not in _RANKS)
+
+    def left(lane: str) -> int:
+        own = MAX_MESSAGES - counts[lane]
+        return max(own, 1) if lane == CLUSTER else own if lane == BACKUPS else min(own, shared_left)
+
+    firsts: dict[str, Due] = {}
+    for each in waiting:
+        if left(_lane(each)) > 0:
+            firsts.setdefault(_lane(each), each)
+    if not firsts:
+        return CLUSTER, ()
+    lane = min(firsts, key=lambda k: (firsts[k].alert.phase == "ended", _rank(k), counts[k]))
+    if left(lane) > 1:
+        return lane, [firsts[lane]]
+    if lane not in _RANKS and shared_left == 1:
+        return lane, [each for each in waiting if _lane(each) not in _RANKS]
+    return lane, [each for each in waiting if _lane(each) == lane]
+
+
+def _lane(notification: Due) -> str:
+    return notification.alert.cause.lane
+
+
+def _rank(lane: str) -> int:
+    return _RANKS.get(lane, _OF_NAMESPACES)
 
 
 def recent(sent_s: Iterable[float], now_s: float) -> list[float]:

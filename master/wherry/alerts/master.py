@@ -7,14 +7,14 @@ from random import Random
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from wherry.alerts import destinations, masters, secrets, settings
-from wherry.alerts.cause import SOURCE as OBJECTS
-from wherry.alerts.decide import Cause
+from wherry.alerts.decide import Cause, Unknown
 from wherry.alerts.metrics import exported
 from wherry.alerts.notifier import SECRET as STATE
 from wherry.alerts.notifier import Notifier
-from wherry.alerts.objects import Objects
+from wherry.alerts.objects import NODES, OBJECTS, Objects
 from wherry.alerts.settings import NAMESPACE, Settings, parse_settings
 from wherry.api.clock import Clock
 from wherry.api.errors import ConflictError, StatusError, UnavailableError
@@ -136,20 +136,24 @@ class _Process:
             while not self._elected:  # noqa: ASYNC110
                 await asyncio.sleep(STEP_S)
             async with asyncio.TaskGroup() as tasks:
-                self._objects = Objects(self._api, self._clock, self._rng, self._master.rest)
-                looking = tasks.create_task(self._objects.run(lambda: self._settings))
+                self._objects = Objects(
+                    self._api, self._clock, self._rng, self._master.rest, lambda: self._settings
+                )
+                looking = tasks.create_task(self._objects.run())
                 with exported(self._causes):
-                    await self._lead()
+                    await self._lead(self._objects)
                 looking.cancel()
             self._objects = self._notifier = None
 
-    async def _lead(self) -> None:
+    async def _lead(self, objects: Objects) -> None:
         trouble = Trouble(log, "the alerts are recorded again")
         while self._elected or self._alone():
             try:
                 if self._notifier is None:
                     recorded = await secrets.read(self._api, STATE)
-                    self._notifier = Notifier(self._api, self._clock, recorded, self._alone)
+                    self._notifier = Notifier(
+                        self._api, self._clock, recorded, self._alone, objects.word
+                    )
                 test = self._secret.metadata.annotations.get(settings.TEST_ANNOTATION, "")
                 await self._notifier.step(self._settings, *self._look(), test)
             except ConflictError:
@@ -163,11 +167,8 @@ class _Process:
     def _causes(self) -> list[Cause]:
         return self._look()[0]
 
-    def _look(self) -> tuple[list[Cause], set[str]]:
-        """Return the latest problems of masters and objects, and the sources that are unread.
-
-        The second value is the `unread` argument of `decide.observe`.
-        """
+    def _look(self) -> tuple[list[Cause], Unknown]:
+        """Return the latest problems of masters and objects, and what could not be observed."""
         name, reports = self._master.name, self._read_reports()
         if self._status is None:
             causes, unread = [], {masters.CLUSTER, *map(masters.source_of, (name, *reports))}
@@ -175,9 +176,10 @@ class _Process:
             reports.pop(name, None)
             others, unread = masters.from_others(reports, self._status, self._clock.now())
             causes = [*masters.causes_of(self._status, name), *others]
-        if self._objects is None or self._objects.causes is None:
-            return causes, {*unread, OBJECTS}
-        return [*causes, *self._objects.causes], unread | self._objects.hidden
+        if self._objects is None:
+            return causes, Unknown(frozenset({*unread, OBJECTS, NODES}))
+        found, unknown = self._objects.look()
+        return [*causes, *found], replace(unknown, sources=unknown.sources | unread)
 
     async def _call_heartbeat(self) -> None:
         """Call the heartbeat URL regularly, while this master leads and can read the objects."""
@@ -185,7 +187,7 @@ class _Process:
             current = self._settings
             if not current.heartbeat:
                 self._heartbeat.message = None
-            elif self._elected and self._objects and self._objects.causes is not None:
+            elif self._elected and self._objects and self._objects.readable:
                 if why := await asyncio.to_thread(destinations.call_heartbeat, current.heartbeat):
                     self._heartbeat.failed(f"heartbeat: {why}")
                 else:

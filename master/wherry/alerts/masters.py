@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from wherry.alerts.decide import Cause
-from wherry.alerts.message import shortened
+from wherry.alerts.message import shortened, without_queries
 from wherry.explain.answer import sentence
 
 SECRET: Final = "wherry-alerts-masters"  # noqa: S105  # a name
@@ -52,10 +52,9 @@ def causes_of(status: Mapping[str, Any], master: str) -> list[Cause]:
     causes = []
     for topic, lines in texts.items():
         source = CLUSTER if topic in _CLUSTER_TOPICS else source_of(master)
-        body = shortened("\n".join([f"'wherry status' on {master} says:", *lines]))
-        causes.append(
-            Cause(source, f"{source}/{topic}", f"{source}: {topic}", body, "", source, topic)
-        )
+        text = "\n".join([*lines, f"From 'wherry status' on {master}."])
+        key, title, body = f"{source}/{topic}", f"{source}: {topic}", without_queries(text)
+        causes.append(Cause(source, key, title, shortened(body), "", source, topic))
     return causes
 
 

@@ -14,6 +14,8 @@ _LISTED: Final = 15
 _LOOK_ALIKES: Final = str.maketrans(
     "*`[]<>~|#\\", "\u2217\u02cb\uff3b\uff3d\u2039\u203a\u223c\u2223\uff03\u2216"
 )
+_QUERY: Final = re.compile(r"\?[^\s\"]+")
+_LOGIN: Final = re.compile(r"://[^\s/]*@")
 _EMPHASIS: Final = re.compile(r"(?<![^\W_])_|_(?![^\W_])")
 """Matches underscores that Markdown reads as emphasis: those that are not inside a word."""
 
@@ -32,21 +34,29 @@ TEST: Final = Message(
 )
 
 
-def format_message(told: Sequence[Due]) -> Message:
-    """Return the message for `told`: one alert in full, or a list of titles for several."""
+def format_message(told: Sequence[Due], body: str = "") -> Message:
+    """Return the message for `told`: one alert in full, or a list of titles for several.
+
+    `body` is the text of the one alert as it is now; "" if its problem is not there to be worded.
+    """
     good = all(each.phase == "ended" for each in told)
     if len(told) > 1:
         lines = [_title(each) for each in told[:_LISTED]]
         if len(told) > _LISTED:
             lines.append(f"and {len(told) - _LISTED} more")
-        body = shortened("\n".join(["Run 'wherry why -A' for causes and remedies.", *lines]))
-        return Message(f"{len(told)} more changes", body, good)
+        text = shortened("\n".join([*lines, "Run 'wherry why -A' for causes and remedies."]))
+        return Message(f"{_title(told[0])}, and {len(told) - 1} more", text, good)
     alert = told[0].alert
     since = format_time(alert.since_s)
+    lasted = f"It lasted from {since} to {format_time(alert.absent_since_s or alert.since_s)}."
     if good:
-        until = format_time(alert.absent_since_s or alert.since_s)
-        return Message(_title(told[0]), f"It lasted from {since} to {until}.", good)
-    return Message(_title(told[0]), f"{alert.cause.body}\nSince {since}.", good)
+        return Message(_title(told[0]), lasted, good)
+    cause = alert.cause
+    ask = f"wherry why -n {cause.namespace}" if cause.namespace else "wherry why -A"
+    if alert.phase == "ended":
+        return Message(_title(told[0]), f"{cause.body or f'{cause.reason}.'}\n{lasted}", good)
+    body = body or cause.body or f"{cause.reason}: run '{ask}' for cause and remedy."
+    return Message(_title(told[0]), f"{body}\nSince {since}.", good)
 
 
 def _title(due: Due) -> str:
@@ -57,6 +67,11 @@ def shortened(text: str) -> str:
     """Truncate an alert's `text` to `MAX_BODY` bytes of UTF-8, ending with "..." if cut."""
     raw = text.encode(errors="replace")
     return text if len(raw) <= MAX_BODY else raw[: MAX_BODY - 3].decode(errors="ignore") + "..."
+
+
+def without_queries(text: str) -> str:
+    """Remove the query and the login of each URL in `text`, which may hold keys."""
+    return _LOGIN.sub("://", _QUERY.sub("?(hidden)", text))
 
 
 def without_markup(text: str) -> str:

@@ -48,11 +48,13 @@ def _keep(raw: bytes) -> _Kept:
 class Mirror:
     """Informer caches of whole kinds for `wherry why`, each started at its first use.
 
-    The event `changed` is set by every change that may alter a diagnosis.
+    The event `changed` is set by every change that may alter a diagnosis, and `nodes_changed`
+    by those of nodes.
     """
 
     def __init__(self, api: Api, tasks: asyncio.TaskGroup, rng: Random) -> None:
         self.changed = asyncio.Event()
+        self.nodes_changed = asyncio.Event()
         self._api = api
         self._tasks = tasks
         self._rng = rng
@@ -65,6 +67,7 @@ class Mirror:
         """
         if kind not in self._informers:
             await self._api.list(kind, limit=1)  # an informer would wait for a kind to be served
+        if kind not in self._informers:  # another scan may have come first
             informer = Informer(self._api, kind, _Kept, rng=self._rng, decode=_keep)
             if kind != EVENT:
                 informer.add_listener(self._on_node if kind == NODE else self._on_change)
@@ -81,6 +84,7 @@ class Mirror:
     def _on_node(self, old: _Kept | None, new: _Kept | None) -> None:
         if not old or not new or _HEARTBEAT.sub(b"", old.raw) != _HEARTBEAT.sub(b"", new.raw):
             self.changed.set()
+            self.nodes_changed.set()
 
 
 class MirrorReader(RestReader):

@@ -5,14 +5,14 @@ A message is sent and then recorded, so it repeats if the leader dies in between
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from wherry.alerts import decide, destinations, secrets
-from wherry.alerts.decide import Alert, Cause
+from wherry.alerts.decide import Alert, Cause, Due, Unknown
 from wherry.alerts.destinations import Destination
 from wherry.alerts.message import TEST, Message, format_message
 from wherry.alerts.settings import Settings
@@ -24,6 +24,8 @@ log = logging.getLogger(__name__)
 SECRET: Final = "wherry-alerts-state"  # noqa: S105  # a name
 KEY: Final = "state.json"
 RETRY_S: Final = 30.0
+_TURN_S: Final = 5.0
+"""After this time of sending, the leader first looks whether something more urgent has come."""
 
 
 class Test(msgspec.Struct, frozen=True):
@@ -40,7 +42,7 @@ class Test(msgspec.Struct, frozen=True):
 class State(msgspec.Struct, frozen=True):
     """The stored state that a new alerts leader resumes from.
 
-    `sent_s` has the times of recent messages by destination, for the rate limit.
+    `sent_s` has the times of recent messages by `DESTINATION/LANE`, for the rate limit.
     """
 
     alerts: list[Alert] = []
@@ -69,29 +71,37 @@ class Notifier:
         recorded: The Secret `wherry-alerts-state`, as just read.
         alone: Whether this is the only master. It then also sends what it cannot record, because
             its full disk is what the owner must hear of.
+        word: Returns the current text for a cause that has none; "" if there is none.
 
     Attributes:
         failures: Why each destination cannot be used at the moment.
     """
 
     def __init__(
-        self, api: Api, clock: Clock, recorded: secrets.Secret, alone: Callable[[], bool]
+        self,
+        api: Api,
+        clock: Clock,
+        recorded: secrets.Secret,
+        alone: Callable[[], bool],
+        word: Callable[[Cause], Awaitable[str]],
     ) -> None:
         self.state = self._recorded = parse_state(recorded)
         self.failures: dict[Destination, str] = {}
         self._api = api
         self._clock = clock
         self._alone = alone
+        self._word = word
+        self._causes: dict[str, Cause] = {}
         self._cluster = ""
         self._revision = recorded.metadata.resource_version
         self._retry_at_s: dict[Destination, float] = {}
 
     async def step(
-        self, settings: Settings, causes: Sequence[Cause], unread: Collection[str], test: str
+        self, settings: Settings, causes: Sequence[Cause], unknown: Unknown, test: str
     ) -> None:
         """Update the alerts with the current problems, `causes`, and send the due messages.
 
-        A new value of `test` asks for a test message. `unread` is as in `decide.observe`.
+        A new value of `test` asks for a test message.
 
         Raises:
             ConflictError: another leader has written; this object is of no more use.
@@ -99,8 +109,9 @@ class Notifier:
         """
         targets = [Destination(number, url) for number, url in enumerate(settings.urls, 1)]
         self._cluster, now_s = settings.cluster, self._clock.now()
+        self._causes = {cause.key: cause for cause in causes}
         alerts = decide.observe(
-            self.state.alerts, causes, unread=unread, now_s=now_s, for_s=settings.for_s
+            self.state.alerts, causes, unknown=unknown, now_s=now_s, for_s=settings.for_s
         )
         alerts = decide.forget(alerts, [each.id for each in targets], now_s)
         await self._record(replace(self.state, alerts=alerts))
@@ -115,20 +126,27 @@ class Notifier:
                 await self._send_due(destination)
 
     async def _send_due(self, destination: Destination) -> None:
-        name = destination.id
-        while True:
+        prefix, until_s = f"{destination.id}/", self._clock.monotonic() + _TURN_S
+        while self._clock.monotonic() < until_s:
             state, now_s = self.state, self._clock.now()
-            sent_s = decide.recent(state.sent_s.get(name, ()), now_s)
-            told = decide.next_message(decide.due(state.alerts, name), sent_s, now_s)
-            if not told or not await self._send(destination, format_message(told)):
-                return
-            alerts = decide.record(state.alerts, name, told)
-            others = {
-                key: times for key, times in state.sent_s.items() if decide.recent(times, now_s)
+            sent_s = {key: decide.recent(times, now_s) for key, times in state.sent_s.items()}
+            sent_s = {key: times for key, times in sent_s.items() if times}
+            own = {
+                k.removeprefix(prefix): times for k, times in sent_s.items() if k.startswith(prefix)
             }
-            await self._record(
-                replace(state, alerts=alerts, sent_s=others | {name: [*sent_s, now_s]})
-            )
+            lane, told = decide.next_message(decide.due(state.alerts, destination.id), own, now_s)
+            if not told or not await self._send(destination, await self._message(told)):
+                return
+            sent_s[prefix + lane] = [*own.get(lane, ()), now_s][-decide.MAX_MESSAGES :]
+            alerts = decide.record(state.alerts, destination.id, told)
+            await self._record(replace(state, alerts=alerts, sent_s=sent_s))
+
+    async def _message(self, told: Sequence[Due]) -> Message:
+        alert = told[0].alert
+        cause = self._causes.get(alert.cause.key)
+        if len(told) > 1 or alert.phase == "ended" or cause is None:
+            return format_message(told)
+        return format_message(told, cause.body or await self._word(cause))
 
     async def _send(self, destination: Destination, message: Message) -> bool:
         if self._cluster:

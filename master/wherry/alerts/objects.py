@@ -3,84 +3,168 @@
 A scan takes 20 ms in a small cluster and a second with 10,000 pods, so the pauses are multiples of
 its CPU time. While nothing has changed and nothing is wrong, only the passing of time can alter a
 diagnosis, so scans are rarer.
+
+The nodes have a scan of their own, so that no number of broken applications delays their alerts.
+A scan finds causes and fetches no evidence: `word` does that for the one that is being sent.
 """
 
 import asyncio
 import gc
 import logging
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
-from dataclasses import replace
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from itertools import count
 from random import Random
 from typing import Final
 
-from wherry.alerts.cause import cause_of, title_of
-from wherry.alerts.decide import Cause
+from wherry.alerts.cause import cause_of, word
+from wherry.alerts.decide import Cause, Unknown
 from wherry.alerts.mirror import Mirror, MirrorReader
 from wherry.alerts.settings import Settings
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
-from wherry.api.kinds import ENDPOINT_SLICE
+from wherry.api.kinds import ENDPOINT_SLICE, NODE
+from wherry.api.objects import Meta
 from wherry.client.api import Api
 from wherry.client.interactive.failover import SERVER_NAME, servers_of
 from wherry.client.kubeconfig import ClientConfig
 from wherry.control.explanation import BROKEN, HINT
+from wherry.explain.ask import judge
 from wherry.explain.reader import CachedReader
-from wherry.explain.survey import Problem, survey
+from wherry.explain.survey import Problem, key_of, survey
 from wherry.process.trouble import Trouble
 from wherry.system.memory import give_back
 
 log = logging.getLogger(__name__)
+OBJECTS: Final = "objects"
+NODES: Final = "nodes"
 BUSY_S: Final = 10.0
 BUSY_FACTOR: Final = 20
 IDLE_S: Final = 60.0
 IDLE_FACTOR: Final = 1000
 MAX_PAUSE_S: Final = 900.0
+_WORDING_S: Final = 10.0
+_OF_NODES: Final = ("NodeNotReady", "NodePressure")
+
+
+@dataclass(frozen=True, slots=True)
+class Scan:
+    """The result of one scan: the broken things by key, and what could not be observed.
+
+    `settled` means that `wherry why` found nothing more serious than hints.
+    """
+
+    found: dict[str, tuple[Cause, Problem]]
+    unknown: Unknown = field(default_factory=Unknown)
+    settled: bool = False
 
 
 class Objects:
     """Repeatedly scans the cluster's objects for problems that should raise alerts.
 
     Attributes:
-        causes: The problems of the last scan; None while the cluster cannot be read.
-        hidden: The titles of the objects whose state a lost node hides.
         trouble: Why the cluster cannot be read.
     """
 
-    def __init__(self, api: Api, clock: Clock, rng: Random, rest: ClientConfig) -> None:
-        self.causes: list[Cause] | None = None
-        self.hidden: frozenset[str] = frozenset()
+    def __init__(
+        self,
+        api: Api,
+        clock: Clock,
+        rng: Random,
+        rest: ClientConfig,
+        settings: Callable[[], Settings],
+    ) -> None:
         self.trouble = Trouble(log, "the cluster can be read again")
         self._api = api
         self._clock = clock
         self._rng = rng
         self._own = self._rest = rest
-        self._worded: dict[tuple[str, bool], tuple[float, Cause]] = {}
+        self._settings = settings
+        self._scans: dict[str, Scan] = {}
 
-    async def run(self, settings: Callable[[], Settings]) -> None:
-        """Scan the cluster repeatedly, storing its problems in `causes`, until cancelled."""
+    @property
+    def readable(self) -> bool:
+        """Whether the last scan of all objects has succeeded."""
+        return OBJECTS in self._scans
+
+    def look(self) -> tuple[list[Cause], Unknown]:
+        """Return the causes of the last scans, and what these could not observe."""
+        objects, nodes = (self._scans.get(each, Scan({})) for each in (OBJECTS, NODES))
+        found = objects.found
+        if NODES in self._scans:  # the other scan may be minutes old
+            found = {key: each for key, each in found.items() if not _is_of_node(each[1])}
+        causes = [cause for cause, _ in (found | nodes.found).values()]
+        unread = frozenset({OBJECTS, NODES} - self._scans.keys())
+        return causes, Unknown(unread, objects.unknown.objects, objects.unknown.reasons)
+
+    async def word(self, cause: Cause) -> str:
+        """Return the text for `cause` as it is now; "" if it is gone, or cannot be read in time."""
+        scans = (self._scans.get(each, Scan({})) for each in (OBJECTS, NODES))
+        problem = next(
+            (scan.found[cause.key][1] for scan in scans if cause.key in scan.found), None
+        )
+        if problem is None:
+            return ""
+
+        def worded() -> str:
+            with self._reader() as reader:
+                return word(problem, cause, reader, logs=self._settings().logs)
+
+        try:
+            return await asyncio.wait_for(asyncio.to_thread(worded), _WORDING_S)
+        except Exception:  # a message without a text is better than none
+            log.warning("cannot word %s", cause.key, exc_info=True)
+            return ""
+
+    async def run(self) -> None:
+        """Scan the cluster repeatedly, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            mirror = Mirror(self._api, tasks, self._rng)
-            for look in count():
-                mirror.changed.clear()
-                settled, cpu_s = False, 0.0
-                try:
-                    self.causes, settled, cpu_s = await asyncio.to_thread(
-                        self._look, mirror, asyncio.get_running_loop(), settings()
-                    )
-                    self.trouble.succeeded()
-                except (WherryError, TimeoutError) as error:
-                    self.causes = None
-                    self.trouble.failed(f"cannot read the cluster: {error}")
-                    await self._change_server(look)
-                busy_s = max(1.0, min(BUSY_S, settings().for_s / 4), BUSY_FACTOR * cpu_s)
-                idle_s = min(MAX_PAUSE_S, max(IDLE_S, IDLE_FACTOR * cpu_s))
-                await asyncio.sleep(busy_s)
-                if settled:
-                    with suppress(TimeoutError):
-                        await asyncio.wait_for(mirror.changed.wait(), idle_s - busy_s)
+            self._mirror = Mirror(self._api, tasks, self._rng)
+            self._loop = asyncio.get_running_loop()
+            tasks.create_task(self._scan_nodes())
+            await self._scan_objects()
+
+    async def _scan_objects(self) -> None:
+        changed = self._mirror.changed
+        for look in count():
+            changed.clear()
+            settled, cpu_s = False, 0.0
+            try:
+                self._scans[OBJECTS], cpu_s = await asyncio.to_thread(self._timed_survey)
+                settled = self._scans[OBJECTS].settled
+                self.trouble.succeeded()
+            except (
+                Exception
+            ) as error:  # an object that breaks the survey must not end the nodes' scan
+                self._scans.pop(OBJECTS, None)
+                if not isinstance(error, WherryError | TimeoutError) and not self.trouble.message:
+                    log.exception("the survey has failed")
+                self.trouble.failed(f"cannot read the cluster: {error}")
+                await self._change_server(look)
+            busy_s = max(self._least_pause_s(), min(BUSY_FACTOR * cpu_s, MAX_PAUSE_S))
+            idle_s = min(MAX_PAUSE_S, max(IDLE_S, IDLE_FACTOR * cpu_s))
+            await asyncio.sleep(busy_s)
+            if settled:
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(changed.wait(), idle_s - busy_s)
+
+    async def _scan_nodes(self) -> None:
+        changed = self._mirror.nodes_changed
+        while True:
+            changed.clear()
+            try:
+                self._scans[NODES] = await asyncio.to_thread(self._survey_nodes)
+            except (WherryError, TimeoutError):  # the other scan reports it
+                self._scans.pop(NODES, None)
+                changed.set()
+            await asyncio.sleep(self._least_pause_s())
+            with suppress(TimeoutError):
+                await asyncio.wait_for(changed.wait(), IDLE_S)
+
+    def _least_pause_s(self) -> float:
+        return max(1.0, min(BUSY_S, self._settings().for_s / 4))
 
     async def _change_server(self, turn: int) -> None:
         """Switch to the next API server, round robin by `turn`: the local one may be down."""
@@ -93,46 +177,56 @@ class Objects:
             ]
             self._rest = [self._own, *others][turn % (1 + len(others))]
 
-    def _look(
-        self, mirror: Mirror, loop: asyncio.AbstractEventLoop, settings: Settings
-    ) -> tuple[list[Cause], bool, float]:
-        """Scan the cluster once; return (problems, all is settled, CPU seconds used).
+    @contextmanager
+    def _reader(self) -> Iterator[CachedReader]:
+        with closing(MirrorReader(self._rest, self._clock, self._mirror, self._loop)) as server:
+            yield CachedReader(server, without=("recent output",))  # it gives only hints
 
-        Settled means that `wherry why` found nothing more serious than hints.
-        """
+    def _timed_survey(self) -> tuple[Scan, float]:
         began_s = time.thread_time()
-        settled = self._survey(mirror, loop, settings)
+        with self._reader() as reader:
+            scan = scan_objects(reader, self._settings())
+        del reader
         gc.collect()  # the decoded objects hang in cycles, and an idle process collects too late
         give_back()
-        return [cause for _, cause in self._worded.values()], settled, time.thread_time() - began_s
+        return scan, time.thread_time() - began_s
 
-    def _survey(self, mirror: Mirror, loop: asyncio.AbstractEventLoop, settings: Settings) -> bool:
-        with closing(MirrorReader(self._rest, self._clock, mirror, loop)) as server:
-            reader = CachedReader(server, without=("recent output",))  # it gives only hints
-            problems = survey(reader, evidence=False).problems
-            broken = [
-                problem
-                for problem in problems
-                if problem.answer.state == BROKEN
-                and problem.answer.about.namespace not in settings.ignored_namespaces
-            ]
-            self._worded = {
-                (problem.key, settings.logs): self._word(problem, reader, settings)
-                for problem in broken
-            }
-        lost = (problem for problem in problems if problem.answer.reason == "NodeNotReady")
-        self.hidden = frozenset(title_of(ref) for problem in lost for ref in problem.affected)
-        return all(problem.answer.state == HINT for problem in problems)
+    def _survey_nodes(self) -> Scan:
+        with self._reader() as reader:
+            return scan_nodes(reader)
 
-    def _word(
-        self, problem: Problem, reader: CachedReader, settings: Settings
-    ) -> tuple[float, Cause]:
-        """Return (monotonic time of wording, alert cause) for a `wherry why` problem.
 
-        Evidence costs requests to nodes, so a result is reused for half of the `for` duration.
-        """
-        now_s = self._clock.monotonic()
-        known = self._worded.get((problem.key, settings.logs))
-        if known and now_s - known[0] < settings.for_s / 2:
-            return known
-        return now_s, cause_of(problem, reader, logs=settings.logs)
+def _is_of_node(problem: Problem) -> bool:
+    return problem.answer.about.kind == NODE and problem.answer.reason in _OF_NODES
+
+
+def scan_objects(reader: CachedReader, settings: Settings) -> Scan:
+    """Find what `wherry why -A` calls broken."""
+    problems = survey(reader, evidence=False).problems
+    found = {
+        problem.key: (cause_of(OBJECTS, problem, reader), problem)
+        for problem in problems
+        if problem.answer.state == BROKEN
+        and problem.answer.about.namespace not in settings.ignored_namespaces
+    }
+    lost = (problem for problem in problems if problem.answer.reason == "NodeNotReady")
+    unknown = Unknown(
+        objects=frozenset((ref.namespace, str(ref)) for each in lost for ref in each.affected),
+        reasons=frozenset(
+            (namespace, "NotListening")
+            for source, namespace in reader.unanswered
+            if source == "sockets"
+        ),
+    )
+    return Scan(found, unknown, all(problem.answer.state == HINT for problem in problems))
+
+
+def scan_nodes(reader: CachedReader) -> Scan:
+    """Find the broken nodes, under the keys that `scan_objects` gives them."""
+    found = {}
+    for node in reader.all(NODE, Meta):
+        answer = judge(NODE, node.metadata.name, "", reader)
+        if answer.state == BROKEN:
+            problem = Problem(answer, (), key_of(answer, reader))
+            found[problem.key] = cause_of(NODES, problem, reader), problem
+    return Scan(found)

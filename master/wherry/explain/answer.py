@@ -158,11 +158,21 @@ def _is_guess(answer: Answer) -> bool:
     return answer.state == HINT and all(each.state == FINE for each in answer.because)
 
 
-def evidence_lines(answer: Answer) -> Iterator[str]:
-    """Yield printable lines for an answer's own container output, evidence and checks."""
+def telling(answer: Answer) -> Evidence | None:
+    """Return the evidence that says why a container fails, where `cause` says only that it does."""
+    return next((each for each in answer.evidence if each.source in ("output", "connection")), None)
+
+
+def output_lines(answer: Answer) -> Iterator[str]:
+    """Yield printable lines for an answer's own container output."""
     if answer.output:
         yield f"Output of container {plain(answer.container)}:"
         yield from (f"  | {plain(line)}" for line in answer.output)
+
+
+def evidence_lines(answer: Answer) -> Iterator[str]:
+    """Yield printable lines for an answer's own container output, evidence and checks."""
+    yield from output_lines(answer)
     for each in answer.evidence:
         yield f"{_LABELS[each.source]}: {sentence(each.text)}"
     if answer.checked:

@@ -24,6 +24,8 @@ T = TypeVar("T")
 Source = Literal["output", "recent output", "sockets", "change", "connection"]
 MAX_REQUESTS: Final = 100
 """The most requests to each source of evidence, so that a survey of thousands of problems ends."""
+_OWN_REQUESTS: Final = 10
+"""What a namespace may ask although others have used up `MAX_REQUESTS`, while few namespaces do."""
 REQUEST_S: Final = 8.0
 _REFUSALS: Final[Mapping[Source, str]] = {
     "output": "you may not get pods/log",
@@ -103,6 +105,9 @@ class CachedReader:
         self.thorough = thorough
         self._without = frozenset(without)
         self._requests: Counter[Source] = Counter()
+        self._of_namespace: Counter[tuple[Source, str]] = Counter()
+        self.unanswered: set[tuple[Source, str]] = set()
+        """Each source of evidence and namespace for which an answer is missing."""
         self._closed: dict[Hashable, Unknown] = {}
         self._known: dict[Hashable, Any] = {}
         self._refused: dict[Hashable, ForbiddenError | NotFoundError] = {}
@@ -158,7 +163,11 @@ class CachedReader:
             if closed := self._closed.get((source, namespace)) or self._closed.get(node):
                 return closed
             self._requests[source] += 1
-            if self._requests[source] > MAX_REQUESTS:
+            self._of_namespace[source, namespace] += 1
+            own = self._of_namespace[source, namespace] <= _OWN_REQUESTS
+            if self._requests[source] > MAX_REQUESTS and not (
+                own and namespace and len(self._of_namespace) <= MAX_REQUESTS
+            ):
                 return Unknown(f"more than {MAX_REQUESTS} objects need it; ask for one by name")
             try:
                 return self._requester.request(method, path)
@@ -174,7 +183,10 @@ class CachedReader:
             except StatusError as error:
                 return Unknown(error.message)
 
-        return self.once(("request", method, path), send)
+        answer = self.once(("request", method, path), send)
+        if isinstance(answer, Unknown):
+            self.unanswered.add((source, namespace))
+        return answer
 
     def all(self, kind: Kind, view: type[V], namespace: str = "", fields: str = "") -> Sequence[V]:
         """List the objects of `kind`, decoded as `view`, in `namespace` or in all; cached."""

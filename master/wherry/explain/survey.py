@@ -27,7 +27,16 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import Meta
 from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Ref
 from wherry.explain import leader, mesh
-from wherry.explain.answer import Answer, evidence_lines, plain, ref_json, sentence, to_json, walk
+from wherry.explain.answer import (
+    Answer,
+    evidence_lines,
+    plain,
+    ref_json,
+    sentence,
+    telling,
+    to_json,
+    walk,
+)
 from wherry.explain.ask import judge
 from wherry.explain.evidence import with_evidence
 from wherry.explain.intended import INTENDED, OWN_CAUSES, with_marks
@@ -301,6 +310,8 @@ def _lines(problem: Problem, namespace: str, *, verbose: bool) -> Iterator[str]:
     answer, where = problem.answer, problem.answer.about.namespace
     where = f"{where}: " if where and where != namespace else ""
     text = sentence(f"{where}{answer.subject} {answer.cause}")
+    if not verbose and (found := telling(answer)):
+        text += f" {sentence(found.text[:1].upper() + found.text[1:])}"
     state = "intended" if answer.intended else answer.state
     yield f"{state:<8} {text}{_affected(problem, namespace)}"
     for each in walk(answer) if verbose else ():

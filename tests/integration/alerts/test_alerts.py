@@ -143,3 +143,23 @@ def test_a_lost_node_gives_no_all_clear_for_the_pods_that_it_hides(tmp_path, web
         finally:
             os.kill(agent, signal.SIGCONT)
         assert web.titles("shop") == ["Broken: default: deployment/shop"]
+
+
+def test_a_lost_node_is_reported_beside_500_broken_objects(cluster, client, web):
+    configure(client, web.url)
+    client.apply(named("Namespace", "crowd"))
+    for number in range(500):
+        backend = {"service": {"name": f"s{number}", "port": {"number": 80}}}
+        body = named(
+            "Ingress", f"i{number}", "networking.k8s.io/v1", spec={"defaultBackend": backend}
+        )
+        path = "/apis/networking.k8s.io/v1/namespaces/crowd/ingresses"
+        assert cluster.ask(path, method="POST", body=body)[0] == 201
+    until(lambda: len(web.titles("Broken: crowd")) == 10, "the namespace's last message")
+    lost = {"conditions": [{"type": "Ready", "status": "Unknown"}]}
+    assert (
+        cluster.ask("/api/v1/nodes", method="POST", body=named("Node", "lost", status=lost))[0]
+        == 201
+    )
+    assert until(lambda: web.body("Broken: node/lost"), "the node").startswith("node/lost has not")
+    assert len(web.titles("crowd")) == 10

@@ -9,26 +9,35 @@ from wherry.alerts.message import MAX_BODY, format_message, shortened, without_m
 from wherry.alerts.settings import FOR_S, Settings, parse_settings
 
 
-def cause(key, body="why"):
-    return Cause("objects", key, key, body)
+def cause(key):
+    """`shop/web` lies in the namespace shop, `backup/x` is a backup's, and `node/n` a node's."""
+    first = key.partition("/")[0] if "/" in key else "default"
+    lane = {"node": decide.CLUSTER, "backup": decide.BACKUPS}.get(first, first)
+    return Cause("objects", key, key, "why", subject=key, reason="Failing", lane=lane)
+
+
+def many(namespace, count):
+    return [f"{namespace}/{number}" for number in range(count)]
 
 
 class Owner:
     def __init__(self):
-        self.alerts, self.got, self.sent_s, self.now_s = [], [], [], 0
+        self.alerts, self.got, self.sent, self.now_s = [], [], {}, 0
 
-    def look(self, seconds, *keys, unread=(), away=False):
+    def look(self, seconds, *keys, away=False, **unknown):
+        unknown = decide.Unknown(**{name: frozenset(each) for name, each in unknown.items()})
         for _ in range(seconds // 10):
             causes = [*map(cause, keys)]
             alerts = decide.observe(
-                self.alerts, causes, unread=unread, now_s=self.now_s, for_s=FOR_S
+                self.alerts, causes, unknown=unknown, now_s=self.now_s, for_s=FOR_S
             )
             alerts = decide.forget(alerts, ["d"], self.now_s)
-            while not away and (
-                told := decide.next_message(decide.due(alerts, "d"), self.sent_s, self.now_s)
-            ):
+            while not away:
+                lane, told = decide.next_message(decide.due(alerts, "d"), self.sent, self.now_s)
+                if not told:
+                    break
                 self.got.append((self.now_s, format_message(told).title))
-                self.sent_s.append(self.now_s)
+                self.sent.setdefault(lane, []).append(self.now_s)
                 alerts = decide.record(alerts, "d", told)
             # Each look is that of a new leader.
             self.alerts = msgspec.json.decode(msgspec.json.encode(alerts), type=list[decide.Alert])
@@ -57,12 +66,12 @@ def test_the_moments_in_which_a_crashing_container_runs_end_nothing():
 
 
 def test_a_source_that_cannot_be_read_gives_neither_message_nor_all_clear():
-    owner = Owner().look(130, "a").look(10, "a", "b").look(900, unread=["objects"])
+    owner = Owner().look(130, "a").look(10, "a", "b").look(900, sources=["objects"])
     assert [title for _, title in owner.got] == ["Broken: a"]
 
 
 def test_a_lost_node_that_hides_a_crash_gives_no_all_clear():
-    owner = Owner().look(130, "web").look(900, "node", unread=["web"]).look(200, "web")
+    owner = Owner().look(130, "web").look(900, "node", objects=[("", "web")]).look(200, "web")
     assert [title for _, title in owner.got] == ["Broken: web", "Broken: node", "Resolved: node"]
 
 
@@ -72,31 +81,71 @@ def test_a_destination_that_was_away_gets_what_it_missed_in_order():
     assert titles == ["Broken: a", "Resolved: a", "Broken: a"]
 
 
+def test_missing_evidence_gives_no_all_clear():
+    owner = Owner().look(130, "web").look(900, reasons=[("", "Failing")])
+    assert [title for _, title in owner.got] == ["Broken: web"]
+    assert owner.look(70).got[-1][1] == "Resolved: web"
+
+
 def test_a_thousand_causes_stay_within_the_rate_and_the_bound():
-    keys = [f"k{number}" for number in range(1000)]
-    owner = Owner().look(700, *keys)
-    assert len(owner.got) == MAX_MESSAGES
-    assert owner.got[-1][1] == f"{MAX_ALERTS + 1 - (MAX_MESSAGES - 1)} more changes"
+    owner = Owner().look(700, *many("a", 1000))
+    titles = [title for _, title in owner.got]
+    assert len(titles) == MAX_MESSAGES + 1
+    assert "Broken: 800 more causes" in titles
+    assert titles[-1] == f"Broken: a/9, and {MAX_ALERTS - MAX_MESSAGES} more"
     assert len(owner.alerts) == MAX_ALERTS + 1
-    assert owner.alerts[-1].cause.title == "800 more causes"
     owner.look(1500)
     assert owner.alerts == []
-    times = owner.sent_s
+    times = owner.sent["a"]
     assert all(b - a >= WINDOW_S for a, b in zip(times, times[MAX_MESSAGES:], strict=False))
 
 
-def test_a_cause_after_the_last_allowed_message_waits():
-    owner = Owner().look(int(FOR_S) + 20, *(f"k{number}" for number in range(MAX_MESSAGES)))
-    assert len(owner.got) == MAX_MESSAGES
-    late = [decide.Due(owner.alerts[0], "ended")]
-    assert not decide.next_message(late, owner.sent_s, owner.now_s)
-    assert decide.next_message(late, owner.sent_s, owner.now_s + WINDOW_S) == late
+@pytest.mark.parametrize("other", ["node/lost", "backup/photos", "b/web"])
+def test_500_causes_of_one_namespace_delay_no_other_alert(other):
+    def told_at(*crowd):
+        got = Owner().look(200, *crowd).look(200, *crowd, other).got
+        return [at_s for at_s, title in got if title == f"Broken: {other}"]
+
+    assert told_at(*many("a", 500)) == told_at() == [320]
+
+
+def test_a_cause_after_the_last_allowed_message_waits_unless_it_is_a_nodes():
+    first = [*many("a", MAX_MESSAGES), *many("node", MAX_MESSAGES)]
+    owner = Owner().look(130, *first).look(700, *first, "a/late", "node/late")
+    assert owner.got[2 * MAX_MESSAGES :] == [(250, "Broken: node/late"), (720, "Broken: a/late")]
+
+
+def test_all_namespaces_together_have_a_limit_and_take_turns():
+    keys = [key for namespace in "abcdef" for key in many(namespace, 9)]
+    titles = [title for _, title in Owner().look(200, *keys).got]
+    assert titles[:6] == [f"Broken: {namespace}/0" for namespace in "abcdef"]
+    assert len(titles) == decide.MAX_OF_NAMESPACES
+    assert titles[-1].endswith("and 24 more")
+
+
+def test_nodes_then_backups_go_first_and_what_is_broken_precedes_what_is_over():
+    now = ["a/new", "backup/b", "node/n"]
+    owner = Owner().look(130, "a/old", "node/old").look(130, *now, away=True).look(10, *now)
+    assert [title for _, title in owner.got[2:]] == [
+        "Broken: node/n",
+        "Broken: backup/b",
+        "Broken: a/new",
+        "Resolved: node/old",
+        "Resolved: a/old",
+    ]
 
 
 def test_the_largest_state_fits_into_a_secret():
     long = "n" * 320
     worst = Cause(
-        "objects", long, long, shortened('"' * 2 * MAX_BODY), long[:63], long[:260], "r" * 40
+        "objects",
+        long,
+        long,
+        shortened('"' * 2 * MAX_BODY),
+        long[:63],
+        long[:260],
+        "r" * 40,
+        long[:63],
     )
     alerts = [decide.Alert(worst, 1.8e9, "ended", 1.8e9, {"0123456789": "firing"})] * (
         MAX_ALERTS + 1

@@ -6,7 +6,7 @@ import pytest
 
 from support.alert_receivers import http_receiver
 from wherry.alerts import masters, notifier, secrets
-from wherry.alerts.decide import Cause
+from wherry.alerts.decide import Cause, Unknown
 from wherry.alerts.settings import Settings
 from wherry.api.errors import ConflictError, UnavailableError
 from wherry.client.fake import FakeApi
@@ -41,11 +41,14 @@ class Cluster:
 
     def leader(self, *, alone=False):
         recorded = asyncio.run(secrets.read(self.api, notifier.SECRET))
-        return notifier.Notifier(self.api, self.clock, recorded, lambda: alone)
+        return notifier.Notifier(self.api, self.clock, recorded, lambda: alone, self.word)
+
+    async def word(self, cause):
+        return f"as of {self.clock.now():.0f}"
 
     def steps(self, leader, minutes, *causes):
         for _ in range(minutes):
-            asyncio.run(leader.step(self.settings, causes, (), ""))
+            asyncio.run(leader.step(self.settings, causes, Unknown(), ""))
             self.clock.at_s += 60
 
 
@@ -91,6 +94,16 @@ def test_a_webhook_gets_the_text_as_it_is_and_a_chat_without_markup():
         cluster.steps(cluster.leader(), 3, DISK)
         assert web.body("disk").startswith(DISK.body)
         assert "\u2039b\u203afull\u2039/b\u203a @\u200ball" in chat.body("")
+
+
+def test_a_message_is_worded_when_it_is_sent():
+    with http_receiver() as web:
+        cluster, web.away = Cluster(web.url), True
+        leader, crash = cluster.leader(), Cause("objects", "web", "web", "", lane="shop")
+        cluster.steps(leader, 9, crash)
+        web.away, now = False, cluster.clock.now()
+        cluster.steps(leader, 1, crash)
+        assert web.body("web").startswith(f"as of {now:.0f}\n")
 
 
 def status(*rows, names=("m1", "m2")):

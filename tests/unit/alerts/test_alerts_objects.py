@@ -1,0 +1,116 @@
+"""Which causes a scan finds, whose they are, and how they are worded."""
+
+import base64
+from dataclasses import replace
+
+import pytest
+
+from support.controllers.why_reader import MemoryReader
+from wherry.alerts.cause import word
+from wherry.alerts.decide import CLUSTER, Cause
+from wherry.alerts.objects import scan_nodes, scan_objects
+from wherry.alerts.settings import Settings
+from wherry.api.errors import UnavailableError
+from wherry.api.kinds import DEPLOYMENT
+from wherry.control.explanation import BROKEN, Ref
+from wherry.explain.answer import Answer, Evidence
+from wherry.explain.reader import CachedReader
+from wherry.explain.survey import Problem
+
+
+def obj(kind, name, namespace="shop", api_version="v1", **fields):
+    meta = {"name": name, "uid": f"uid-{name}", "labels": {"app": "web"}}
+    meta |= {"namespace": namespace} if namespace else {}
+    return {"apiVersion": api_version, "kind": kind, "metadata": meta, **fields}
+
+
+def node(name, ready):
+    return obj("Node", name, "", status={"conditions": [{"type": "Ready", "status": ready}]})
+
+
+def test_the_scan_of_nodes_gives_the_key_of_the_whole_scan():
+    objects = [node("lost", "Unknown"), node("fine", "True")]
+    quick = scan_nodes(CachedReader(MemoryReader(objects))).found
+    whole = scan_objects(CachedReader(MemoryReader(objects)), Settings()).found
+    assert list(quick) == list(whole) == ["node/lost/NodeNotReady"]
+    assert [cause.lane for cause, _ in quick.values()] == [CLUSTER]
+
+
+def test_a_missing_class_or_node_counts_against_the_namespace_that_names_it():
+    claim = {"storageClassName": "none", "accessModes": ["ReadWriteOnce"]}
+    pod = {"nodeName": "none", "containers": [{"name": "c", "image": "i"}]}
+    objects = [
+        obj("PersistentVolumeClaim", "data", spec=claim, status={"phase": "Pending"}),
+        obj("Pod", "web", spec=pod, status={"phase": "Pending"}),
+    ]
+    found = scan_objects(CachedReader(MemoryReader(objects)), Settings()).found
+    assert len(found) >= 2
+    assert {cause.lane for cause, _ in found.values()} == {"shop"}
+
+
+class Sockets(MemoryReader):
+    silent = False
+
+    def request(self, method, path):
+        if self.silent:
+            raise UnavailableError("no answer")
+        return b'{"sockets": []}'
+
+
+def test_a_service_stays_broken_while_its_pods_sockets_cannot_be_read():
+    ready = [{"type": "Ready", "status": "True"}]
+    status = {"phase": "Running", "podIP": "10.0.0.2", "conditions": ready}
+    spec = {"clusterIP": "10.96.0.5", "selector": {"app": "web"}, "ports": [{"port": 80}]}
+    endpoints = [{"addresses": ["10.0.0.2"], "targetRef": {"kind": "Pod", "name": "web"}}]
+    piece = obj("EndpointSlice", "web", api_version="discovery.k8s.io/v1", endpoints=endpoints)
+    piece["metadata"]["labels"] = {"kubernetes.io/service-name": "web"}
+    pod = {"nodeName": "n", "containers": [{"name": "c", "image": "i"}]}
+    server = Sockets(
+        [
+            node("n", "True"),
+            obj("Pod", "web", spec=pod, status=status),
+            obj("Service", "web", spec=spec),
+            piece | {"addressType": "IPv4", "ports": [{"port": 80}]},
+        ]
+    )
+    before = scan_objects(CachedReader(server), Settings())
+    cause, _ = before.found["shop/service/web/NotListening"]
+    assert not before.unknown.hides(cause)
+    server.silent = True
+    after = scan_objects(CachedReader(server), Settings())
+    assert cause.key not in after.found
+    assert after.unknown.hides(cause)
+
+
+CRASH = Answer(Ref(DEPLOYMENT, "web", "shop"), BROKEN, "Failing", "is on node n1: container ends")
+
+
+def worded(answer, *values):
+    data = {str(n): base64.b64encode(each.encode()).decode() for n, each in enumerate(values)}
+    reader = CachedReader(MemoryReader([obj("Secret", "s", data=data)]))
+    return word(Problem(answer, (), "key"), Cause("", "key", "web", ""), reader, logs=True)
+
+
+def test_a_message_begins_with_its_cause():
+    clue = Evidence("output", "the container has no variable QUEUE_URL")
+    assert worded(replace(CRASH, evidence=(clue,))).splitlines() == [
+        "The container has no variable QUEUE_URL.",
+        "deployment/web is on node n1: container ends.",
+    ]
+
+
+def test_an_ordinary_word_in_a_secret_is_hidden_only_in_the_output():
+    answer = replace(CRASH, cause=f"{CRASH.cause}: hunter2", container="c", output=("pw: node",))
+    lines = worded(answer, "node", "container", "hunter2").splitlines()
+    assert lines[0] == "deployment/web is on node n1: container ends: (hidden)."
+    assert lines[-1] == "  | pw: (hidden)"
+
+
+@pytest.mark.parametrize(
+    "url", ["http://10.0.0.2/up?apikey=k3y&b=2", "/up?k3y", "https://ann:k3y@db/up"]
+)
+def test_a_message_carries_no_query_and_no_login(url):
+    text = worded(replace(CRASH, cause=f'fails its probe: Get "{url}": refused'))
+    assert "k3y" not in text
+    assert "/up" in text
+    assert text.endswith('": refused.')
