@@ -21,6 +21,7 @@ from random import Random
 
 from wherry.api import kinds
 from wherry.api.clock import Clock
+from wherry.api.cluster_ports import cluster_ports
 from wherry.api.objects import EndpointSlice, Node, Service
 from wherry.api.objects.service_cidr import ServiceCIDR
 from wherry.api.times import format_time
@@ -30,12 +31,14 @@ from wherry.client.informer import Informer
 from wherry.host.file import File
 from wherry.host.netlink import HostEvents
 from wherry.host.thread import HostError
-from wherry.proxy.checkpoint import Checkpoint
+from wherry.proxy.address import parse_addresses
+from wherry.proxy.checkpoint import Checkpoint, LastKnown
+from wherry.proxy.cluster_ports import may_capture, without_captures
 from wherry.proxy.config import Facts, ProxyConfig
 from wherry.proxy.conntrack import Conntrack
 from wherry.proxy.family import FamilyRules
 from wherry.proxy.health import HealthCheck, HealthServers, health_check
-from wherry.proxy.lost_masters import LostMasters, Probe, readyz
+from wherry.proxy.lost_masters import SERVICE, LostMasters, Probe, readyz
 from wherry.proxy.node_host import NodeHost
 from wherry.proxy.portal import Portal, portals, service_of
 from wherry.proxy.proxier import Proxier
@@ -86,6 +89,10 @@ class Proxy:
         self.nodes.add_listener(self._node_changed)
         self.cidrs = Informer(api, kinds.SERVICE_CIDR, ServiceCIDR, rng=rng)
         self.cidrs.add_listener(lambda _old, _new: self._wake.set())
+        self._all_nodes = Informer(api, kinds.NODE, Node, rng=rng)
+        self._all_nodes.add_listener(self._any_node_changed)
+        self._needs_all_nodes = asyncio.Event()
+        self._suspects: set[str] = set()  # Services with an external IP at a port of the cluster
         self._ranges: list[str] = []
         self._zone = ""
         self._node_addresses: list[str] = []
@@ -125,6 +132,7 @@ class Proxy:
             tasks.create_task(self.slices.run(), name="proxy-slices")
             tasks.create_task(self.nodes.run(), name="proxy-node")
             tasks.create_task(self.cidrs.run(), name="proxy-cidrs")
+            tasks.create_task(self._watch_all_nodes(), name="proxy-all-nodes")
             tasks.create_task(self._watch_host(), name="proxy-host")
             tasks.create_task(self._health.run(), name="proxy-health")
             tasks.create_task(self._loop(), name="proxy-sync")
@@ -148,6 +156,17 @@ class Proxy:
         if (zone, addresses) != (self._zone, self._node_addresses):
             self._zone, self._node_addresses = zone, addresses
             self._dirty.update(self.services.items)
+            self._wake.set()
+
+    def _any_node_changed(self, old: Node | None, new: Node | None) -> None:
+        if old is None or new is None or old.status.addresses != new.status.addresses:
+            self._wake.set()
+
+    async def _watch_all_nodes(self) -> None:
+        await self._needs_all_nodes.wait()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._all_nodes.run())
+            await self._all_nodes.synced.wait()
             self._wake.set()
 
     async def _watch_host(self) -> None:
@@ -174,6 +193,8 @@ class Proxy:
         self._checkpoint.recall()
         known, wait_s = self._checkpoint.known, _LIST_S
         self._ranges = known.service_cidrs if known else []
+        if known and not known.checked:
+            self._withhold_captures(known)
         while not await self._listed(wait_s):
             wait_s = self._config.resync_s
             if known and (errors := await self._apply(known.portals, known.node_addresses)):
@@ -181,6 +202,15 @@ class Proxy:
                 wait_s = _LIST_S
         if known:  # some of its Services may have been deleted since
             self._dirty.update(*known.portals.values())
+
+    def _withhold_captures(self, known: LastKnown) -> None:
+        """Take from a checkpoint the external IPs that may have cut this node off the masters."""
+        masters = (one for each in known.portals.values() for one in each.get(SERVICE, ()))
+        ports = cluster_ports(backend.port for one in masters for backend in one.cluster)
+        dns = self._config.cluster_dns
+        for services in known.portals.values():
+            for key, found in services.items():
+                services[key] = [without_captures(each, ports, None, dns) for each in found]
 
     async def _loop(self) -> None:
         await self._follow_checkpoint()
@@ -207,11 +237,12 @@ class Proxy:
 
     async def _sync(self, *, resync: bool) -> list[str]:
         """Checkpoint and program the Services that changed; return the error messages."""
-        dirty, self._dirty = self._dirty, set()
+        dirty, self._dirty = self._dirty | self._suspects, set()
         for key in dirty:
             self._note_health_check(key)
         families = (rules.family for rules in self._families)
         changes = {f: {key: self._portals(key, f) for key in dirty} for f in families}
+        await self._remove_captures(changes)
         # No pass waits for the ServiceCIDRs: a master of an earlier release may not show them.
         if self.cidrs.synced.is_set():
             further = (each for each in self.cidrs.items.values() if not each.is_default)
@@ -219,6 +250,37 @@ class Proxy:
             resync, self._ranges = resync or ranges != self._ranges, ranges
         await self._checkpoint.update(changes, self._node_addresses, self._ranges)
         return await self._apply(changes, self._node_addresses, resync=resync)
+
+    async def _remove_captures(self, changes: Mapping[str, dict[str, list[Portal]]]) -> None:
+        """Take from `changes` the external IPs at which the cluster itself listens."""
+        masters = self.slices.by_index("service", SERVICE)
+        ports = cluster_ports(each.port for one in masters for each in one.ports if each.port)
+        addresses = [a for one in masters for each in one.endpoints for a in each.addresses]
+        dns, known, self._suspects = self._config.cluster_dns, self._suspects, set()
+        for family, changed in changes.items():
+            suspects = {
+                k for k, found in changed.items() if any(may_capture(p, ports) for p in found)
+            }
+            hosts = await self._hosts(family, addresses) if suspects else None
+            self._suspects |= suspects
+            for key, found in changed.items():
+                changed[key] = [without_captures(each, ports, hosts, dns) for each in found]
+        for key in sorted(self._suspects - known):
+            log.info("Service %s uses a port of the cluster: no rule for hosts' addresses", key)
+
+    async def _hosts(self, family: str, masters: list[str]) -> set[str] | None:
+        """Return the addresses of the masters, the nodes and this host; None until they are known."""
+        self._needs_all_nodes.set()
+        if not self._all_nodes.synced.is_set():
+            return None
+        nodes = [
+            each.address for node in self._all_nodes.values() for each in node.status.addresses
+        ]
+        try:
+            local = await self._host.local_addresses(family)
+        except HostError:
+            return None
+        return {*parse_addresses([*masters, *nodes], family), *local}
 
     async def _apply(
         self,

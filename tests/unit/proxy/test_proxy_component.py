@@ -382,3 +382,58 @@ def test_a_storm_of_changes_is_few_passes() -> None:
             assert len(passes) <= 12
 
     run(main())
+
+
+def captured(node: Node) -> set[tuple[str, int]]:
+    rules = (rule for chain in node.iptables.chains.values() for rule in chain)
+    found = (re.search(r"-d (\S+)/32 .*default/greedy.* --dport (\d+)", rule) for rule in rules)
+    return {(each[1], int(each[2])) for each in found if each and each[1] != "10.96.0.6"}
+
+
+async def greedy() -> tuple[FakeApi, VirtualClock]:
+    """A Service names this host, a master, another node, the DNS, and an address of nobody."""
+    api, clock = await web()
+    await api.create(kinds.ENDPOINT_SLICE, slice_of("kubernetes", "192.0.2.2"), "default")
+    await api.create(kinds.NODE, node_at("other", "192.0.2.3"))
+    addresses = ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4", "10.96.0.10"]
+    ports = [{"name": "a", "port": 6444}, {"name": "b", "port": 53}]
+    spec = {"clusterIP": "10.96.0.6", "externalIPs": addresses, "ports": ports}
+    body = {"metadata": {"name": "greedy", "namespace": "default"}, "spec": spec}
+    await api.create(kinds.SERVICE, json.dumps(body).encode(), "default")
+    return api, clock
+
+
+def node_at(name: str, address: str) -> bytes:
+    status = {"addresses": [{"type": "InternalIP", "address": address}]}
+    return json.dumps({"metadata": {"name": name}, "status": status}).encode()
+
+
+HARMLESS = {(f"192.0.2.{number}", 53) for number in (1, 2, 3, 4)}
+
+
+def test_no_external_ip_captures_a_port_of_the_cluster() -> None:
+    async def main() -> None:
+        api, clock = await greedy()
+        node = Node()
+        async with running(proxy := node.proxy(api, clock)):
+            await proxy.synced.wait()
+            assert captured(node) - {("192.0.2.4", 6444)} == HARMLESS
+            await eventually(lambda: captured(node) == {*HARMLESS, ("192.0.2.4", 6444)})
+            await api.create(kinds.NODE, node_at("joins", "192.0.2.4"))
+            await eventually(lambda: captured(node) == HARMLESS)
+
+    run(main())
+
+
+def test_a_node_that_an_earlier_release_cut_off_recovers_without_a_master() -> None:
+    async def main() -> None:
+        api, clock = await greedy()
+        node = Node()
+        async with running(node.proxy(api, clock)):
+            await eventually(lambda: ("192.0.2.4", 6444) in captured(node))
+        earlier = node.checkpoint.data.replace(b',"checked":true', b"")
+        node.checkpoint.data = earlier.replace(b'["192.0.2.4"]', b'["192.0.2.2"]')
+        async with running(node.proxy(DeadApi(clock), clock)):
+            await eventually(lambda: captured(node) == HARMLESS)
+
+    run(main())

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from wherry.api import cluster_ports
 from wherry.api.families import IPV4, family_of
 from wherry.api.load_balancer import (
     EXCLUDE_LABEL,
@@ -34,8 +35,8 @@ from wherry.controllers.load_balancer.wishes import (
 MAX_NODES: Final = 16
 """The most node addresses in one status: each address costs rules on every node."""
 HOST_PORTS: Final = {
-    "TCP": frozenset({22, *range(2379, 2383), *range(6443, 6446), *range(10248, 10260)}),
-    "UDP": frozenset({68, 546, 4789, 8472, 51820, 51821}),
+    "TCP": cluster_ports.TCP | {22},
+    "UDP": cluster_ports.UDP | {68, 546},
 }
 """The ports that nodes use themselves. TCP: ssh, the store, the API server and other processes.
 UDP: DHCP and the overlay."""
