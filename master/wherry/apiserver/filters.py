@@ -13,12 +13,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.apiserver.access.gate import Gate, acting, authorize
+from wherry.apiserver.access.sessions import Sessions
 from wherry.apiserver.audit.event import DECISION, REASON, Record
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.audit.policy import Stage
 from wherry.apiserver.flowcontrol.control import FlowControl
 from wherry.apiserver.flowcontrol.pace import Pace, goes_first
 from wherry.apiserver.flowcontrol.schemas import Flow
+from wherry.apiserver.long_work import QUEUE
 from wherry.apiserver.verbs import ApiRequest, Attributes, User
 
 _LONG_RUNNING: Final = frozenset({"attach", "exec", "log", "portforward", "proxy"})
@@ -39,6 +41,7 @@ class Filters:
         """Tells the audit log that a request has reached a stage."""
         self._flows = flows
         self.pace = Pace()
+        self.sessions = Sessions()
         self.audited = audit is not None
         """Whether a `Record` needs more than its attributes."""
 
@@ -74,11 +77,13 @@ class Filters:
             if request.verb in ("update", "patch"):
                 create = replace(request.attributes, verb="create")
                 request.may_create = partial(authorize, self._gate, acts_as, create)
+        QUEUE.set(asked.namespace or user.name)
         if not goes_first(asked):
             await self.pace.begin()
-        if self._flows is None or asked.verb == "watch" or asked.subresource in _LONG_RUNNING:
+        if asked.verb == "watch" or asked.subresource in _LONG_RUNNING:
+            self.sessions.enter(user)
             return None
-        return await self._flows.enter(acts_as, asked)
+        return None if self._flows is None else await self._flows.enter(acts_as, asked)
 
     def leave(self, seat: Flow | None) -> None:
         """Release the flow control seat that `enter` returned, if it returned one."""

@@ -2,24 +2,30 @@
 
 Work that has natural steps (items of a list, CEL rules) awaits `asyncio.sleep(0)` between them.
 Work on one large value runs in a thread, from which the interpreter switches to the event loop
-every few milliseconds. There is one such thread: each further one would take as much from the loop
-again.
+every few milliseconds. Each further thread takes as much from the loop again, so there are two, and
+a namespace uses one at a time. A namespace with many large requests thus leaves a thread to the
+others, and several such namespaces take turns.
 
-What runs in the thread may only touch values of its own request, and no CEL: that library does not
+What runs in a thread may only touch values of its own request, and no CEL: that library does not
 promise to be thread-safe.
 """
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 from typing import Final, TypeVar
+from weakref import WeakValueDictionary
 
 from wherry.api import Object
 from wherry.kinds.custom.schema_rules import remembering
 from wherry.kinds.strategy import Strategy
 
 T = TypeVar("T")
-_THREAD: Final = ThreadPoolExecutor(1, "long-work")
+QUEUE: Final = ContextVar("queue", default="")
+"""In which queue the current request waits for a thread: that of its namespace, or of its user."""
+_THREADS: Final = ThreadPoolExecutor(2, "long-work")
+_TURNS: Final[WeakValueDictionary[str, asyncio.Lock]] = WeakValueDictionary()
 _MANY_VALUES: Final = 2000
 _STEP_BYTES: Final = 64 * 1024
 _STEP_ITEMS: Final = 50
@@ -31,8 +37,21 @@ def is_large(text: bytes) -> bool:
 
 
 async def computed(work: Callable[[], T], *, long: bool = True) -> T:
-    """Return `work()`, run in the worker thread if `long`, else directly on the event loop."""
-    return await asyncio.get_running_loop().run_in_executor(_THREAD, work) if long else work()
+    """Return `work()`, run in a worker thread if `long`, else directly on the event loop."""
+    if not long:
+        return work()
+    turn = _TURNS.setdefault(QUEUE.get(), asyncio.Lock())
+    await turn.acquire()
+
+    def finished(future: asyncio.Future[T]) -> None:
+        turn.release()
+        if not future.cancelled():
+            future.exception()  # nobody else takes it if the client has gone
+
+    # The turn lasts as long as the thread works, also for a client that has gone.
+    running = asyncio.get_running_loop().run_in_executor(_THREADS, work)
+    running.add_done_callback(finished)
+    return await asyncio.shield(running)
 
 
 async def validated(

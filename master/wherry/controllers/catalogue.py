@@ -38,6 +38,7 @@ from wherry.controllers.node.lifecycle import NodeLifecycleController
 from wherry.controllers.node.taint_eviction import TaintEvictionController
 from wherry.controllers.policy.admission_policy import PolicyStatusController
 from wherry.controllers.policy.disruption import DisruptionController
+from wherry.controllers.policy.fence import FenceController
 from wherry.controllers.policy.resource_quota import ResourceQuotaController
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
 from wherry.controllers.service_cidr import ServiceCIDRController
@@ -223,6 +224,7 @@ CONTROLLERS: Final = (
         source="local-path-provisioner",
     ),
     Row("namespace-controller", _plain(NamespaceController), "namespace"),
+    Row("namespace-fence-controller", _plain(FenceController), workers=1),
     Row(
         "node-ipam-controller",
         lambda config, _: (NodeIpamController(config.pod_ranges),) if config.pod_ranges else (),

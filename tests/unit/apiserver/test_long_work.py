@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import threading
 from collections.abc import Awaitable
 from typing import Any, TypeVar
 
@@ -12,10 +13,12 @@ import yaml
 from support.apiserver import rest_world, widgets
 from support.apiserver.open_gate import OpenGate
 from support.apiserver.registry_world import ADMIN, World, in_world
+from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.filters import Filters
+from wherry.apiserver.long_work import computed
 from wherry.apiserver.verbs import ApiRequest, Attributes, User
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
@@ -180,3 +183,31 @@ def test_a_dead_webhook_is_logged_once_in_ten_minutes(caplog: pytest.LogCaptureF
     with caplog.at_level(logging.WARNING):
         in_world(story)
     assert len([r for r in caplog.records if "dead.example.test" in r.getMessage()]) == 2
+
+
+def test_large_requests_of_one_namespace_leave_a_thread_to_the_others() -> None:
+    """That holds also for requests whose clients have gone while a thread works for them."""
+    release, started = threading.Event(), []
+
+    def blocked() -> None:
+        started.append(True)
+        release.wait(180)
+
+    async def request(namespace: str, work: Any) -> Any:
+        await Filters(OpenGate()).enter(
+            Record(Attributes("create", namespace=namespace)), ADMIN, (), None
+        )
+        return await computed(work)
+
+    async def main() -> None:
+        crowd = [asyncio.create_task(request("ann", blocked)) for _ in range(12)]
+        try:
+            await eventually(lambda: started)
+            crowd[0].cancel()
+            assert await asyncio.wait_for(request("bob", lambda: "answer"), 120) == "answer"
+            assert len(started) == 1
+        finally:
+            release.set()
+        await asyncio.gather(*crowd[1:])
+
+    asyncio.run(main())

@@ -34,7 +34,9 @@ class AdmissionFlags:
         tuple[str, ...], "Default admission plugins not to run.", _NAMES
     ] = ()
     admission_control_config_file: Annotated[
-        Path | None, FILE, "An AdmissionConfiguration, for PodSecurity and EventRateLimit."
+        Path | None,
+        FILE,
+        "An AdmissionConfiguration, for PodSecurity, EventRateLimit and ResourceQuota.",
     ] = None
 
     def config(self) -> AdmissionConfig:

@@ -12,6 +12,8 @@ from wherry.apiserver.admission.builtin import certificates, defaults, storage
 from wherry.apiserver.admission.builtin.device_access import DeviceAdminAccess
 from wherry.apiserver.admission.builtin.escalation import PrivilegeEscalation
 from wherry.apiserver.admission.builtin.event_rate import EventRateLimit
+from wherry.apiserver.admission.builtin.external_ips import ClusterPorts, DenyServiceExternalIPs
+from wherry.apiserver.admission.builtin.fence import NamespaceFence
 from wherry.apiserver.admission.builtin.limits import LimitRanger
 from wherry.apiserver.admission.builtin.namespace_lifecycle import NamespaceLifecycle
 from wherry.apiserver.admission.builtin.no_effect import NoEffectWarnings
@@ -93,13 +95,16 @@ ROWS: Final = (
     Row("ClusterTrustBundleAttest", lambda _: certificates.ClusterTrustBundleAttest()),
     Row("CertificateSubjectRestriction", lambda _: certificates.CertificateSubjectRestriction()),
     Row("DefaultIngressClass", lambda _: defaults.DefaultIngressClass()),
+    Row("DenyServiceExternalIPs", lambda _: DenyServiceExternalIPs(), "off"),
+    Row("NamespaceFence", lambda _: NamespaceFence(), "always"),
+    Row("ClusterPorts", lambda _: ClusterPorts(), "always"),
     Row("MutatingAdmissionPolicy", lambda _: MutatingAdmissionPolicy()),
     Row("MutatingAdmissionWebhook", lambda s: MutatingAdmissionWebhook(s.outbound, s.rng)),
     Row("CertificateRequests", lambda _: certificates.CertificateRequests(), "always"),
     Row("ValidatingAdmissionPolicy", lambda _: ValidatingAdmissionPolicy()),
     Row("ValidatingAdmissionWebhook", lambda s: ValidatingAdmissionWebhook(s.outbound, s.rng)),
     Row("NoEffectWarnings", lambda _: NoEffectWarnings()),
-    Row("ResourceQuota", lambda s: ResourceQuota(s.clock)),
+    Row("ResourceQuota", lambda s: ResourceQuota(s.clock, s.configuration), configurable=True),
 )
 
 

@@ -284,6 +284,7 @@ class ApiServer:
                 background.create_task(self._probe(rpc)),
                 background.create_task(self._forget_deleted()),
                 background.create_task(self._aggregator.run()),
+                background.create_task(self._filters.sessions.run(self._registry)),
                 background.create_task(CertificateReload(self._tls, self._config.tls).run()),
             ]
             if self._flows is not None:

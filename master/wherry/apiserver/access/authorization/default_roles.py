@@ -126,6 +126,13 @@ _OWN_ROLES: Final = {
         [_account("volume-hold-controller")],
         [_rule("get patch", "persistentvolumes"), _rule("get patch", "persistentvolumeclaims")],
     ),
+    "wherry:namespace-fence-controller": (
+        [_account("namespace-fence-controller")],
+        [
+            _rule("get", "namespaces"),
+            *(_rule("list create delete", each) for each in ("limitranges", "resourcequotas")),
+        ],
+    ),
     "wherry:csi-controller": (
         [_account("csi-controller")],
         [

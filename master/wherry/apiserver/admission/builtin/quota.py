@@ -25,9 +25,10 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.clock import Clock
-from wherry.api.errors import ForbiddenError
+from wherry.api.errors import ConfigError, ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
+from wherry.apiserver.admission.builtin.limited_resources import Configuration, uncovered
 from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.apiserver.cache.storage import encode
@@ -36,6 +37,7 @@ from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.usage import add, in_scope, missing, tracked, usage_of
+from wherry.process.config_file import convert
 from wherry.store.kv import Compare, Put, Target
 
 QUOTA: Final = BUILT_IN[kinds.RESOURCE_QUOTA]
@@ -86,8 +88,12 @@ def _shown(amounts: Mapping[str, str], names: list[str]) -> str:
 class ResourceQuota(Plugin):
     """Charges the quotas of a namespace for its new objects; this plugin runs last."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, configuration: Object | None = None) -> None:
         self._clock = clock
+        try:
+            self._configuration = convert(configuration or {}, Configuration)
+        except ValueError as error:
+            raise ConfigError(f"the configuration of ResourceQuota: {error}") from error
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Apply to the requests that can increase usage."""
@@ -114,11 +120,17 @@ class ResourceQuota(Plugin):
 
     def _charge(self, attempt: Attempt, view: View) -> list[Guard]:
         guards, request = [], attempt.request
-        for entry in view.within(QUOTA, request.namespace):
-            quota = orjson.loads(entry.object)
+        kind, now = request.resource.kind, self._clock.now()
+        entries = view.within(QUOTA, request.namespace)
+        quotas = [orjson.loads(entry.object) for entry in entries]
+        limited = self._configuration.of(kind)
+        if limited and (
+            why := uncovered(limited, kind, attempt.object, attempt.old, quotas, now=now)
+        ):
+            raise attempt.forbidden(why)
+        for entry, quota in zip(entries, quotas, strict=True):
             try:
-                now = self._clock.now()
-                new = charged(request.resource.kind, attempt.object, attempt.old, quota, now)
+                new = charged(kind, attempt.object, attempt.old, quota, now)
             except ExceededError as error:
                 raise refusal.forbidden(request.resource, request.name, str(error)) from error
             if new is not None:

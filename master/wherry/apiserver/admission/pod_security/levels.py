@@ -9,6 +9,7 @@ import msgspec
 
 from wherry.api import Object
 from wherry.api.errors import Cause
+from wherry.api.fence import is_fenced
 from wherry.apiserver.admission.pod_security import checks
 from wherry.kinds.rules import fields
 
@@ -49,7 +50,7 @@ def read_policy(labels: Mapping[str, str], defaults: Policy) -> tuple[Policy, li
 
     An unknown level counts as `restricted` for enforce, and as `privileged` for audit and warn.
     Without a `warn` label the enforced level also warns, so that a Deployment's author learns that
-    its pods will be refused.
+    its pods will be refused. A fenced namespace enforces at least `baseline`.
     """
     wrong: list[Cause] = []
     standards = []
@@ -69,7 +70,10 @@ def read_policy(labels: Mapping[str, str], defaults: Policy) -> tuple[Policy, li
             version = "latest"
         standards.append(Standard(level, version))
     enforce, audit, warn = standards
-    follows = labels.get(f"{PREFIX}enforce") == enforce.level and f"{PREFIX}warn" not in labels
+    chosen = labels.get(f"{PREFIX}enforce") == enforce.level
+    if is_fenced(labels) and not enforce.strictness:
+        enforce, chosen = Standard("baseline"), True
+    follows = chosen and f"{PREFIX}warn" not in labels
     if follows and enforce.strictness > warn.strictness:
         warn = (
             Standard(enforce.level, warn.version) if f"{PREFIX}warn-version" in labels else enforce

@@ -5,7 +5,7 @@ from typing import Final
 
 import orjson
 
-from wherry.api import Object, kinds
+from wherry.api import Object, fence, kinds
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
@@ -39,7 +39,7 @@ _POD_AT: Final[dict[Kind, tuple[str, ...]]] = {
 }
 _LABELS: Final = frozenset(
     PREFIX + mode + end for mode in Policy._fields for end in ("", "-version")
-)
+) | {fence.LABEL}
 _MAX_PODS: Final = 3000
 """How many existing pods a namespace's new level is tried on."""
 

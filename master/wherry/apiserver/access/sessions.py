@@ -1,0 +1,59 @@
+"""Ends the watches, logs and terminals of a user who was removed.
+
+In Kubernetes a request that has begun goes on when its ServiceAccount is deleted. Here that holds
+too, except for the accounts of `wherry user add` and those of fenced namespaces.
+"""
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Any, Final
+
+from wherry.api import fence, kinds
+from wherry.api.errors import WherryError
+from wherry.apiserver.access.authentication.authenticator import Lookup
+from wherry.apiserver.verbs import User
+from wherry.kinds.catalogue import BUILT_IN
+
+log = logging.getLogger(__name__)
+_ACCOUNT: Final = "system:serviceaccount:"
+_CHECK_S: Final = 2.0
+
+
+class Sessions:
+    """The tasks that serve long-running requests of ServiceAccounts, by account name and uid."""
+
+    def __init__(self) -> None:
+        self._tasks: dict[asyncio.Task[Any], tuple[str, str]] = {}
+
+    def enter(self, user: User) -> None:
+        """Note that the current task, a connection or a gRPC call, serves `user` from now on."""
+        task = asyncio.current_task()
+        if task is not None and user.name.startswith(_ACCOUNT) and user.uid:
+            if task not in self._tasks:
+                task.add_done_callback(self._tasks.pop)
+            self._tasks[task] = user.name, user.uid
+
+    async def run(self, lookup: Lookup) -> None:
+        """Cancel the tasks whose account is gone, until cancelled."""
+        while True:
+            await asyncio.sleep(_CHECK_S)
+            with suppress(WherryError):  # without a store nothing is known to be gone
+                gone = {each for each in {*self._tasks.values()} if await _is_gone(*each, lookup)}
+                for task, account in list(self._tasks.items()):
+                    if account in gone:
+                        log.info("ending a request of %s, who was removed", account[0])
+                        task.cancel()
+
+
+async def _is_gone(user: str, uid: str, lookup: Lookup) -> bool:
+    namespace, _, name = user.removeprefix(_ACCOUNT).partition(":")
+    if namespace != fence.USERS:
+        found = await lookup.find(BUILT_IN[kinds.NAMESPACE], "", namespace)
+        if found is None or not fence.is_fenced(found.index.metadata.labels):
+            return False
+    for fresh in (False, True):  # the cache may be behind an account that was just created
+        account = await lookup.find(BUILT_IN[kinds.SERVICE_ACCOUNT], namespace, name, fresh=fresh)
+        if account is not None and account.index.metadata.uid == uid:
+            return False
+    return True

@@ -1,0 +1,102 @@
+"""Admission of a Service's `externalIPs`, with which any user could intercept any address.
+
+That is CVE-2020-8554. `ClusterPorts` always protects the cluster itself, and the proxy does the same
+for Services that exist (`proxy/cluster_ports.py`). `DenyServiceExternalIPs` is upstream's remedy.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import Final
+
+import orjson
+
+from wherry.api import Object, kinds
+from wherry.api.cluster_ports import cluster_ports
+from wherry.api.kinds import Kind
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
+
+_DNS: Final = frozenset({("TCP", 53), ("UDP", 53)})
+
+
+class _OfServices(Plugin):
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        writes = operation in (Operation.CREATE, Operation.UPDATE) and not subresource
+        return writes and kind == kinds.SERVICE
+
+
+class DenyServiceExternalIPs(_OfServices):
+    """Refuses new `externalIPs`; a Service may keep or drop those that it has.
+
+    Source: kubernetes `plugin/pkg/admission/network/denyserviceexternalips`.
+    """
+
+    async def validate(self, attempt: Attempt, view: View) -> None:
+        if added_ips(attempt):
+            raise attempt.forbidden("Use of external IPs is denied by admission control")
+
+
+class ClusterPorts(_OfServices):
+    """Refuses an external IP and port at which a master, a node or the cluster's DNS listens."""
+
+    async def validate(self, attempt: Attempt, view: View) -> None:
+        addresses, ports = _addresses(attempt.object), _ports(attempt.object)
+        if not addresses:
+            return
+        old_addresses, old_ports = _addresses(attempt.old), _ports(attempt.old)
+        own_ports = cluster_ports(_secure_ports(view))
+        dns = _stored(view, kinds.SERVICE, "kube-system", "kube-dns").get("spec", {})
+        for holders, reserved in ((_hosts(view), own_ports), (dns.get("clusterIPs", ()), _DNS)):
+            for address in sorted(addresses.intersection(map(_canonical, holders))):
+                kept = old_ports if address in old_addresses else set()
+                for protocol, port in sorted((ports & reserved) - kept):
+                    raise attempt.forbidden(
+                        f"spec.externalIPs: the cluster itself listens on {address}, port "
+                        f"{port}/{protocol}. Choose another address or port"
+                    )
+
+
+def added_ips(attempt: Attempt) -> set[str]:
+    """Return the external IPs that the request adds to a Service."""
+    return _addresses(attempt.object) - _addresses(attempt.old)
+
+
+def _addresses(service: Object | None) -> set[str]:
+    return set(map(_canonical, (service or {}).get("spec", {}).get("externalIPs") or ()))
+
+
+def _ports(service: Object | None) -> set[tuple[str, int]]:
+    ports = (service or {}).get("spec", {}).get("ports") or ()
+    return {(each.get("protocol", "TCP"), each.get("port", 0)) for each in ports}
+
+
+def _canonical(address: str) -> str:
+    with suppress(ValueError):
+        return str(ip_address(address))
+    return address
+
+
+def _stored(view: View, kind: Kind, namespace: str, name: str) -> Object:
+    entry = view.cached(BUILT_IN[kind], namespace, name)
+    found: Object = orjson.loads(entry.object) if entry else {}
+    return found
+
+
+def _secure_ports(view: View) -> Iterator[int]:
+    service = _stored(view, kinds.SERVICE, "default", "kubernetes")
+    for each in service.get("spec", {}).get("ports", ()):
+        if isinstance(each.get("targetPort"), int):
+            yield each["targetPort"]
+
+
+def _hosts(view: View) -> Iterator[str]:
+    """Yield the addresses of the nodes, and those in the API servers' certificates."""
+    for entry in view.known(BUILT_IN[kinds.NODE]):
+        status = orjson.loads(entry.object).get("status", {})
+        yield from (each.get("address", "") for each in status.get("addresses", ()))
+    names = _stored(view, kinds.CONFIG_MAP, NAMES_NAMESPACE, NAMES_CONFIG_MAP)
+    for lines in names.get("data", {}).values():
+        yield from lines.split()

@@ -1,0 +1,166 @@
+"""NamespaceFence: refuses what would let a fenced namespace reach or crowd out the others.
+
+Only what a request adds is refused, so objects that are older than the fence can still be changed
+and deleted. `wherry.api.fence` names the fence's other parts.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import orjson
+
+from wherry.api import Object, fence, kinds
+from wherry.api.errors import InvalidQuantityError
+from wherry.api.gateway import HTTP_ROUTE
+from wherry.api.kinds import Kind
+from wherry.api.quantity import format_bytes, parse_quantity
+from wherry.apiserver import refusal
+from wherry.apiserver.admission.builtin.external_ips import added_ips
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.classes import SYSTEM_CLASSES
+from wherry.kinds.resource import Resource
+from wherry.kinds.rules import fields
+from wherry.kinds.usage import in_scope
+
+MAX_BYTES: Final = "wherry.io/fence-max-bytes"
+"""The annotation of a namespace that replaces `_DEFAULT_BYTES`."""
+_DEFAULT_BYTES: Final = 32 << 20
+_LEAST_BYTES: Final = 4 << 10
+"""A smaller object counts as this large, which also bounds the number of objects."""
+_NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
+_ABROAD: Final = {"spec": {"scopes": ["CrossNamespacePodAffinity"]}}
+
+
+class NamespaceFence(Plugin):
+    """Checks writes in namespaces with the label `wherry.io/fenced=true`, and that label."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        writes = operation in (Operation.CREATE, Operation.UPDATE) and not subresource
+        return writes and (kind.namespaced or kind == kinds.NAMESPACE)
+
+    async def validate(self, attempt: Attempt, view: View) -> None:
+        request = attempt.request
+        if request.resource is _NAMESPACE:
+            _check_namespace(attempt)
+            return
+        found = view.cached(_NAMESPACE, "", request.namespace)
+        if found is None or not fence.is_fenced(found.index.metadata.labels):
+            return
+        annotations = orjson.loads(found.object)["metadata"].get("annotations", {})
+        for why in (*_reaches_out(attempt, view), *_too_large(attempt, view, annotations)):
+            raise attempt.forbidden(f"namespace {request.namespace} is fenced: {why}")
+
+
+def _check_namespace(attempt: Attempt) -> None:
+    """Refuse a label that was meant to fence and would not, and a bound that cannot be read."""
+    meta, wrong = attempt.object["metadata"], []
+    value = meta.get("labels", {}).get(fence.LABEL, "false")
+    if value not in ("true", "false"):
+        wrong.append(
+            fields.unsupported(f"metadata.labels[{fence.LABEL}]", value, ("true", "false"))
+        )
+    elif value == "true" and meta["name"] == "kube-system":
+        why = "the cluster's own pods need what a fence refuses"
+        wrong.append(fields.forbidden(f"metadata.labels[{fence.LABEL}]", why))
+    text = meta.get("annotations", {}).get(MAX_BYTES)
+    if text is not None and _size(text) is None:
+        path = f"metadata.annotations[{MAX_BYTES}]"
+        wrong.append(fields.invalid(path, text, "must be a size such as 64Mi"))
+    if wrong:
+        raise refusal.invalid(_NAMESPACE, meta["name"], wrong)
+
+
+def _size(text: str) -> int | None:
+    try:
+        size = int(parse_quantity(text))
+    except InvalidQuantityError:
+        return None
+    return size if size > 0 else None
+
+
+def _reaches_out(attempt: Attempt, view: View) -> Iterator[str]:
+    kind, new = attempt.request.resource.kind, attempt.object
+    if kind == kinds.SERVICE and added_ips(attempt):
+        yield "spec.externalIPs is not allowed. Use an Ingress or a NodePort"
+    if kind == kinds.POD and attempt.old is None:
+        if (name := new["spec"].get("priorityClassName")) in SYSTEM_CLASSES:
+            yield f"{name} is for the cluster's own pods. Remove spec.priorityClassName"
+        if in_scope(kind, new, _ABROAD):
+            yield "remove namespaces and namespaceSelector from spec.affinity"
+    if kind == kinds.INGRESS:
+        yield from _foreign_hosts(attempt, view)
+
+
+def _foreign_hosts(attempt: Attempt, view: View) -> Iterator[str]:
+    """Yield why the hosts that the request adds to an Ingress are refused.
+
+    The ingress controller decides by the age of the objects. That alone would let an old Ingress
+    take a host by an update.
+    """
+    added = _named(attempt.object) - _named(attempt.old or {})
+    if not added:
+        return
+    if any(host[:1] in ("", "*") for host in added):
+        yield "each rule of an Ingress needs a host, and no host may be a wildcard"
+        return
+    claims: dict[str, tuple[str, str]] = {}  # the oldest for each host: time and namespace
+    routes = view.catalogue.find(HTTP_ROUTE.api_version, HTTP_ROUTE.kind)
+    for resource in filter(None, (BUILT_IN[kinds.INGRESS], routes)):
+        for claim, hosts in view.parsed(resource, _claim):
+            for host in hosts:
+                claims[host] = min(claim, claims.get(host, claim))
+    for host in sorted(added):
+        oldest = min(
+            (claims[each] for each in fence.patterns_of(host) if each in claims), default=None
+        )
+        if oldest is not None and oldest[1] != attempt.request.namespace:
+            yield f"the host {host} belongs to namespace {oldest[1]}. Choose another host"
+
+
+def _named(ingress: Object) -> set[str]:
+    spec = ingress.get("spec", {})
+    secured = {host for each in spec.get("tls", ()) for host in each.get("hosts", ())}
+    return secured | {rule.get("host", "") for rule in spec.get("rules", ())}
+
+
+def _claim(obj: Object) -> tuple[tuple[str, str], set[str]]:
+    """Return the age and namespace of an Ingress or HTTPRoute, and the hosts that it routes."""
+    meta, spec = obj["metadata"], obj.get("spec", {})
+    hosts = {rule.get("host", "") for rule in spec.get("rules", ())} | set(
+        spec.get("hostnames", ())
+    )
+    return (meta.get("creationTimestamp", ""), meta["namespace"]), hosts
+
+
+def _too_large(attempt: Attempt, view: View, annotations: Mapping[str, str]) -> Iterator[str]:
+    """Yield a refusal if the namespace's objects would exceed their share of the store.
+
+    Events have a share of their own, so that a crash loop blocks no repair.
+    """
+    growth = _counted(attempt.object) - (_counted(attempt.old) if attempt.old else 0)
+    if growth <= 0 or attempt.request.resource.kind in (kinds.RESOURCE_QUOTA, kinds.LIMIT_RANGE):
+        return
+    events = _is_event(attempt.request.resource)
+    used = sum(
+        max(len(entry.object), _LEAST_BYTES)
+        for resource in {each.storage_prefix: each for each in view.catalogue.stored}.values()
+        if resource.kind.namespaced and _is_event(resource) == events
+        for entry in view.within(resource, attempt.request.namespace)
+    )
+    most = _size(annotations.get(MAX_BYTES, "")) or _DEFAULT_BYTES
+    if used + growth > most:
+        yield (
+            f"its {'Events' if events else 'objects'} would exceed {format_bytes(most)}. Delete "
+            f"some, or have an administrator raise the namespace's annotation {MAX_BYTES}"
+        )
+
+
+def _counted(obj: Object) -> int:
+    meta = {name: value for name, value in obj["metadata"].items() if name != "managedFields"}
+    return max(len(orjson.dumps({**obj, "metadata": meta})), _LEAST_BYTES)
+
+
+def _is_event(resource: Resource) -> bool:
+    return (resource.stored_as or resource.kind) == kinds.EVENT

@@ -1,0 +1,27 @@
+"""The label that fences a namespace, and the names that belong to it (docs/users.md). Pure.
+
+admission/builtin/fence.py     refuses what would reach other namespaces
+admission/pod_security         enforces at least `baseline`
+controllers/policy/fence.py    creates the ResourceQuota and the LimitRange
+addons/ingress/sharing.py      serves no host or backend of another namespace
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+LABEL: Final = "wherry.io/fenced"
+LIMITS: Final = "wherry-fence"
+"""The name of a fenced namespace's ResourceQuota, and of its LimitRange."""
+USERS: Final = "wherry-users"
+"""The namespace with a ServiceAccount for each user of `wherry user add`."""
+
+
+def is_fenced(labels: Mapping[str, str]) -> bool:
+    """Tell whether a namespace with these labels is fenced."""
+    return labels.get(LABEL) == "true"
+
+
+def patterns_of(host: str) -> list[str]:
+    """Return `host` and each wildcard that covers it: `a.b.c`, `*.b.c` and `*.c`."""
+    labels = host.split(".")
+    return [host, *(".".join(["*", *labels[at:]]) for at in range(1, len(labels)))]

@@ -1,0 +1,212 @@
+"""What admission refuses in a fenced namespace, of external IPs, and without a covering quota."""
+
+import asyncio
+
+import orjson
+import pytest
+
+from support.apiserver.registry_world import World, in_world
+from wherry.api import fence, kinds
+from wherry.api.errors import ConfigError, ForbiddenError, InvalidError
+from wherry.apiserver.admission.config import AdmissionConfig
+from wherry.apiserver.registry.config import RegistryConfig
+from wherry.pki.reserved import NAMES_CONFIG_MAP
+
+CRITICAL = "system-node-critical"
+ABROAD = {"topologyKey": "a", "namespaceSelector": {}, "labelSelector": {}}
+REPELS = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [ABROAD]}}
+BACKEND = {"service": {"name": "web", "port": {"number": 80}}}
+
+
+def pod(**spec):
+    return kinds.POD, {"containers": [{"name": "c", "image": "i"}], **spec}
+
+
+def service(address, port=80, protocol="TCP"):
+    return kinds.SERVICE, {
+        "externalIPs": [address],
+        "ports": [{"port": port, "protocol": protocol}],
+    }
+
+
+def ingress(*hosts, **spec):
+    rules = [{"host": host} if host else {} for host in hosts]
+    return kinds.INGRESS, {"defaultBackend": BACKEND, "rules": rules, **spec}
+
+
+async def create(w: World, namespace, what, name="x"):
+    kind, spec = what
+    return await w.create(kind, namespace, name=name, spec=orjson.loads(orjson.dumps(spec)))
+
+
+async def change(w: World, kind, name, namespace, **patch):
+    await w.api.patch(kind, name, orjson.dumps(patch), namespace)
+
+
+async def prepare(w: World):
+    await w.create(kinds.PRIORITY_CLASS, name=CRITICAL, value=2_000_001_000)
+    await w.create(kinds.NAMESPACE, metadata={"name": "ann", "labels": {fence.LABEL: "true"}})
+    await w.create(kinds.NAMESPACE, name="bob")
+    await create(w, "bob", ingress("bob.example", "*.shop.example"), "older")
+    await asyncio.sleep(2)
+
+
+@pytest.mark.parametrize(
+    ("what", "why"),
+    [
+        (pod(hostNetwork=True), 'PodSecurity "baseline'),
+        (pod(priorityClassName=CRITICAL), "Remove spec.priorityClassName"),
+        (pod(affinity=REPELS), "spec.affinity"),
+        (service("192.0.2.9"), "spec.externalIPs is not allowed"),
+        (ingress("bob.example"), "belongs to namespace bob"),
+        (ingress("www.shop.example"), "belongs to namespace bob"),
+        (ingress("ann.example", tls=[{"hosts": ["bob.example"]}]), "belongs to namespace bob"),
+        (ingress("*.example"), "wildcard"),
+        (ingress(""), "needs a host"),
+    ],
+)
+def test_only_a_fenced_namespace_is_refused(what, why):
+    async def story(w: World) -> None:
+        await prepare(w)
+        with pytest.raises(ForbiddenError, match=why):
+            await create(w, "ann", what)
+        await create(w, "default", what)
+        await change(w, kinds.NAMESPACE, "default", "", metadata={"labels": {fence.LABEL: "true"}})
+        await change(w, what[0], "x", "default", metadata={"labels": {"still": "editable"}})
+
+    in_world(story)
+
+
+def test_an_old_ingress_cannot_take_a_host_and_keeps_its_own():
+    async def story(w: World) -> None:
+        await prepare(w)
+        await create(w, "ann", ingress("ann.example"))
+        await asyncio.sleep(2)
+        await create(w, "bob", ingress("ann.example", "new.example"))
+        await asyncio.sleep(2)
+        await create(w, "ann", ingress("ann.example"), "second")
+        with pytest.raises(ForbiddenError, match="belongs to namespace bob"):
+            await change(w, kinds.INGRESS, "x", "ann", spec={"rules": [{"host": "new.example"}]})
+
+    in_world(story)
+
+
+def test_a_fenced_namespace_has_a_share_of_the_store():
+    async def story(w: World) -> None:
+        async def bound(size: str) -> None:
+            meta = {"annotations": {"wherry.io/fence-max-bytes": size}}
+            await change(w, kinds.NAMESPACE, "ann", "", metadata=meta)
+            await asyncio.sleep(1)
+
+        await prepare(w)
+        await bound("1Mi")
+        await w.create(kinds.CONFIG_MAP, "ann", name="a", data={"v": "x" * 600_000})
+        await w.create(kinds.CONFIG_MAP, "ann", name="b")
+        await asyncio.sleep(1)
+        with pytest.raises(ForbiddenError, match="would exceed 1Mi"):
+            await change(w, kinds.CONFIG_MAP, "b", "ann", data={"v": "x" * 600_000})
+        await bound("100Ki")
+        await change(w, kinds.CONFIG_MAP, "a", "ann", data={"v": "x" * 500_000})
+        await w.create(kinds.EVENT, "ann", name="e", involvedObject={"namespace": "ann"})
+        await bound("2Mi")
+        await change(w, kinds.CONFIG_MAP, "b", "ann", data={"v": "x" * 600_000})
+        with pytest.raises(InvalidError, match="a size such as"):
+            await bound("much")
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(("name", "value"), [("ann", "yes"), ("ann", ""), ("kube-system", "true")])
+def test_a_label_that_would_not_fence_is_refused(name, value):
+    async def story(w: World) -> None:
+        with pytest.raises(InvalidError, match=fence.LABEL):
+            await w.create(kinds.NAMESPACE, metadata={"name": name, "labels": {fence.LABEL: value}})
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    ("what", "refused"),
+    [
+        (service("192.0.2.1", 6444), True),
+        (service("192.0.2.2", 10250), True),
+        (service("192.0.2.2", 8472, "UDP"), True),
+        (service("10.96.0.10", 53, "UDP"), True),
+        (service("192.0.2.2", 8472), False),
+        (service("192.0.2.1", 443), False),
+        (service("192.0.2.3", 6443), False),
+    ],
+)
+def test_no_service_gets_a_port_of_the_cluster(what, refused):
+    async def story(w: World) -> None:
+        await w.create(kinds.NAMESPACE, name="kube-system")
+        names = {"m1": "192.0.2.1\nlocalhost\n"}
+        await w.create(kinds.CONFIG_MAP, "kube-system", name=NAMES_CONFIG_MAP, data=names)
+        dns = {"clusterIP": "10.96.0.10", "ports": [{"port": 53}]}
+        await w.create(kinds.SERVICE, "kube-system", name="kube-dns", spec=dns)
+        status = {"addresses": [{"type": "InternalIP", "address": "192.0.2.2"}]}
+        await w.create(kinds.NODE, name="n", status=status)
+        await asyncio.sleep(1)
+        if refused:
+            with pytest.raises(ForbiddenError, match="the cluster itself listens"):
+                await create(w, "default", what)
+        else:
+            await create(w, "default", what)
+
+    in_world(story)
+
+
+def test_deny_service_external_ips_as_upstream():
+    async def story(w: World) -> None:
+        await create(w, "default", (kinds.SERVICE, {"ports": [{"port": 80}]}))
+        with pytest.raises(ForbiddenError, match="Use of external IPs is denied by admission"):
+            await change(w, kinds.SERVICE, "x", "default", spec={"externalIPs": ["192.0.2.9"]})
+
+    admission = AdmissionConfig(enable=frozenset({"DenyServiceExternalIPs"}))
+    in_world(story, config=RegistryConfig(admission=admission))
+
+
+SCOPE = {"scopeName": "PriorityClass", "operator": "In", "values": [CRITICAL]}
+
+
+def limited(**entry):
+    given = {"kind": "ResourceQuotaConfiguration", "limitedResources": [entry]}
+    return RegistryConfig(admission=AdmissionConfig(configurations={"ResourceQuota": given}))
+
+
+@pytest.mark.parametrize(
+    ("entry", "quota", "why"),
+    [
+        (
+            {"matchScopes": [SCOPE]},
+            {"hard": {"pods": "1"}, "scopeSelector": {"matchExpressions": [SCOPE]}},
+            rf"insufficient quota to match these scopes: \[{{PriorityClass In \[{CRITICAL}\]}}\]",
+        ),
+        (
+            {"matchContains": ["requests.cpu"]},
+            {"hard": {"requests.cpu": "1"}},
+            "insufficient quota to consume: requests.cpu",
+        ),
+    ],
+)
+def test_a_limited_resource_needs_a_quota_that_covers_it(entry, quota, why):
+    async def story(w: World) -> None:
+        await prepare(w)
+        container = {"name": "c", "image": "i", "resources": {"requests": {"cpu": "1"}}}
+        asking = pod(priorityClassName=CRITICAL, containers=[container])
+        await create(w, "default", pod(), "plain")
+        with pytest.raises(ForbiddenError, match=why):
+            await create(w, "default", asking)
+        await w.create(kinds.RESOURCE_QUOTA, "default", name="q", spec=quota)
+        status = {"status": {"hard": quota["hard"], "used": dict.fromkeys(quota["hard"], "0")}}
+        await w.api.patch(
+            kinds.RESOURCE_QUOTA, "q", orjson.dumps(status), "default", subresource="status"
+        )
+        await create(w, "default", asking)
+
+    in_world(story, config=limited(resource="pods", **entry))
+
+
+def test_a_wrong_quota_configuration_stops_the_start():
+    with pytest.raises(ConfigError, match="the configuration of ResourceQuota"):
+        in_world(prepare, config=limited(resource="pods", matchScopes=[{"scopeName": "Prio"}]))
