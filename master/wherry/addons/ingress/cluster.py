@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from wherry.addons.ingress import outside
 from wherry.addons.ingress.table import Action, Endpoint
 from wherry.addons.ingress.views import Class, Ingress, Secret, SecretData, Settings
+from wherry.api import fence
 from wherry.api.gateway import Gateway, HttpRoute, Object, Reference, ReferenceGrant
-from wherry.api.kinds import Kind
+from wherry.api.kinds import INGRESS, SERVICE, Kind
 from wherry.api.objects import EndpointSlice, Service
 
 NAMESPACE: Final = "kube-system"
@@ -71,6 +72,10 @@ class Cluster:
         """Return the ingress controller's own Service; an empty one if it is missing."""
         return self.services.get(f"{NAMESPACE}/{NAME}") or Service()
 
+    def is_fenced(self, namespace: str) -> bool:
+        found = self.namespaces.get(namespace)
+        return found is not None and fence.is_fenced(found.metadata.labels)
+
     def backend(self, namespace: str, name: str, port: int | str, aliases: int = 0) -> Backend:
         """Resolve a port of a Service, given by number or name.
 
@@ -109,22 +114,32 @@ class Cluster:
     def named_backend(self, namespace: str, host: str, port: int, aliases: int = 0) -> Backend:
         """Resolve `host` to a Service or an external server, as a pod in `namespace` would.
 
-        HAProxy itself has no DNS search domains.
+        HAProxy itself has no DNS search domains. It passes the NetworkPolicies of other namespaces
+        (CVE-2021-25740), and any address or name may lead there. So a fenced namespace gets only
+        its own Services, and those that a ReferenceGrant offers to its Ingresses.
 
         Raises:
             ValueError: the host is forbidden, or is a Service that is missing or lacks the port.
         """
         host = outside.checked(host)
-        if outside.is_address(host):
-            return Backend(outside=(host, port))
-        if found := re.fullmatch(r"([^.]+)(?:\.([^.]+)(\.svc(?:\..+)?)?)?", host):
+        fenced, is_address = self.is_fenced(namespace), outside.is_address(host)
+        found = re.fullmatch(r"([^.]+)(?:\.([^.]+)(\.svc(?:\..+)?)?)?", host)
+        if found and not is_address:
             name, of = found[1], found[2] or namespace
             if f"{of}/{name}" in self.services or found[3] in (".svc", ".svc.cluster.local"):
+                service = Reference(name=name, namespace=of)
+                if fenced and not self.permits(INGRESS, namespace, SERVICE, service):
+                    raise ValueError(
+                        f"namespace {namespace} is fenced, and no ReferenceGrant in namespace {of} "
+                        f"offers it the Service {name}"
+                    )
                 inner = self.backend(of, name, port, aliases)
                 return Backend(
                     inner.endpoints, inner.http2, inner.outside, inner.server_name or host
                 )
-        return Backend(outside=(host, port), server_name=host)
+        if fenced:
+            raise ValueError(f"namespace {namespace} is fenced, and {host!r} names no Service")
+        return Backend(outside=(host, port), server_name="" if is_address else host)
 
     def secret(self, namespace: str, name: str, read: Callable[[SecretData], T]) -> T:
         """Return the result of `read` for the data of a Secret.

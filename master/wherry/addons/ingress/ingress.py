@@ -4,6 +4,7 @@ A path whose Service is missing, or whose Ingress asks for a protection that can
 503. If it were left out, a rule with a shorter path would serve its requests, without the protection.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -39,6 +40,9 @@ _CLOSED: Final = Action(status=503)
 _MAX_BYTES: Final = 8 << 20
 """The size limit of one Ingress' entries in the table; each path repeats the annotations and its
 endpoints."""
+_NAMESPACE_RULES: Final = 5 * MAX_RULES
+_NAMESPACE_BYTES: Final = 2 * _MAX_BYTES
+"""What all Ingresses of a namespace may have; its oldest ones come first."""
 
 
 @dataclass(slots=True)
@@ -57,14 +61,23 @@ class Translated:
         return f"Ingress/{self.ingress.metadata.key}"
 
 
+@dataclass(slots=True)
+class _Share:
+    """What a namespace has left of its part of the routing table."""
+
+    rules: int = _NAMESPACE_RULES
+    bytes: int = _NAMESPACE_BYTES
+
+
 def translate_ingresses(cluster: Cluster) -> list[Translated]:
     """Translate the Ingresses of this controller's IngressClasses, in order of precedence."""
     classes = {k: c for k, c in cluster.ingress_classes.items() if c.spec.controller == CONTROLLER}
     names = set(classes)
     if any(each.metadata.annotations.get(_IS_DEFAULT) == "true" for each in classes.values()):
         names.add("")
+    shares = defaultdict[str, _Share](_Share)
     found = [
-        _translate(each, cluster)
+        _translate(each, cluster, shares[each.metadata.namespace])
         for each in oldest_first(cluster.ingresses.values())
         if (each.spec.ingress_class_name or each.metadata.annotations.get(_OLD_CLASS, "")) in names
     ]
@@ -78,7 +91,7 @@ def translate_ingresses(cluster: Cluster) -> list[Translated]:
     return found
 
 
-def _translate(ingress: Ingress, cluster: Cluster) -> Translated:
+def _translate(ingress: Ingress, cluster: Cluster, share: _Share) -> Translated:
     result, size = Translated(ingress), 0
     options: dict[str, Options] = {}
     secured = set(_add_certificates(result, cluster))
@@ -93,13 +106,22 @@ def _translate(ingress: Ingress, cluster: Cluster) -> Translated:
         result.rules += rules
         size += len(msgspec.msgpack.encode(rules))
         if len(result.rules) > MAX_RULES or size > _MAX_BYTES:
-            _close_hosts(result, protects=options[host].action.protects)
-            break
+            why = f"more than {MAX_RULES // 2} paths, or too many for its annotations and endpoints"
+        elif len(result.rules) > share.rules or size > share.bytes:
+            why = (
+                f"more than the older ones of its namespace leave of {_NAMESPACE_RULES // 2} paths"
+            )
+        else:
+            continue
+        # The work counts although nothing comes of it, or each such Ingress would cause it again.
+        share.rules, share.bytes = share.rules - len(result.rules), share.bytes - size
+        _close_hosts(result, why, protects=options[host].action.protects)
+        return result
+    share.rules, share.bytes = share.rules - len(result.rules), share.bytes - size
     return result
 
 
-def _close_hosts(result: Translated, *, protects: bool) -> None:
-    why = f"more than {MAX_RULES // 2} paths, or too many for its annotations and endpoints"
+def _close_hosts(result: Translated, why: str, *, protects: bool) -> None:
     result.warnings.insert(0, ("TooLarge", f"the Ingress has {why}; it is not served"))
     hosts = dict.fromkeys(rule.host for rule in result.ingress.spec.rules if protects)
     result.rules = [

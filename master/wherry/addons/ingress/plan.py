@@ -3,15 +3,14 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from wherry.addons.ingress import syntax
+from wherry.addons.ingress import sharing, syntax
 from wherry.addons.ingress.challenge import challenge_rules
-from wherry.addons.ingress.cluster import Cluster, oldest_first
+from wherry.addons.ingress.cluster import Cluster
 from wherry.addons.ingress.gateway import GatewayState, translate_gateways
 from wherry.addons.ingress.http_route import RouteState, translate_routes
 from wherry.addons.ingress.ingress import Translated, translate_ingresses
 from wherry.addons.ingress.table import (
     STANDARD_PORTS,
-    Certificate,
     Entry,
     Table,
     TrustedProxies,
@@ -47,16 +46,20 @@ def plan(cluster: Cluster) -> Plan:
     ingresses = translate_ingresses(cluster)
     gateways = translate_gateways(cluster)
     routes = translate_routes(cluster, gateways)
+    hosts = sharing.Hosts(cluster, ingresses, routes)
+    sharing.fence(hosts, ingresses, gateways.values(), routes)
+    sharing.limit_passwords(ingresses)
+    certificates = sharing.certificates(hosts, ingresses, gateways.values())
     listeners = [each for gateway in gateways.values() for each in gateway.listeners if each.serves]
     rules = [rule for each in ingresses for rule in each.rules]
     rules += [rule for each in routes for rule in each.rules]
+    sharing.tell_owners(hosts, ingresses, rules, certificates)
     proxies, invalid_settings = _settings(cluster.settings)
     entries: list[Entry] = [
         proxies,
         *STANDARD_PORTS,
         *(each.port for each in listeners),
-        *_certificates([each for each in ingresses if each.canary is None]),
-        *(one for each in listeners for one in each.certificates),
+        *certificates,
         *challenge_rules(cluster),
         *by_precedence(rules),
     ]
@@ -89,11 +92,3 @@ def _settings(settings: Settings) -> tuple[TrustedProxies, list[str]]:
         except ValueError as error:
             invalid.append(f"trustedProxies: {error}")
     return TrustedProxies(tuple(ranges)), invalid
-
-
-def _certificates(ingresses: Sequence[Translated]) -> list[Certificate]:
-    """Return the certificates in order of precedence: the oldest Ingress that names a host wins."""
-    by_key = {each.ingress.metadata.key: each for each in ingresses}
-    by_age = (by_key[one.metadata.key] for one in oldest_first(each.ingress for each in ingresses))
-    defaults = [one for each in ingresses for one in each.certificates if not one.host]
-    return [*defaults, *(one for each in by_age for one in each.certificates if one.host)]

@@ -21,6 +21,7 @@ _USER: Final = re.compile(
 """Matches an htpasswd line whose hash is fast to compute: HAProxy serves nobody else meanwhile."""
 _MAX_USERS: Final = 1000
 """The most users in one password file: HAProxy computes a hash for each at every start."""
+Users = tuple[tuple[str, str], ...]
 _CURVES: Final = ("secp256r1", "secp384r1", "secp521r1")
 
 
@@ -71,7 +72,8 @@ def _weakness(certificate: x509.Certificate) -> str:
     return ""
 
 
-def users(data: SecretData) -> tuple[tuple[str, str], ...]:
+@functools.lru_cache(maxsize=256)
+def users(data: SecretData) -> Users:
     """Return (user, password hash) pairs from the htpasswd file in a Secret's key `auth`.
 
     Raises:
@@ -85,6 +87,19 @@ def users(data: SecretData) -> tuple[tuple[str, str], ...]:
             "that of -2, -5, -s, or -B up to cost 8"
         )
     return tuple({each[1]: each[2] for each in found if each}.items())
+
+
+def hashing_ms(found: Users) -> int:
+    """Estimate how long HAProxy hashes a password file when it starts, on a slow core."""
+    total = 0.0
+    for _, hashed in found:
+        if hashed.startswith("$2"):
+            total += 2 ** int(hashed[4:6]) / 16
+        elif hashed.startswith(("$5$", "$6$")):
+            total += 3
+        elif hashed.startswith("$1$"):
+            total += 0.2
+    return round(total)
 
 
 def _text(value: str | None) -> str:

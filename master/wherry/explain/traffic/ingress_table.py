@@ -12,11 +12,12 @@ from typing import Any, Final, Generic, TypeVar, cast
 
 from wherry.addons.ingress import views
 from wherry.addons.ingress.cluster import Backend, Cluster
-from wherry.addons.ingress.ingress import translate_ingresses
+from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.plan import plan
 from wherry.addons.ingress.table import Rule
 from wherry.api import Json, gateway, kinds
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
+from wherry.api.fence import patterns_of
 from wherry.api.objects import ObjectMeta, Service, View
 from wherry.explain.reader import CachedReader
 
@@ -24,6 +25,7 @@ T = TypeVar("T")
 V = TypeVar("V", bound=View)
 _OWN_CLASS: Final = "wherry"
 OLD_CLASS: Final = "kubernetes.io/ingress.class"
+_AUTH_SECRET: Final = f"{PREFIX}auth-secret"
 
 
 class _ByKey(Mapping[str, V], Generic[V]):
@@ -46,6 +48,24 @@ class _ByKey(Mapping[str, V], Generic[V]):
 
     def __len__(self) -> int:
         return 0
+
+
+class _Secrets(_ByKey[views.Secret]):
+    """The Secrets by key. `get` is for the controller's own, which few users may read."""
+
+    def get(self, key: str, default: Any = None) -> Any:
+        with suppress(ForbiddenError):
+            return super().get(key, default)
+        return default
+
+
+class _Namespaces(_ByKey[gateway.Object]):
+    """The namespaces by name, without those that the user may not read."""
+
+    def __getitem__(self, key: str) -> gateway.Object:
+        with suppress(ForbiddenError):
+            return super().__getitem__(key)
+        raise KeyError(key)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,12 +103,13 @@ def _listed(kind: kinds.Kind, view: type[V], namespace: str, reader: CachedReade
 
 def _cluster(reader: CachedReader, **objects: Any) -> Cluster:
     nothing: dict[str, Any] = {
-        name: {} for name in ("gateway_classes", "gateways", "routes", "grants", "namespaces")
+        name: {} for name in ("gateway_classes", "gateways", "routes", "grants")
     }
     return _Visible(
         settings=views.Settings(),
-        secrets=_ByKey(kinds.SECRET, views.Secret, reader),
+        secrets=_Secrets(kinds.SECRET, views.Secret, reader),
         services=_ByKey(kinds.SERVICE, Service, reader),
+        namespaces=_Namespaces(kinds.NAMESPACE, gateway.Object, reader),
         slices_of=lambda _: (),
         **nothing | objects,
     )
@@ -110,20 +131,41 @@ def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str
     namespace, classes = meta["namespace"], _classes(reader)
     hosts = frozenset(rule.get("host", "") for rule in ingress["spec"].get("rules") or [{}])
 
-    def by_host() -> dict[str, dict[str, views.Ingress]]:
+    def related() -> dict[str, dict[str, views.Ingress]]:
+        """Index the Ingresses by host, and those with a password file also by `NAMESPACE/`."""
         found: dict[str, dict[str, views.Ingress]] = {}
         for key, each in _listed(kinds.INGRESS, views.Ingress, namespace, reader).items():
             for host in [rule.host for rule in each.spec.rules] or [""]:
                 found.setdefault(host, {})[key] = each
+            if _AUTH_SECRET in each.metadata.annotations:
+                found.setdefault(f"{each.metadata.namespace}/", {})[key] = each
         return found
 
-    def translate() -> dict[str, list[tuple[str, str]]]:
-        index = reader.once(("ingresses by host", namespace), by_host)
-        rivals = {key: each for host in hosts for key, each in index.get(host, {}).items()}
-        cluster = _cluster(reader, ingress_classes=classes, ingresses=rivals)
-        return {t.ingress.metadata.key: t.warnings for t in translate_ingresses(cluster)}
+    def listed(kind: kinds.Kind, view: type[V]) -> dict[str, V]:
+        return reader.once(
+            ("by key", kind, namespace), lambda: _listed(kind, view, namespace, reader)
+        )
 
-    translated = reader.once(("ingress table", namespace, hosts), translate)
+    keys = frozenset(pattern for host in hosts for pattern in patterns_of(host))
+    if _AUTH_SECRET in (meta.get("annotations") or {}):
+        keys |= {f"{namespace}/"}
+
+    def translate() -> dict[str, list[tuple[str, str]]]:
+        index = reader.once(("related ingresses", namespace), related)
+        routes = listed(gateway.HTTP_ROUTE, gateway.HttpRoute)
+        routes = {k: each for k, each in routes.items() if not keys.isdisjoint(each.spec.hostnames)}
+        cluster = _cluster(
+            reader,
+            ingress_classes=classes,
+            ingresses={name: each for key in keys for name, each in index.get(key, {}).items()},
+            gateway_classes=listed(gateway.GATEWAY_CLASS, views.Class) if routes else {},
+            gateways=listed(gateway.GATEWAY, gateway.Gateway) if routes else {},
+            routes=routes,
+            grants=listed(gateway.REFERENCE_GRANT, gateway.ReferenceGrant),
+        )
+        return {t.ingress.metadata.key: t.warnings for t in plan(cluster).ingresses}
+
+    translated = reader.once(("ingress table", namespace, keys), translate)
     found = translated.get(f"{namespace}/{meta['name']}")
     return None if found is None else list(dict.fromkeys(found))
 
@@ -146,7 +188,6 @@ def route_rival(route: ObjectMeta, reader: CachedReader) -> tuple[str, str] | No
             gateways=listed(gateway.GATEWAY, gateway.Gateway),
             routes=listed(gateway.HTTP_ROUTE, gateway.HttpRoute),
             grants=listed(gateway.REFERENCE_GRANT, gateway.ReferenceGrant),
-            namespaces=listed(kinds.NAMESPACE, gateway.Object),
         )
         winners: dict[object, str] = {}
         return {

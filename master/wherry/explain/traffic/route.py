@@ -28,6 +28,8 @@ _IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
 _ENABLE: Final = "start an ingress controller; Wherry's is --enable ingress, on every master"
 _WARNINGS: Final = {
     "InvalidAnnotation": ("Closed", "answers 503", "remove or correct that annotation"),
+    "TooManyPasswords": ("Closed", "answers 503", "shorten the file that auth-secret names"),
+    "Fenced": ("NotAccepted", "has a host that is not served", "set a host of your own in spec"),
     "TooLarge": ("Closed", "is too large", "divide it into several Ingresses"),
     "Conflict": (
         "Conflict",
@@ -47,6 +49,10 @@ _WARNINGS: Final = {
     ),
 }
 """For each warning of Wherry's controller, the worst first: reason, effect and remedy."""
+_UNSHARE: Final = (
+    "if that is not agreed, an administrator can fence the other namespace: "
+    "kubectl label namespace NAME wherry.io/fenced=true"
+)
 _MISSING: Final = re.compile(r"not found|has no TCP port")
 """Matches the controller's warnings about missing backends, which `missing.py` reports in more
 detail."""
@@ -112,6 +118,9 @@ def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
             if reason == "Closed" or not _MISSING.search(message):
                 cause = f"{effect}: {message}"
                 return replace(told, state=BROKEN, reason=reason, cause=cause, helps=helps)
+    for message in (text for word, text in warnings if word == "SharedHost"):
+        cause = f"shares its host: {message}"
+        return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
     for message in (text for word, text in warnings if word == "IgnoredAnnotation"):
         cause, helps = f"ignores annotations ({message})", "remove or correct them"
         return replace(told, state=HINT, reason="IgnoredAnnotation", cause=cause, helps=helps)
@@ -121,6 +130,8 @@ def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
     )
     for event in (each for each in reversed(events) if _is_unseen(each, reader)):
         cause = f"its controller has warned within the last hour: {event.message}"
+        if event.reason == "SharedHost":
+            return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
         return replace(told, state=HINT, reason="ConditionFailed", cause=cause)
     return told
 
@@ -133,7 +144,9 @@ def _is_unseen(event: Event, reader: CachedReader) -> bool:
     try:
         if secret := re.search(r"Secret '([\w.-]+)/([\w.-]+)'", event.message):
             reader.json(SECRET, secret[2], secret[1])
-        elif event.reason == "Conflict" and f"/{event.metadata.namespace}/" not in event.message:
+        elif event.reason in ("SharedHost", "Fenced") or (
+            event.reason == "Conflict" and f"/{event.metadata.namespace}/" not in event.message
+        ):
             reader.raw(INGRESS)
     except ForbiddenError:
         return True

@@ -1,0 +1,225 @@
+"""How namespaces share hosts, backends and HAProxy's time."""
+
+import base64
+
+import msgspec
+import pytest
+
+from support.controllers.why_reader import MemoryReader
+from wherry.addons.ingress import views
+from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.haproxy.archive import default_certificate
+from wherry.addons.ingress.plan import plan
+from wherry.addons.ingress.table import HTTP, Certificate, Rule
+from wherry.api import fence, gateway, kinds
+from wherry.api.objects import EndpointSlice, Service
+from wherry.explain.ask import judge
+from wherry.explain.reader import CachedReader
+
+WEB = {"service": {"name": "web", "port": {"number": 80}}}
+PEM = base64.b64encode(default_certificate(1.8e9).encode()).decode()
+KINDS = {
+    "ingress_classes": (kinds.INGRESS_CLASS, views.Class),
+    "ingresses": (kinds.INGRESS, views.Ingress),
+    "gateway_classes": (gateway.GATEWAY_CLASS, views.Class),
+    "gateways": (gateway.GATEWAY, gateway.Gateway),
+    "routes": (gateway.HTTP_ROUTE, gateway.HttpRoute),
+    "grants": (gateway.REFERENCE_GRANT, gateway.ReferenceGrant),
+    "namespaces": (kinds.NAMESPACE, gateway.Object),
+    "secrets": (kinds.SECRET, views.Secret),
+    "services": (kinds.SERVICE, Service),
+}
+
+
+def obj(kind, key, *, labels=(), annotations=(), **fields):
+    namespace, _, name = key.rpartition("/")
+    meta = {"name": name, "namespace": namespace, "uid": key, "labels": dict(labels)}
+    meta["annotations"] = {PREFIX + name: value for name, value in dict(annotations).items()}
+    return {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": meta, **fields}
+
+
+def ingress(key, host, path="/", *, annotations=(), backend=WEB, **spec):
+    rule = {"host": host, "http": {"paths": [{"path": path, "backend": backend}]}}
+    spec = {"ingressClassName": "wherry", "rules": [rule], **spec}
+    status = {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}
+    return obj(kinds.INGRESS, key, annotations=annotations, spec=spec, status=status)
+
+
+def world(*objects, fenced=()):
+    """Return the objects, the first the oldest, with what they need in `ann` and `bob`."""
+    for age, each in enumerate(objects):
+        each["metadata"]["creationTimestamp"] = f"2027-01-01T00:{age // 60:02}:{age % 60:02}Z"
+    around = [
+        obj(kinds.INGRESS_CLASS, "wherry", spec={"controller": views.CONTROLLER}),
+        obj(gateway.GATEWAY_CLASS, "wherry", spec={"controllerName": views.CONTROLLER}),
+    ]
+    for name in ("ann", "bob"):
+        around += [
+            obj(kinds.NAMESPACE, name, labels={fence.LABEL: str(name in fenced).lower()}),
+            obj(kinds.SERVICE, f"{name}/web", spec={"ports": [{"port": 80}]}),
+            obj(kinds.SECRET, f"{name}/tls", data={"tls.crt": PEM, "tls.key": PEM}),
+        ]
+    return [*around, *objects]
+
+
+def planned(objects):
+    def of(kind, view):
+        found = (msgspec.convert(each, view) for each in objects if each["kind"] == kind.kind)
+        return {each.metadata.key: each for each in found}
+
+    piece = {
+        "addressType": "IPv4",
+        "ports": [{"port": 80}],
+        "endpoints": [{"addresses": ["10.0.0.2"]}],
+    }
+    caches = {name: of(*each) for name, each in KINDS.items()}
+    slices = [msgspec.convert(piece, EndpointSlice)]
+    return plan(Cluster(settings=views.Settings(), slices_of=lambda _: slices, **caches))
+
+
+def served(result, namespace):
+    """Return host and path of the namespace's rules that lead to a backend."""
+    rules = (each for each in result.table if isinstance(each, Rule) and each.port == HTTP)
+    reaching = (each for each in rules if each.action.endpoints or each.action.outside)
+    return {
+        each.match.host + each.match.path for each in reaching if f"/{namespace}/" in each.owner
+    }
+
+
+def warnings(result, key):
+    return dict(
+        next(each.warnings for each in result.ingresses if each.ingress.metadata.key == key)
+    )
+
+
+def why(objects, key, forbidden=()):
+    namespace, name = key.split("/")
+    return judge(
+        kinds.INGRESS, name, namespace, CachedReader(MemoryReader(objects, forbidden=forbidden))
+    )
+
+
+def route(key, host, parent="bob"):
+    rules = [
+        {"matches": [{"path": {"value": "/login"}}], "backendRefs": [{"name": "web", "port": 80}]}
+    ]
+    spec = {"parentRefs": [{"name": "g", "namespace": parent}], "hostnames": [host], "rules": rules}
+    return obj(gateway.HTTP_ROUTE, key, spec=spec)
+
+
+def gate(key, **listener):
+    listener = {"name": "l", "port": 80, "protocol": "HTTP", **listener}
+    listener["allowedRoutes"] = {"namespaces": {"from": "All"}}
+    return obj(gateway.GATEWAY, key, spec={"gatewayClassName": "wherry", "listeners": [listener]})
+
+
+@pytest.mark.parametrize(
+    "guest", [ingress("ann/x", "bob.example", "/login"), route("ann/x", "bob.example")]
+)
+def test_a_path_of_anothers_host_is_told_to_the_owner_or_fenced_off(guest):
+    objects = ingress("bob/web", "bob.example"), gate("bob/g"), guest
+    result = planned(world(*objects))
+    assert served(result, "ann") == {"bob.example/login"}
+    text = f"'bob.example/login' is served by {guest['kind']}/ann/x, of another namespace"
+    assert warnings(result, "bob/web") == {"SharedHost": text}
+    assert text in why(world(*objects), "bob/web").cause
+    result = planned(world(*objects, fenced=["ann"]))
+    assert (served(result, "ann"), warnings(result, "bob/web")) == (set(), {})
+
+
+@pytest.mark.parametrize("host", ["", "*.example", "www.shop.example"])
+def test_a_fenced_namespace_gets_no_requests_that_others_leave_over(host):
+    objects = world(
+        ingress("bob/web", "*.shop.example", "/a"), ingress("ann/x", host), fenced=["ann"]
+    )
+    assert served(planned(objects), "ann") == set()
+    answer = why(objects, "ann/x")
+    assert (answer.state, "is fenced" in answer.cause) == ("broken", True)
+
+
+def test_a_fenced_namespace_keeps_its_own_host_and_default_backend():
+    own = ingress("ann/x", "ann.example", "/a", defaultBackend=WEB)
+    result = planned(world(own, ingress("bob/web", "ann.example", "/b"), fenced=["ann"]))
+    assert served(result, "ann") == {"ann.example/a", "ann.example/"}
+    assert list(warnings(result, "ann/x")) == ["SharedHost"]
+
+
+@pytest.mark.parametrize("name", ["web.bob.svc.cluster.local", "web.bob", "10.0.0.2", "web.test"])
+def test_a_fenced_namespace_publishes_no_other_backend(name):
+    other = obj(kinds.SERVICE, "ann/other", spec={"type": "ExternalName", "externalName": name})
+    backend = {"service": {"name": "other", "port": {"number": 80}}}
+    objects = [
+        other,
+        ingress("ann/x", "a.example", backend=backend),
+        ingress("ann/y", "b.example", annotations={"auth-url": f"http://{name}/"}),
+    ]
+    assert served(planned(world(*objects)), "ann") == {"a.example/", "b.example/"}
+    assert served(planned(world(*objects, fenced=["ann"])), "ann") == set()
+    sources = [{"group": "networking.k8s.io", "kind": "Ingress", "namespace": "ann"}]
+    grant = obj(
+        gateway.REFERENCE_GRANT, "bob/g", spec={"from": sources, "to": [{"kind": "Service"}]}
+    )
+    granted = served(planned(world(*objects, grant, fenced=["ann"])), "ann")
+    assert bool(granted) == name.startswith("web.bob")
+
+
+def secured(key, rule, host):
+    return ingress(key, rule, tls=[{"hosts": [host], "secretName": "tls"}])
+
+
+@pytest.mark.parametrize(
+    "older",
+    [
+        secured("bob/web", "bob.example", "*.example"),
+        gate(
+            "bob/g",
+            port=443,
+            protocol="HTTPS",
+            hostname="bob.example",
+            tls={"certificateRefs": [{"name": "tls"}]},
+        ),
+    ],
+)
+def test_the_oldest_claim_keeps_its_certificate(older):
+    table = planned(world(older, secured("ann/x", "ann.example", "bob.example"))).table
+    found = [each for each in table if isinstance(each, Certificate)]
+    exact = [each for each in found if each.host == "bob.example"]
+    assert "/bob/" in (exact or found)[0].owner
+
+
+def with_passwords(key, users, cost):
+    lines = "".join(f"{key.replace('/', '')}-{n}:$2b$0{cost}${'.' * 53}\n" for n in range(users))
+    annotations = {"auth-type": "basic", "auth-secret": key.split("/")[1]}
+    return (
+        obj(kinds.SECRET, key, data={"auth": base64.b64encode(lines.encode()).decode()}),
+        ingress(key, f"{key.replace('/', '.')}.example", annotations=annotations),
+    )
+
+
+def test_password_files_have_a_sum_for_each_namespace():
+    files = [("ann/a", 1000, 5), ("ann/b", 1000, 5), ("ann/c", 10, 8), ("bob/a", 150, 8)]
+    objects = world(*(each for file in files for each in with_passwords(*file)))
+    result = planned(objects)
+    assert served(result, "ann") == {"ann.a.example/", "ann.c.example/"}
+    assert served(result, "bob") == {"bob.a.example/"}
+    answer = why(objects, "ann/b")
+    assert (answer.reason, "password files" in answer.cause) == ("Closed", True)
+
+
+def test_beyond_the_sum_of_all_the_largest_namespace_is_closed():
+    files = [with_passwords(f"n{number}/a", 150 + number, 8) for number in range(5)]
+    result = planned(world(*(each for file in files for each in file)))
+    closed = [n for n in range(5) if "Rejected" in warnings(result, f"n{n}/a")]
+    assert closed == [4]
+
+
+def test_a_namespace_has_a_share_of_the_rules():
+    crowd = [ingress(f"ann/i{number}", f"h{number}.example") for number in range(7)]
+    for each in crowd:
+        each["spec"]["rules"][0]["http"]["paths"] = [
+            {"path": f"/{n}", "backend": WEB} for n in range(1000)
+        ]
+    result = planned(world(*crowd, ingress("bob/web", "bob.example")))
+    assert (len(served(result, "ann")), len(served(result, "bob"))) == (5000, 1)
+    assert list(warnings(result, "ann/i6")) == ["TooLarge"]
