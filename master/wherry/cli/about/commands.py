@@ -49,6 +49,7 @@ HEADINGS: Final = {
         "recovery": Entry(
             "wherry.cli.recovery", "Name the backup location; write the recovery file."
         ),
+        "user": Entry("wherry.cli.user", "Give people a namespace and a kubeconfig; end it."),
         "alerts": Entry("wherry.cli.alerts", "Send a test message to the destinations of alerts."),
         "rotate": Entry(
             "wherry.cli.maintain.rotate", "Replace the join token, ServiceAccount key or CA."

@@ -1,0 +1,371 @@
+"""`wherry user`: gives a person a namespace and a kubeconfig, and takes the access away again.
+
+A user is a ServiceAccount in the namespace `wherry-users`, a Secret with its token, and a RoleBinding
+in each of the user's namespaces. The account lies outside those, because whoever may edit a namespace
+can act as all of its accounts. Each step can be repeated, so an interrupted command is run again.
+"""
+
+import asyncio
+import base64
+import re
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import click
+import orjson
+import yaml
+
+from wherry.api import Json, fence, kinds
+from wherry.api.errors import (
+    AlreadyExistsError,
+    ConfigError,
+    ForbiddenError,
+    NotFoundError,
+    UnauthorizedError,
+)
+from wherry.api.kinds import Kind
+from wherry.cli.access import load
+from wherry.client.credentials import StaticCredentials, read_pem
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+from wherry.explain.answer import plain
+from wherry.process.text_table import format_columns
+
+_USER: Final = "wherry.io/user"
+"""The label of the objects that were made for a user."""
+_GIVEN: Final = "wherry.io/edited-namespaces"
+"""The account's annotation with each namespace that the user was ever allowed to change."""
+_TOKEN: Final = "kubernetes.io/service-account-token"  # noqa: S105  # a type of Secret
+_NAME: Final = re.compile(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?")
+_NAMESPACE: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+_WAIT_S: Final = 120.0
+_POLL_S: Final = 0.2
+
+_kubeconfig = click.option(
+    "--kubeconfig",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    default=None,
+    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
+)
+_context = click.option(
+    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
+)
+
+
+def _checked_name(_context: click.Context, parameter: click.Parameter, text: str) -> str:
+    if parameter.name == "name" and (not _NAME.fullmatch(text) or text == "default"):
+        raise click.BadParameter(
+            "use up to 63 lower-case letters, digits, - and ., but not default"
+        )
+    if parameter.name == "namespace" and not _NAMESPACE.fullmatch(text):
+        raise click.BadParameter("use up to 63 lower-case letters, digits and -")
+    if parameter.name == "namespace" and text == fence.USERS:
+        raise click.BadParameter(f"{text} holds the tokens of all users")
+    return text
+
+
+def _checked_server(_context: click.Context, _parameter: click.Parameter, text: str) -> str:
+    if text and not re.fullmatch(r"https://[^\s/]+\S*", text):
+        raise click.BadParameter("expected https://HOST:PORT")
+    return text
+
+
+@click.group("user")
+def command() -> None:
+    """Give people access to namespaces, and end it."""
+
+
+@command.command("add", context_settings={"show_default": True})
+@click.argument("name", callback=_checked_name)
+@click.option(
+    "--namespace",
+    "-n",
+    required=True,
+    callback=_checked_name,
+    help="The user's namespace. If it does not exist, it is created and fenced.",
+)
+@click.option(
+    "--role",
+    type=click.Choice(["view", "edit", "admin"]),
+    default="edit",
+    help="The ClusterRole that the user gets in that namespace.",
+)
+@click.option(
+    "--server",
+    default="",
+    callback=_checked_server,
+    help="The URL at which the user reaches the API.  [default: that of your kubeconfig]",
+)
+@_kubeconfig
+@_context
+def add(
+    name: str, namespace: str, role: str, server: str, kubeconfig: Path | None, context: str
+) -> None:
+    """Give NAME a role in a namespace, and print the user's kubeconfig.
+
+    For a user who exists, it adds the namespace or changes the role, and prints the same token.
+    """
+    config = load(kubeconfig, context)
+    token = asyncio.run(_add(config, name, namespace, role))
+    click.echo(_format_kubeconfig(config, server, name, namespace, token), nl=False)
+    if not server and re.match(r"https://(127\.|localhost|\[::1\])", config.server):
+        _note(f"{config.server} works only on this machine; --server names another address")
+
+
+@command.command("list")
+@_kubeconfig
+@_context
+def list_users(kubeconfig: Path | None, context: str) -> None:
+    """Show each user's namespaces and roles, also those from bindings that others made."""
+    rows = asyncio.run(_rows(load(kubeconfig, context)))
+    if not rows:
+        _note("There are no users: 'wherry user add' makes one")
+        return
+    click.echo(
+        "\n".join(format_columns([("USER", "NAMESPACE", "ROLE", "FENCED", "BINDING"), *rows]))
+    )
+
+
+@command.command("remove")
+@click.argument("name", callback=_checked_name)
+@_kubeconfig
+@_context
+def remove(name: str, kubeconfig: Path | None, context: str) -> None:
+    """End the token of NAME on all masters, and name the access that the user may have kept.
+
+    The user's namespaces and their pods stay.
+    """
+    left = asyncio.run(_remove(load(kubeconfig, context), name))
+    click.echo(f"user {name} removed")
+    if left:
+        click.echo(f"{name} could have made or copied these. Delete what you do not recognise:")
+        click.echo("\n".join(f"  {line}" for line in format_columns(left)))
+
+
+def _note(text: str) -> None:
+    click.echo(text, err=True)
+
+
+async def _add(config: ClientConfig, name: str, namespace: str, role: str) -> str:
+    """Create what is missing of the user, and return the token once the API server accepts it."""
+    async with RestApi(config) as api:
+        await _create(api, kinds.NAMESPACE, {"metadata": {"name": fence.USERS}})
+        await _keep_namespace(api, namespace)
+        await _keep_account(api, name, namespace if role != "view" else "")
+        await _keep_binding(api, name, namespace, role)
+        token = await _until(lambda: _token(api, name), "the controller manager made no token")
+    own = replace(config, credentials=StaticCredentials(token=token), headers=())
+    async with RestApi(own) as api:
+
+        async def accepted() -> str:
+            with suppress(UnauthorizedError, ForbiddenError):  # this server's caches may lag
+                await api.list(kinds.POD, namespace, limit=1)
+                return token
+            return ""
+
+        return await _until(accepted, "the API server does not accept the token")
+
+
+async def _keep_namespace(api: RestApi, namespace: str) -> None:
+    new = {"metadata": {"name": namespace, "labels": {fence.LABEL: "true"}}}
+    if await _create(api, kinds.NAMESPACE, new):
+        _note(f"namespace {namespace} created and fenced")
+    meta = (await _get(api, kinds.NAMESPACE, namespace)).get("metadata", {})
+    if meta.get("deletionTimestamp"):
+        raise ConfigError(f"namespace {namespace} is being deleted: try again when it is gone")
+    if not fence.is_fenced(meta.get("labels", {})):
+        label = f"kubectl label namespace {namespace} {fence.LABEL}=true"
+        _note(
+            f"namespace {namespace} is not fenced, so its pods can take over a node. Run: {label}"
+        )
+        return
+
+    async def counted() -> str:
+        quota = await _get(api, kinds.RESOURCE_QUOTA, fence.LIMITS, namespace)
+        return "counted" if "status" in quota and "used" in quota["status"] else ""
+
+    await _until(counted, f"the controller manager gave namespace {namespace} no quota")
+
+
+async def _keep_account(api: RestApi, name: str, edited: str) -> None:
+    await _create(api, kinds.SERVICE_ACCOUNT, {"metadata": _metadata(name, name)}, fence.USERS)
+    account = await _get(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
+    given = ",".join(sorted({*_edited(account), edited} - {""}))
+    meta = {"labels": {_USER: name}, "annotations": {_GIVEN: given}}
+    await api.patch(kinds.SERVICE_ACCOUNT, name, orjson.dumps({"metadata": meta}), fence.USERS)
+
+
+async def _keep_binding(api: RestApi, name: str, namespace: str, role: str) -> None:
+    binding = {
+        "metadata": _metadata(f"wherry-user-{name}", name),
+        "roleRef": {"apiGroup": kinds.ROLE.group, "kind": "ClusterRole", "name": role},
+        "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": fence.USERS}],
+    }
+    actual = await _get(api, kinds.ROLE_BINDING, f"wherry-user-{name}", namespace)
+    if actual and any(actual.get(field) != binding[field] for field in ("roleRef", "subjects")):
+        await _delete(api, kinds.ROLE_BINDING, actual)  # a roleRef cannot be changed
+    await _create(api, kinds.ROLE_BINDING, binding, namespace)
+
+
+async def _token(api: RestApi, name: str) -> str:
+    """Create the user's Secret if it is missing; return its token, "" until it has one."""
+    meta = _metadata(name, name) | {"annotations": {"kubernetes.io/service-account.name": name}}
+    await _create(api, kinds.SECRET, {"metadata": meta, "type": _TOKEN}, fence.USERS)
+    secret = await _get(api, kinds.SECRET, name, fence.USERS)
+    return base64.b64decode(secret.get("data", {}).get("token", "")).decode()
+
+
+def _format_kubeconfig(
+    config: ClientConfig, server: str, name: str, namespace: str, token: str
+) -> str:
+    cluster: Json = {"server": server or config.server}
+    if config.insecure:
+        cluster["insecure-skip-tls-verify"] = True
+    elif ca := read_pem(config.ca):
+        cluster["certificate-authority-data"] = base64.b64encode(ca).decode()
+    if config.server_name and not server:
+        cluster["tls-server-name"] = config.server_name
+    own = f"{name}@wherry"
+    context = {"cluster": own, "user": own, "namespace": namespace}
+    document = {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [{"name": own, "cluster": cluster}],
+        "users": [{"name": own, "user": {"token": token}}],
+        "contexts": [{"name": own, "context": context}],
+        "current-context": own,
+    }
+    return yaml.safe_dump(document, sort_keys=False)
+
+
+async def _rows(config: ClientConfig) -> list[tuple[str, ...]]:
+    async with RestApi(config) as api:
+        accounts = await _list(api, kinds.SERVICE_ACCOUNT, fence.USERS, labels=_USER)
+        bindings = await _bindings(api)
+        fenced = await _list(api, kinds.NAMESPACE, labels=f"{fence.LABEL}=true")
+    is_fenced = {each["metadata"]["name"] for each in fenced}
+    rows: list[tuple[str, ...]] = []
+    for name in (each["metadata"]["name"] for each in accounts):
+        own = [each for each in bindings if _names(each, name)]
+        for binding in own:
+            meta, role = binding["metadata"], plain(binding["roleRef"]["name"])
+            namespace = meta.get("namespace", "(all)")
+            fence_state = "yes" if namespace in is_fenced else "no"
+            rows.append((name, namespace, role, fence_state, plain(meta["name"])))
+        if not own:
+            rows.append((name, "(none)", "", "", ""))
+    return rows
+
+
+async def _remove(config: ClientConfig, name: str) -> list[tuple[str, str]]:
+    """Delete the user's objects; return each thing that may be left, with what it allows."""
+    async with RestApi(config) as api:
+        account = await _get(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
+        own = [each for each in await _bindings(api) if _names(each, name)]
+        if not account and not own:
+            raise ConfigError(f"there is no user {name}: 'wherry user list' shows the users")
+        await _delete(api, kinds.SECRET, await _get(api, kinds.SECRET, name, fence.USERS))
+        await _delete(api, kinds.SERVICE_ACCOUNT, account)
+        for binding in own:
+            if (
+                binding["metadata"]["name"] == f"wherry-user-{name}"
+                and binding["kind"] == "RoleBinding"
+            ):
+                await _delete(api, kinds.ROLE_BINDING, binding)
+        writing = (each["metadata"] for each in own if each["roleRef"]["name"] != "view")
+        namespaces = {*_edited(account), *(meta.get("namespace", "") for meta in writing)} - {""}
+        left = list(_left_bindings(await _bindings(api), name, namespaces))
+        for namespace in sorted(namespaces):
+            secrets = await _list(api, kinds.SECRET, namespace, fields=f"type={_TOKEN}")
+            accounts = await _list(api, kinds.SERVICE_ACCOUNT, namespace)
+            left += [(_shown(each), "a token that never expires") for each in secrets]
+            left += [(_shown(each), "its tokens last until it is deleted") for each in accounts]
+    return left
+
+
+def _left_bindings(
+    bindings: Sequence[Json], name: str, namespaces: set[str]
+) -> Iterator[tuple[str, str]]:
+    for binding in bindings:
+        meta, role = binding["metadata"], plain(binding["roleRef"]["name"])
+        if _names(binding, name):
+            yield _shown(binding), f"would give {role} to a new user {name}"
+        elif meta.get("namespace") in namespaces:
+            subjects = (f"{each['kind']} {each['name']}" for each in binding.get("subjects", ()))
+            yield _shown(binding), f"gives {role} to {plain(', '.join(subjects)) or 'nobody'}"
+
+
+def _names(binding: Json, name: str) -> bool:
+    """Tell whether the user is a subject of a binding, as an account or by its user name."""
+    return any(
+        (each["kind"], each.get("namespace"), each["name"]) == ("ServiceAccount", fence.USERS, name)
+        or (each["kind"], each["name"]) == ("User", f"system:serviceaccount:{fence.USERS}:{name}")
+        for each in binding.get("subjects", ())
+    )
+
+
+def _shown(obj: Json) -> str:
+    """Return an object as the arguments of `kubectl delete`."""
+    meta = obj["metadata"]
+    where = f" -n {meta['namespace']}" if "namespace" in meta else ""
+    return plain(f"{obj['kind'].lower()}/{meta['name']}{where}")
+
+
+def _edited(account: Json) -> list[str]:
+    text: str = account.get("metadata", {}).get("annotations", {}).get(_GIVEN, "")
+    return text.split(",")
+
+
+def _metadata(name: str, user: str) -> Json:
+    return {"name": name, "labels": {_USER: user}}
+
+
+async def _bindings(api: RestApi) -> list[Json]:
+    return [*await _list(api, kinds.ROLE_BINDING), *await _list(api, kinds.CLUSTER_ROLE_BINDING)]
+
+
+async def _list(
+    api: RestApi, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
+) -> list[Json]:
+    found = await api.list(kind, namespace, labels=labels, fields=fields)
+    return [{"kind": kind.kind, **orjson.loads(raw)} for raw in found.items]
+
+
+async def _get(api: RestApi, kind: Kind, name: str, namespace: str = "") -> Json:
+    """Return an object; {} if it does not exist."""
+    try:
+        found: Json = orjson.loads(await api.get(kind, name, namespace))
+    except NotFoundError:
+        return {}
+    return found
+
+
+async def _create(api: RestApi, kind: Kind, obj: Json, namespace: str = "") -> bool:
+    """Create an object; return False if one of its name exists."""
+    body = {"apiVersion": kind.api_version, "kind": kind.kind, **obj}
+    try:
+        await api.create(kind, orjson.dumps(body), namespace)
+    except AlreadyExistsError:
+        return False
+    return True
+
+
+async def _delete(api: RestApi, kind: Kind, obj: Json) -> None:
+    if meta := obj.get("metadata"):
+        with suppress(NotFoundError):
+            await api.delete(kind, meta["name"], meta["namespace"], uid=meta["uid"])
+
+
+async def _until(ask: Callable[[], Awaitable[str]], failure: str) -> str:
+    try:
+        async with asyncio.timeout(_WAIT_S):
+            while not (answer := await ask()):  # noqa: ASYNC110  # it asks a server
+                await asyncio.sleep(_POLL_S)
+            return answer
+    except TimeoutError:
+        raise ConfigError(
+            f"{failure} in {_WAIT_S:g} s: see 'wherry status', then run this command again"
+        ) from None
