@@ -80,6 +80,7 @@ SUITES: Final = (
     _tests("lab-mesh", "cluster/addons/mesh/"),
     _tests("lab-multicluster", "cluster/addons/multicluster/"),
     _tests("soak-alerts", "cluster/alerts/"),
+    _tests("soak-extreme-objects", "cluster/controllers/test_cluster_extreme_objects"),
     _soak("world"),
     _soak("store", "--seeds", "1000"),
     _soak("aged", packages=_MASTER),

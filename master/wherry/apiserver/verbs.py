@@ -27,6 +27,8 @@ FIELD_VALIDATION = ("", "Ignore", "Strict", "Warn")
 PRECONDITIONS = ("uid", "resourceVersion")
 _PROPAGATION = ("Foreground", "Background", "Orphan")
 _MAX_MANAGER_BYTES = 128
+_MAX_ADVICE = 200
+"""More than an answer shows. An object can have 100,000 reasons for a warning."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +150,7 @@ class ApiRequest(msgspec.Struct):
 
     def advise(self, text: str) -> None:
         """Add a Warning header, once, that strict field validation does not turn into an error."""
-        if text not in self.warnings:
+        if len(self.advice) < _MAX_ADVICE and text not in self.warnings:
             self.warnings.append(text)
             self.advice.append(text)
 

@@ -1,0 +1,42 @@
+"""Objects with extreme numbers, lengths and counts, on hollow nodes; the lab has the long run."""
+
+from pathlib import Path
+
+from support.alert_receivers import http_receiver
+from support.clusters.hollow import lasting_cluster
+from support.clusters.kit import named
+from support.extremes.run import Run
+from support.ports import claim_row
+from support.search import sized
+from wherry.machine.plan import PORTS
+from wherry.testing.client import Client
+
+
+def children(pid):
+    tasks = Path(f"/proc/{pid}/task").glob("*/children")
+    found = [int(word) for file in tasks for word in file.read_text().split()]
+    return {f"{Path(f'/proc/{each}/comm').read_text().strip()} {each}": each for each in found}
+
+
+def test_no_object_of_one_namespace_stops_a_process_or_a_neighbour(tmp_path):
+    flags = ("--enable=ingress,alerts", "--nodes=2")
+    with (
+        lasting_cluster(tmp_path / "data", claim_row(len(PORTS) + 2), *flags) as up,
+        Client(up.kubeconfig) as admin,
+        http_receiver() as mock,
+    ):
+        settings = {"urls": mock.url, "for": "1s"}
+        admin.apply(named("Secret", "wherry-alerts", stringData=settings), namespace="kube-system")
+        admin.wait("crd/httproutes.gateway.networking.k8s.io", "condition=Established", timeout=180)
+        admin.wait(
+            "crd/referencegrants.gateway.networking.k8s.io", "condition=Established", timeout=180
+        )
+        run = Run(admin, children(up.pid), mock, tmp_path, seed=1)
+        try:
+            report = run.run(sized(90, release=900), per_round=45)
+        finally:
+            print(run.report)
+        assert len(report.peak_mib) >= 7
+        assert set(report.accepted) == set(run.kinds) > {"Pod", "StatefulSet", "HTTPRoute"}
+        logs = {file.name: file.read_text() for file in (up.directory / "logs").glob("*.log")}
+        assert [name for name, text in logs.items() if "Traceback" in text] == []
