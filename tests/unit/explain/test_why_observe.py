@@ -591,7 +591,11 @@ def test_a_secret_that_may_not_be_read_closes_no_ingress() -> None:
     reader = o.reader(protected, *SURROUNDINGS, forbidden=("Secret", "IngressClass"))
     assert ask(INGRESS, "db", "shop", reader).state == "fine"
     warned = made(
-        "Event", "e", involvedObject={"name": "db"}, message="Secret 'shop/users' not found"
+        "Event",
+        "e",
+        involvedObject={"name": "db"},
+        reason="InvalidAnnotation",
+        message="Secret 'shop/users' not found",
     )
     reader = o.reader(protected, warned, *SURROUNDINGS, forbidden=("Secret", "IngressClass"))
     assert ask(INGRESS, "db", "shop", reader).state == "hint"

@@ -25,6 +25,10 @@ T = TypeVar("T")
 ObjectT = TypeVar("ObjectT", bound=Object)
 
 
+class MissingError(ValueError):
+    """A Service, its port or a Secret does not exist."""
+
+
 @dataclass(frozen=True, slots=True)
 class Backend:
     """A resolved Service port: its endpoints, or the host `outside` the cluster.
@@ -85,14 +89,14 @@ class Cluster:
         key = f"{namespace}/{name}"
         service = self.services.get(key)
         if service is None:
-            raise ValueError(f"Service {key!r} not found")
+            raise MissingError(f"Service {key!r} not found")
         if service.spec.type == "ExternalName":
             return self._external(service, port, aliases)
         for each in service.spec.ports:
             if port in (each.port, each.name) and each.protocol == "TCP":
                 endpoints = _endpoints(self.slices_of(key), each.name)
                 return Backend(endpoints, each.app_protocol == "kubernetes.io/h2c")
-        raise ValueError(f"Service {key!r} has no TCP port {port!r}")
+        raise MissingError(f"Service {key!r} has no TCP port {port!r}")
 
     def _external(self, service: Service, port: int | str, aliases: int) -> Backend:
         """Resolve an ExternalName Service's port as ingress-nginx does; a number need not be listed."""
@@ -103,13 +107,14 @@ class Cluster:
                 port = port or each.port
                 break
         if isinstance(port, str) or not 0 < port < 65536:
-            raise ValueError(f"Service {meta.key!r} has no TCP port {port!r}")
+            raise MissingError(f"Service {meta.key!r} has no TCP port {port!r}")
         if aliases >= _MAX_ALIASES:
             raise ValueError("too many ExternalNames lead to each other")
         try:
             return self.named_backend(meta.namespace, service.spec.external_name, port, aliases + 1)
         except ValueError as error:
-            raise ValueError(f"Service {meta.key!r}: {error}") from error
+            kind = MissingError if isinstance(error, MissingError) else ValueError
+            raise kind(f"Service {meta.key!r}: {error}") from error
 
     def named_backend(self, namespace: str, host: str, port: int, aliases: int = 0) -> Backend:
         """Resolve `host` to a Service or an external server, as a pod in `namespace` would.
@@ -149,7 +154,7 @@ class Cluster:
         """
         key = f"{namespace}/{name}"
         if key not in self.secrets:
-            raise ValueError(f"Secret {key!r} not found")
+            raise MissingError(f"Secret {key!r} not found")
         try:
             return read(self.secrets[key].data)
         except ValueError as error:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from wherry.addons.ingress import pattern, secret, syntax
 from wherry.addons.ingress.annotations import Canary, Options, parse_options
-from wherry.addons.ingress.cluster import Cluster, oldest_first
+from wherry.addons.ingress.cluster import Cluster, MissingError, oldest_first
 from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.table import (
     ACME_PATH,
@@ -54,6 +54,13 @@ class Translated:
     certificates: list[Certificate] = field(default_factory=list)
     warnings: list[tuple[str, str]] = field(default_factory=list)
     canary: Canary | None = None
+    missing: set[tuple[str, str]] = field(default_factory=set)
+    """Those of the `warnings` that say that a Service, a port or a Secret does not exist."""
+
+    def warn(self, reason: str, error: ValueError, more: str = "") -> None:
+        self.warnings.append((reason, f"{error}{more}"))
+        if isinstance(error, MissingError):
+            self.missing.add(self.warnings[-1])
 
     @property
     def owner(self) -> str:
@@ -153,7 +160,7 @@ def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
                     Certificate(result.owner, HTTPS, syntax.host(each), pem) for each in hosts
                 ]
         except ValueError as error:
-            result.warnings.append(("InvalidCertificate", f"{error}; using the default one"))
+            result.warn("InvalidCertificate", error, "; using the default one")
     return secured
 
 
@@ -205,7 +212,7 @@ def _rules(
     try:
         action = _to_backend(action, backend, result.ingress.metadata.namespace, cluster)
     except ValueError as error:
-        result.warnings.append(("InvalidBackend", str(error)))
+        result.warn("InvalidBackend", error)
     if options.app_root and not match.fallback:
         to_root = Redirect(code=302, location=options.app_root)
         root = replace(match, path_type="exact", path="/")

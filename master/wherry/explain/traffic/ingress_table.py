@@ -25,7 +25,7 @@ T = TypeVar("T")
 V = TypeVar("V", bound=View)
 _OWN_CLASS: Final = "wherry"
 OLD_CLASS: Final = "kubernetes.io/ingress.class"
-_AUTH_SECRET: Final = f"{PREFIX}auth-secret"
+AUTH_SECRET: Final = f"{PREFIX}auth-secret"
 
 
 class _ByKey(Mapping[str, V], Generic[V]):
@@ -125,7 +125,8 @@ def _classes(reader: CachedReader) -> dict[str, views.Class]:
 def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str]] | None:
     """Return (reason, message) of each warning of Wherry's ingress controller on `ingress`.
 
-    Return None if the Ingress belongs to another controller.
+    Return None if the Ingress belongs to another controller. Missing Services and Secrets are left
+    to `missing.py`, which says more about them.
     """
     meta = ingress["metadata"]
     namespace, classes = meta["namespace"], _classes(reader)
@@ -137,7 +138,7 @@ def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str
         for key, each in _listed(kinds.INGRESS, views.Ingress, namespace, reader).items():
             for host in [rule.host for rule in each.spec.rules] or [""]:
                 found.setdefault(host, {})[key] = each
-            if _AUTH_SECRET in each.metadata.annotations:
+            if AUTH_SECRET in each.metadata.annotations:
                 found.setdefault(f"{each.metadata.namespace}/", {})[key] = each
         return found
 
@@ -147,7 +148,7 @@ def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str
         )
 
     keys = frozenset(pattern for host in hosts for pattern in patterns_of(host))
-    if _AUTH_SECRET in (meta.get("annotations") or {}):
+    if AUTH_SECRET in (meta.get("annotations") or {}):
         keys |= {f"{namespace}/"}
 
     def translate() -> dict[str, list[tuple[str, str]]]:
@@ -163,7 +164,10 @@ def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str
             routes=routes,
             grants=listed(gateway.REFERENCE_GRANT, gateway.ReferenceGrant),
         )
-        return {t.ingress.metadata.key: t.warnings for t in plan(cluster).ingresses}
+        return {
+            each.ingress.metadata.key: [one for one in each.warnings if one not in each.missing]
+            for each in plan(cluster).ingresses
+        }
 
     translated = reader.once(("ingress table", namespace, keys), translate)
     found = translated.get(f"{namespace}/{meta['name']}")

@@ -3,13 +3,12 @@
 The Services behind them are explained like those of any object that calls one (`ask.py`).
 """
 
-import re
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
 from wherry.api import Json
-from wherry.api.errors import ForbiddenError
+from wherry.api.errors import BadRequestError, ForbiddenError
 from wherry.api.kinds import INGRESS, INGRESS_CLASS, SECRET, SERVICE, Kind
 from wherry.api.objects import Meta, ObjectMeta, Service
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING
@@ -19,7 +18,12 @@ from wherry.explain.packet import policy
 from wherry.explain.packet.ends import End, address_of
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import HTTP_ROUTE, references
-from wherry.explain.traffic.ingress_table import OLD_CLASS, ingress_warnings, route_rival
+from wherry.explain.traffic.ingress_table import (
+    AUTH_SECRET,
+    OLD_CLASS,
+    ingress_warnings,
+    route_rival,
+)
 from wherry.explain.traffic.service import EMPTY, backends, explain_service
 from wherry.explain.views import AnyObject, Event
 from wherry.proxy.policy import isolation
@@ -53,9 +57,6 @@ _UNSHARE: Final = (
     "if that is not agreed, an administrator can fence the other namespace: "
     "kubectl label namespace NAME wherry.io/fenced=true"
 )
-_MISSING: Final = re.compile(r"not found|has no TCP port")
-"""Matches the controller's warnings about missing backends, which `missing.py` reports in more
-detail."""
 _ROUTE_REMEDIES: Final = {
     "NotAllowedByListeners": "let allowedRoutes of the Gateway's listener admit this namespace",
     "NoMatchingListenerHostname": "let a hostname of the route match that of a listener",
@@ -115,9 +116,8 @@ def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
     told = replace(told, state=FINE, reason="Exists", cause=UNREPORTED)
     for warning, (reason, effect, helps) in _WARNINGS.items():
         for message in (text for word, text in warnings if word == warning):
-            if reason == "Closed" or not _MISSING.search(message):
-                cause = f"{effect}: {message}"
-                return replace(told, state=BROKEN, reason=reason, cause=cause, helps=helps)
+            cause = f"{effect}: {message}"
+            return replace(told, state=BROKEN, reason=reason, cause=cause, helps=helps)
     for message in (text for word, text in warnings if word == "SharedHost"):
         cause = f"shares its host: {message}"
         return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
@@ -128,7 +128,7 @@ def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
     events = reader.events(
         ObjectMeta(name=meta["name"], namespace=meta["namespace"], uid=meta["uid"])
     )
-    for event in (each for each in reversed(events) if _is_unseen(each, reader)):
+    for event in (each for each in reversed(events) if _is_unseen(each, ingress, reader)):
         cause = f"its controller has warned within the last hour: {event.message}"
         if event.reason == "SharedHost":
             return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
@@ -136,20 +136,25 @@ def _by_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
     return told
 
 
-def _is_unseen(event: Event, reader: CachedReader) -> bool:
+def _is_unseen(event: Event, ingress: Json, reader: CachedReader) -> bool:
     """Tell whether an ingress controller's warning cannot be recomputed, and must be trusted.
 
     That is so if only HAProxy knows the cause, or the user may not read the objects involved.
     """
     try:
-        if secret := re.search(r"Secret '([\w.-]+)/([\w.-]+)'", event.message):
-            reader.json(SECRET, secret[2], secret[1])
-        elif event.reason in ("SharedHost", "Fenced") or (
-            event.reason == "Conflict" and f"/{event.metadata.namespace}/" not in event.message
-        ):
+        if event.reason == "InvalidCertificate":
+            for each in (one for one in references(INGRESS, ingress) if one.kind == SECRET):
+                reader.json(SECRET, each.name, each.namespace)
+        if event.reason in ("InvalidAnnotation", "TooManyPasswords"):
+            meta = ingress["metadata"]
+            if name := (meta.get("annotations") or {}).get(AUTH_SECRET, "").rpartition("/")[2]:
+                reader.json(SECRET, name, meta["namespace"])
+        if event.reason in ("Conflict", "SharedHost", "Fenced"):
             reader.raw(INGRESS)
     except ForbiddenError:
         return True
+    except BadRequestError:  # the annotation is no name
+        return False
     return event.reason == "Rejected"
 
 

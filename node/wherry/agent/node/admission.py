@@ -17,17 +17,17 @@ def admit(
     """Return why the node rejects the pod; None if it admits the pod."""
     active = [p for p in others if p.status.phase not in ("Succeeded", "Failed")]
     if len(active) >= identity.max_pods:
-        return Rejection(
+        return Rejection.of_admission(
             "OutOfpods",
-            "Pod was rejected: Node didn't have enough resource: pods, requested: 1, "
+            "Node didn't have enough resource: pods, requested: 1, "
             f"used: {len(active)}, capacity: {identity.max_pods}",
         )
     if pod.spec.os.get("name", "linux") != "linux":
         why = "Failed to admit pod as the OS field doesn't match node OS"
-        return Rejection("PodOSNotSupported", f"Pod was rejected: {why}")
+        return Rejection.of_admission("PodOSNotSupported", why)
     if any(c.lifecycle.stop_signal for c in (*pod.spec.sidecars, *pod.spec.containers)):
         why = "Pod requires node features that are not available: ContainerStopSignals"
-        return Rejection("PodFeatureUnsupported", f"Pod was rejected: {why}")
+        return Rejection.of_admission("PodFeatureUnsupported", why)
     if any(share_host_port(pod, other) for other in active):
         return _predicate("NodePorts", "didn't have free ports for the requested pod ports")
     return _fits(pod, node) if node is not None else None
@@ -47,7 +47,7 @@ def _fits(pod: Pod, node: Node) -> Rejection | None:
 
 
 def _predicate(name: str, why: str) -> Rejection:
-    return Rejection(name, f"Pod was rejected: Predicate {name} failed: node(s) {why}")
+    return Rejection.of_admission(name, f"Predicate {name} failed: node(s) {why}")
 
 
 def share_host_port(pod: Pod, other: Pod) -> bool:

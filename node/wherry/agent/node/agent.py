@@ -326,7 +326,7 @@ class Agent:
             worker = self._new_worker(pod_ref(pod))
             new = pod.status.phase in ("", "Pending") and pod.status.start_time is None
             if new and (rejection := self._admit(pod)):
-                why = rejection.message.removeprefix("Pod was rejected: ")
+                why = rejection.event or rejection.message
                 PodEvents(worker.ref, self._parts.event).pod("Warning", rejection.reason, why)
                 worker.reject(rejection)
         elif worker.pod is None or (worker.pod.metadata.deleting and not pod.metadata.deleting):

@@ -32,6 +32,13 @@ class Rejection:
     message: str
     grace_s: float | None = None
     disruption: bool = False
+    event: str = field(default="", compare=False)
+    """The text of its Event, where that is not `message`."""
+
+    @classmethod
+    def of_admission(cls, reason: str, why: str) -> "Rejection":
+        """Return the refusal of a new pod, in the kubelet's words."""
+        return cls(reason, f"Pod was rejected: {why}", event=why)
 
 
 class PrepareError(WherryError):

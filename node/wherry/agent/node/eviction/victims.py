@@ -37,7 +37,7 @@ def refusal(pod: Pod, conditions: Collection[str]) -> Rejection | None:
         if tolerated or qos_class(pod) != "BestEffort":
             return None
     listed = " ".join(sorted(conditions))
-    return Rejection(EVICTED, f"Pod was rejected: The node had condition: [{listed}]. ")
+    return Rejection.of_admission(EVICTED, f"The node had condition: [{listed}]. ")
 
 
 def rank(pods: Iterable[PodStats], signal: str, *, one_disk: bool = True) -> list[PodStats]:
