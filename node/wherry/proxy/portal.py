@@ -13,7 +13,7 @@ An endpoint is ready when its condition says so or is unknown. Pods that are ter
 serve are used when no other endpoint exists.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -26,6 +26,8 @@ from wherry.proxy.address import parse_address, parse_addresses, parse_limit
 PROTOCOL_NUMBERS = {"tcp": 6, "udp": 17, "sctp": 132}
 _SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
 _PORTS = range(1, 65536)
+MAX_ENDPOINTS = 50_000
+"""The most endpoints of all ports of a Service that get rules. With more, each port uses some."""
 
 
 class Backend(NamedTuple):
@@ -137,8 +139,14 @@ def portals(
         return []
     slices = [one for one in slices if one.address_type == family and not one.metadata.deleting]
     balanced = spec.type == "LoadBalancer"
+    targets = _targets(slices)
+    external_ips = parse_addresses(spec.external_ips, family)
+    source_ranges = _source_ranges(service, family) if balanced else None
+    balancers = _balancers(service) if balanced else []
     for port in spec.ports:
-        endpoints = _endpoints(port, slices)
+        endpoints = _endpoints(targets.get((port.name, port.protocol), ()))
+        if len(endpoints) > (most := max(1, MAX_ENDPOINTS // len(spec.ports))):
+            endpoints = _fewer(endpoints, most, node)
         everybody = _choose(endpoints)
         near = _near({b: endpoints[b].hints for b in everybody}, node, zone)
         portal = Portal(
@@ -147,9 +155,9 @@ def portals(
             cluster_ip=cluster_ips[0],
             port=port.port,
             node_port=port.node_port if balanced or spec.type == "NodePort" else 0,
-            external_ips=parse_addresses(spec.external_ips, family),
-            balancer_ips=_balancer_ips(service, port, family) if balanced else (),
-            source_ranges=_source_ranges(service, family) if balanced else None,
+            external_ips=external_ips,
+            balancer_ips=_balancer_ips(balancers, port, family),
+            source_ranges=source_ranges,
             health_port=health_port(service),
             affinity_s=_affinity_s(service),
             internal_local=spec.internal_traffic_policy == "Local",
@@ -170,17 +178,29 @@ def health_port(service: Service) -> int:
     return service.spec.health_check_node_port if needed else 0
 
 
-def _balancer_ips(service: Service, port: ServicePort, family: str) -> tuple[str, ...]:
+_Balancer = tuple[str, Collection[tuple[int, str]] | None]
+"""A load balancer's address, and the ports that it serves; None for all."""
+
+
+def _balancers(service: Service) -> list[_Balancer]:
+    return [
+        (each.ip, {(p.port, p.protocol) for p in each.ports if not p.error} if each.ports else None)
+        for each in service.status.load_balancer.ingress
+        if each.ip_mode != "Proxy"
+    ]
+
+
+def _balancer_ips(
+    balancers: Iterable[_Balancer], port: ServicePort, family: str
+) -> tuple[str, ...]:
     """Return the load balancer IPs for a port; an IP that lists its ports serves only those.
 
     Such an address may be a node's, with sshd on another port.
     """
-    found = []
-    for each in service.status.load_balancer.ingress:
-        granted = [(p.port, p.protocol) for p in each.ports if not p.error]
-        if each.ip_mode != "Proxy" and (not each.ports or (port.port, port.protocol) in granted):
-            found.append(each.ip)
-    return parse_addresses(found, family)
+    wanted = port.port, port.protocol
+    return parse_addresses(
+        (ip for ip, ports in balancers if ports is None or wanted in ports), family
+    )
 
 
 def _source_ranges(service: Service, family: str) -> tuple[str, ...] | None:
@@ -202,20 +222,36 @@ def _affinity_s(service: Service) -> int:
     return config.client_ip.timeout_seconds or 10800
 
 
-def _endpoints(port: ServicePort, slices: Iterable[EndpointSlice]) -> dict[Backend, Endpoint]:
-    """Return a Service port's endpoints, with the port of the same name in each EndpointSlice."""
-    found: dict[Backend, Endpoint] = {}
+def _targets(
+    slices: Iterable[EndpointSlice],
+) -> dict[tuple[str, str], list[tuple[EndpointSlice, int]]]:
+    """Return the EndpointSlices with their port numbers, by the name and protocol of a port."""
+    found: dict[tuple[str, str], list[tuple[EndpointSlice, int]]] = {}
     for one in slices:
         for target in one.ports:
-            if (target.name or "") != port.name or target.port is None:
-                continue
-            if (target.protocol or "TCP") != port.protocol or target.port not in _PORTS:
-                continue
-            for endpoint in one.endpoints:
-                for text in endpoint.addresses[:1]:  # more addresses mean nothing (API docs)
-                    if address := parse_address(text, one.address_type):
-                        found[Backend(address, target.port)] = endpoint
+            if target.port is not None and target.port in _PORTS:
+                key = target.name or "", target.protocol or "TCP"
+                found.setdefault(key, []).append((one, target.port))
     return found
+
+
+def _endpoints(targets: Iterable[tuple[EndpointSlice, int]]) -> dict[Backend, Endpoint]:
+    found: dict[Backend, Endpoint] = {}
+    for one, number in targets:
+        for endpoint in one.endpoints:
+            for text in endpoint.addresses[:1]:  # more addresses mean nothing (API docs)
+                if address := parse_address(text, one.address_type):
+                    found[Backend(address, number)] = endpoint
+    return found
+
+
+def _fewer(endpoints: Mapping[Backend, Endpoint], most: int, node: str) -> dict[Backend, Endpoint]:
+    """Return `most` of the endpoints: ready ones first, and of those the ones on this node."""
+
+    def rank(each: tuple[Backend, Endpoint]) -> tuple[bool, bool, Backend]:
+        return each[1].conditions.ready is False, each[1].node_name != node, each[0]
+
+    return dict(sorted(endpoints.items(), key=rank)[:most])
 
 
 def _choose(endpoints: Mapping[Backend, Endpoint]) -> tuple[Backend, ...]:

@@ -5,11 +5,14 @@
 
 from datetime import UTC, datetime
 from functools import lru_cache
+from typing import Final
+
+_LATEST_S: Final = 253_402_214_400
 
 
 def format_time(epoch_s: float) -> str:
-    """Format epoch seconds as a metav1.Time."""
-    return _format(int(epoch_s))
+    """Format epoch seconds as a metav1.Time; a time after the year 9999 becomes its last day."""
+    return _format(int(min(epoch_s, _LATEST_S)))
 
 
 @lru_cache(maxsize=64)  # what is written within a second says the same, more than once

@@ -38,12 +38,13 @@ def test_no_object_of_one_namespace_stops_a_process_or_a_neighbour(tmp_path):
             run = Run(admin, processes, mock, tmp_path, SEED)
             logs = Path("/var/lib/wherry") / lab.name / "log"
             try:
-                report = run.run(OBJECTS, per_round=50)
+                report = run.run(OBJECTS, per_round=100)
             finally:
                 print(run.report)
                 shutil.copytree(logs, tmp_path / "log")
         assert {"agent", "proxy", "dns", "addon-mesh"} <= processes.keys()
         assert set(report.accepted) == set(run.kinds)
         assert report.running_pods
+        assert not report.failures
         texts = {file.name: file.read_text(errors="replace") for file in logs.rglob("*.log")}
         assert [name for name, text in texts.items() if "Traceback" in text] == []

@@ -33,9 +33,10 @@ def test_no_object_of_one_namespace_stops_a_process_or_a_neighbour(tmp_path):
         )
         run = Run(admin, children(up.pid), mock, tmp_path, seed=1)
         try:
-            report = run.run(sized(90, release=900), per_round=45)
+            report = run.run(sized(120, release=1200), per_round=60)
         finally:
             print(run.report)
+        assert not report.failures
         assert len(report.peak_mib) >= 7
         assert set(report.accepted) == set(run.kinds) > {"Pod", "StatefulSet", "HTTPRoute"}
         logs = {file.name: file.read_text() for file in (up.directory / "logs").glob("*.log")}

@@ -22,7 +22,8 @@ import yaml
 from support import ROOT
 from wherry.api import Json
 
-MAX_BYTES = 1_200_000
+_BYTES = (*[8_000] * 43, *[80_000] * 6, 1_200_000)
+"""What an object may grow to. Most are small, so that a run sees many."""
 _FIXED = re.compile(
     r"apiVersion|kind|status|finalizers|ownerReferences|managedFields|namespace|image|command|"
     r"gitRepo|nfs|iscsi|rbd|cephfs|glusterfs|csi|dnsConfig|jobImage|targetNamespace|externalName|"
@@ -127,7 +128,7 @@ class Generator:
 
     def accept(self, obj: Json) -> None:
         """Let later objects start from this one, if it has room for further extremes."""
-        if len(text := json.dumps(obj)) < MAX_BYTES // 20:
+        if len(text := json.dumps(obj)) < max(_BYTES) // 200:
             self._accepted[obj["kind"]] = [*self._accepted[obj["kind"]][-7:], text]
 
     def make(self, kind: str, name: str) -> Json:
@@ -139,10 +140,11 @@ class Generator:
         obj |= {"apiVersion": target.api_version, "kind": kind}
         changes = (self._follow_schema,) * 4 + (self._change_present,) * 3
         changes += (self._annotate,) * (8 if kind == "Ingress" else 1) + (self._multiply,) * 2
+        most = rng.choice(_BYTES)
         for change in rng.choices(changes, k=rng.randint(1, 3)):
             changed = json.loads(json.dumps(obj))
-            change(target, changed, MAX_BYTES - len(json.dumps(obj)))
-            obj = changed if len(json.dumps(changed)) <= MAX_BYTES else obj
+            change(target, changed, max(most - len(json.dumps(obj)), 0))
+            obj = changed if len(json.dumps(changed)) <= most else obj
         obj["metadata"]["name"] = name + "a" * rng.choice((0, 0, 0, 0, 50, 240))
         return obj
 
@@ -231,7 +233,7 @@ class Generator:
         if isinstance(value, list):
             return self._repeated(value, rng.choice(_COUNTS), room)
         if isinstance(value, dict):
-            count = rng.choice((1, 1, *_COUNTS))
+            count = min(rng.choice((1, 1, *_COUNTS)), 1 + room // 16)
             return value | {
                 f"a{n}": self._text("a", "", room // count // 2) if count == 1 else "a"
                 for n in range(count)

@@ -19,7 +19,13 @@ from support.alert_receivers import Receiver
 from support.clusters.kit import deployment, named
 from support.extremes.generator import Generator, Target
 from wherry.api import Json
-from wherry.api.errors import NotFoundError, StatusError
+from wherry.api.errors import (
+    InternalError,
+    NotFoundError,
+    StatusError,
+    TimeoutStatusError,
+    UnavailableError,
+)
 from wherry.testing.client import Client
 
 CAP_BYTES = 1536 << 20
@@ -39,6 +45,8 @@ class Report:
     most_cpu_s: dict[str, tuple[float, int]] = field(default_factory=dict)
     """For each process, the CPU time of its most expensive round, and that round's number."""
     running_pods: int = 0
+    failures: list[str] = field(default_factory=list)
+    """Requests that ended with an internal error, or without an answer."""
 
     def __str__(self) -> str:
         lines = [
@@ -47,7 +55,7 @@ class Report:
         lines.append(" ".join(f"{kind}:{count}" for kind, count in sorted(self.accepted.items())))
         for name, (cpu_s, number) in self.most_cpu_s.items():
             lines.append(f"{name:32}{self.peak_mib[name]:5} MiB{cpu_s:7.1f} s in round {number}")
-        return "\n".join(lines)
+        return "\n".join([*lines, *self.failures])
 
 
 def targets(admin: Client) -> Iterator[Target]:
@@ -193,14 +201,15 @@ class Run:
                     return created
                 missing = [kind for kind in self._targets if not self.report.accepted[kind]]
                 kind = self._rng.choice(missing if missing and attempt % 2 else self.kinds)
-                kind = "Pod" if len(created) < 4 and attempt < 40 else kind
+                kind = "Pod" if len(created) < 6 and attempt < 40 else kind
                 obj = self._generator.make(kind, f"r{number}-{attempt}")
-                (self._directory / "last.json").write_text(json.dumps(obj))
                 try:
                     user.request("POST", self._targets[kind].path(NAMESPACE), obj)
-                except StatusError as error:
-                    if error.code >= 500 and "too large" not in error.message:
-                        raise
+                except (InternalError, TimeoutStatusError, UnavailableError) as error:
+                    if "too large" not in str(error):
+                        self.report.failures.append(f"{kind} r{number}-{attempt}: {error}")
+                        (self._directory / f"r{number}-{attempt}.json").write_text(json.dumps(obj))
+                except StatusError:
                     self.report.refused += 1
                 else:
                     print(json.dumps(obj), file=saved, flush=True)

@@ -48,6 +48,7 @@ from wherry.agent.storage.projection import (
     MountError,
     Sources,
     VolumeFile,
+    check_size,
     render_volume,
     wanted_objects,
     wanted_tokens,
@@ -631,3 +632,26 @@ def test_nor_huge_arguments_and_open_parentheses_cost_little() -> None:
         expand_all(["$(BIG)"] * 20, {"BIG": "x" * 500_000})
     text = "$(A)" + "$(" * 500_000 + "$$"
     assert (expand(text, {"A": "1"}), names_in(text)) == ("1" + text[4:-1], {"A"})
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        lambda n: {"configMap": {"name": "m", "items": [{"key": "a", "path": "p"}] * n}},
+        lambda n: {"secret": {"secretName": "s", "items": [{"key": "a", "path": "p"}] * n}},
+        lambda n: {"projected": {"sources": [{"secret": {"name": "s"}}] * n}},
+    ],
+)
+def test_a_large_key_cannot_be_mounted_thousands_of_times(source: Any) -> None:
+    large = {"a": "A" * (1 << 20)}
+    sources = Sources(References({"m": ConfigMap(data=large)}, {"s": Secret(data=large)}), NODE)
+
+    def check(count: int) -> None:
+        mounting = {"name": "c", "volumeMounts": [{"name": "v"}]}
+        check_size(
+            pod({"containers": [mounting], "volumes": [{"name": "v", **source(count)}]}), sources
+        )
+
+    check(60)
+    with pytest.raises(MountError, match="more than 64 MiB"):
+        check(5000)

@@ -58,6 +58,10 @@ async def prepare(w: World):
         (pod(priorityClassName=CRITICAL), "Remove spec.priorityClassName"),
         (pod(affinity=REPELS), "spec.affinity"),
         (service("192.0.2.9"), "spec.externalIPs is not allowed"),
+        (
+            (kinds.SERVICE, {"ports": [{"name": f"p{n}", "port": n} for n in range(1, 102)]}),
+            "100 ports",
+        ),
         (ingress("bob.example"), "belongs to namespace bob"),
         (ingress("www.shop.example"), "belongs to namespace bob"),
         (ingress("ann.example", tls=[{"hosts": ["bob.example"]}]), "belongs to namespace bob"),

@@ -295,3 +295,13 @@ def test_without_endpoints_every_entry_is_stale() -> None:
     empty = Portal("d/dns", "udp", "10.96.0.53", 53)
     entry = flow("10.96.0.53", 53, "10.244.1.2")
     assert stale_flows([entry], [empty], local_addresses=LOCAL, service_cidrs=[CIDR]) == [entry]
+
+
+def test_ports_times_endpoints_have_a_bound() -> None:
+    ports = [{"name": f"p{n}", "port": n + 1, "protocol": "TCP"} for n in range(1000)]
+    endpoints = [{"addresses": [f"10.0.0.{n}"], "nodeName": f"n{n}"} for n in range(1, 61)]
+    one = msgspec.convert(
+        {"addressType": "IPv4", "ports": ports, "endpoints": endpoints}, EndpointSlice
+    )
+    found = portals(service(ports=ports), [one], node="n60")
+    assert {(len(each.cluster), len(each.local)) for each in found} == {(50, 1)}

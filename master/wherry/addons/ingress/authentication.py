@@ -19,6 +19,7 @@ _HEADERS: Final = {
 }
 """The headers that describe the original request to the auth server. It decides by them, so they
 always replace the client's."""
+_MAX_SNIPPET: Final = 8192
 _SET_HEADER: Final = re.compile(r"""proxy_set_header\s+([\w-]+)\s+(["']?)([^;"'\\]*)\2\s*;""")
 
 
@@ -88,7 +89,9 @@ def _snippet(text: str) -> dict[str, str]:
 
     That is what the manuals of authentication servers put there.
     """
-    code = re.sub(r"(?m)^\s*#.*", "", text)
+    if len(text) > _MAX_SNIPPET:
+        raise ValueError(f"it has more than {_MAX_SNIPPET} characters")
+    code = re.sub(r"(?m)^[^\S\n]*#.*", "", text)
     if _SET_HEADER.sub("", code).strip():
         raise ValueError("only proxy_set_header is supported")
     return {

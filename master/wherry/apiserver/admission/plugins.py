@@ -9,6 +9,7 @@ from wherry.api import Object
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.apiserver.admission.builtin import certificates, defaults, storage
+from wherry.apiserver.admission.builtin.bounds import ObjectBounds
 from wherry.apiserver.admission.builtin.device_access import DeviceAdminAccess
 from wherry.apiserver.admission.builtin.escalation import PrivilegeEscalation
 from wherry.apiserver.admission.builtin.event_rate import EventRateLimit
@@ -65,6 +66,7 @@ ROWS: Final = (
     Row("PolicyParamAccess", lambda _: ParamAccess(), "always"),
     Row("DeviceAdminAccess", lambda _: DeviceAdminAccess(), "always"),
     Row("SystemPriorityClasses", lambda _: SystemPriorityClasses(), "always"),
+    Row("ObjectBounds", lambda _: ObjectBounds(), "always"),
     Row("NamespaceLifecycle", lambda _: NamespaceLifecycle()),
     Row("LimitRanger", lambda _: LimitRanger()),
     Row("ServiceAccount", lambda s: ServiceAccount(s.rng)),

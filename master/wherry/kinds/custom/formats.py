@@ -107,7 +107,9 @@ def _is_word(text: str) -> bool:
 
 def _sloppy(parse: Callable[[str], Any]) -> Format:
     """Wrap an IP parser so that it accepts leading zeros in IPv4, as Go did before 1.17."""
-    return _parses(lambda text: parse(re.sub(r"(?<![0-9a-fA-F])0+(?=[0-9]+(?:[./]|$))", "", text)))
+    return _parses(
+        lambda text: parse(re.sub(r"(?<![0-9a-fA-F])0{1,40}(?=[0-9]{1,40}(?:[./]|$))", "", text))
+    )
 
 
 def _uri(text: str) -> None:

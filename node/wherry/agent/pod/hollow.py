@@ -27,7 +27,13 @@ from wherry.agent.runtime.hollow.rules import (
 from wherry.agent.runtime.interface import ContainerRecord
 from wherry.agent.spec.environment import ContainerConfigError, NodeFacts, References, environment
 from wherry.agent.spec.views import Container, Pod
-from wherry.agent.storage.projection import MountError, Sources, render_volume, wanted_objects
+from wherry.agent.storage.projection import (
+    MountError,
+    Sources,
+    check_size,
+    render_volume,
+    wanted_objects,
+)
 from wherry.api.errors import AlreadyExistsError, StatusError
 from wherry.api.kinds import CONFIG_MAP, SECRET
 from wherry.client.api import Api
@@ -59,6 +65,7 @@ class RuledPodHost(HollowPodHost):
             return
         pod = _with_needed_references(pod)
         sources = Sources(await self._refer(pod), _NODE, pod_ips)
+        check_size(pod, sources)
         for volume in pod.spec.volumes:
             try:
                 render_volume(volume, pod, sources)

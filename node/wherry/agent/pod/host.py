@@ -39,6 +39,7 @@ from wherry.agent.storage.projection import (
     MountError,
     Sources,
     VolumeFile,
+    check_size,
     render_volume,
     wanted_objects,
     wanted_tokens,
@@ -237,6 +238,7 @@ class LinuxPodHost:
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Set up or refresh the pod's volumes, log directories and /etc/hosts."""
         gathered = await self._sources(pod, pod_ips)
+        check_size(pod, gathered.sources)
         # The call after the sandbox was made rewrites only volumes that have changed since.
         fresh, written = self._before_sandbox.pop(pod.metadata.uid, {}), {}
         failures = []  # a volume that fails must not keep the token in another from being renewed

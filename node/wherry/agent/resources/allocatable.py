@@ -108,9 +108,9 @@ class Fit(PodPlugin):
             used.update(pod_requests(as_reported(other)))
         for name, value in sorted(asked.items()):
             if (name in has or not is_extended(name)) and used[name] + value > has.get(name, 0):
-                return Rejection(
+                return Rejection.of_admission(
                     f"OutOf{name}",
-                    f"Pod was rejected: Node didn't have enough resource: {name}, "
+                    f"Node didn't have enough resource: {name}, "
                     f"requested: {value}, used: {used[name]}, capacity: {has.get(name, 0)}",
                 )
         return None

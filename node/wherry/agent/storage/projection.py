@@ -4,8 +4,9 @@ Pure: the objects are given. The adapter that writes them is `drivers/projected.
 """
 
 import base64
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import PurePosixPath
 from typing import Final
 
@@ -21,6 +22,11 @@ from wherry.agent.spec.volume_views import (
 )
 from wherry.api.errors import WherryError
 
+MAX_BYTES: Final = 64 << 20
+"""The most that a pod's rendered volumes hold. The agent keeps it in memory and writes it, outside
+the pod's limits, and a pod can name one large key thousands of times."""
+_FILE_BYTES: Final = 2048
+"""What each file counts besides its content, which also bounds their number."""
 _NO_CONFIG_KEY: Final = "configmap references non-existent config key"
 _NO_SECRET_KEY: Final = "references non-existent secret key"  # noqa: S105
 
@@ -119,6 +125,53 @@ def wanted_tokens(pod: Pod) -> list[TokenProjection]:
         for source in _projections(volume)
         if source.service_account_token is not None
     ]
+
+
+def check_size(pod: Pod, sources: Sources) -> None:
+    """Raise `MountError` if the pod's rendered volumes would exceed `MAX_BYTES`."""
+    room = MAX_BYTES
+    for size in _sizes(pod, sources):
+        room -= size + _FILE_BYTES
+        if room < 0:
+            raise MountError(
+                f"the pod's configMap, secret, downwardAPI and projected volumes hold more than "
+                f"{MAX_BYTES >> 20} MiB: mount each object once, and keep large files in a claim"
+            )
+
+
+def _sizes(pod: Pod, sources: Sources) -> Iterator[int]:
+    """Yield about the size of each file of the rendered volumes, and of each object that is read."""
+    references = sources.references
+
+    @cache
+    def lengths(name: str, *, secret: bool) -> dict[str, int]:
+        if secret:
+            data = references.secrets[name].data if name in references.secrets else {}
+        elif (found := references.config_maps.get(name)) is not None:
+            data = {**found.data, **found.binary_data}
+        else:
+            data = {}
+        return {key: len(text) for key, text in data.items()}
+
+    def of_object(name: str, items: Sequence[KeyToPath], *, secret: bool) -> Iterator[int]:
+        known = lengths(name, secret=secret)
+        # With `items`, the whole object is still decoded for a moment.
+        yield from [sum(known.values()) // 16] if items else known.values()
+        yield from (known.get(item.key, 0) for item in items)
+
+    meta = pod.metadata
+    largest = sum(map(len, (*meta.annotations, *meta.annotations.values(), *meta.labels.values())))
+    for volume in pod.spec.used_volumes:
+        if volume.secret is not None:
+            yield from of_object(volume.secret.secret_name, volume.secret.items, secret=True)
+        parts: list[Volume | Projection] = [volume, *_projections(volume)]
+        for part in parts:
+            if part.config_map is not None:
+                yield from of_object(part.config_map.name, part.config_map.items, secret=False)
+            if isinstance(part, Projection) and part.secret is not None:
+                yield from of_object(part.secret.name, part.secret.items, secret=True)
+            if part.downward_api is not None:
+                yield from (largest for _ in part.downward_api.items)
 
 
 def render_volume(volume: Volume, pod: Pod, sources: Sources) -> list[VolumeFile] | None:

@@ -61,6 +61,13 @@ def test_the_pod_that_takes_too_much_is_evicted_and_no_other(play: Play) -> None
         await world.until(bystander, ready)
         message = await evicted(world, await world.run(write(2), **scratch(sizeLimit="1Mi")))
         assert message == 'Usage of EmptyDir volume "v" exceeds the limit "1Mi". '
+        limited = {"resources": {"limits": {"ephemeral-storage": "1Mi"}}}
+        for path in ("/etc/hosts", "/dev/termination-log"):
+            again = f"while sleep 1; do busybox dd if=/dev/zero of={path} bs=1M count=2; done"
+            message = await evicted(
+                world, await world.run(f"trap 'exit 0' TERM; {again}", container=limited)
+            )
+            assert "exceeds the total limit of containers 1Mi" in message
         message = await evicted(world, await world.run(write(20), **scratch()))
         assert "low on resource: ephemeral-storage. Threshold quantity: 16Mi" in message
         message = await evicted(world, await world.run(write(80), **scratch(medium="Memory")))

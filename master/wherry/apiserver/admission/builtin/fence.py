@@ -15,6 +15,7 @@ from wherry.api.gateway import HTTP_ROUTE
 from wherry.api.kinds import Kind
 from wherry.api.quantity import format_bytes, parse_quantity
 from wherry.apiserver import refusal
+from wherry.apiserver.admission.builtin.bounds import service_rules
 from wherry.apiserver.admission.builtin.external_ips import added_ips
 from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
@@ -29,6 +30,7 @@ MAX_BYTES: Final = "wherry.io/fence-max-bytes"
 _DEFAULT_BYTES: Final = 32 << 20
 _LEAST_BYTES: Final = 4 << 10
 """A smaller object counts as this large, which also bounds the number of objects."""
+_MAX_PORTS: Final = 100
 _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
 _ABROAD: Final = {"spec": {"scopes": ["CrossNamespacePodAffinity"]}}
 
@@ -84,6 +86,10 @@ def _reaches_out(attempt: Attempt, view: View) -> Iterator[str]:
     kind, new = attempt.request.resource.kind, attempt.object
     if kind == kinds.SERVICE and added_ips(attempt):
         yield "spec.externalIPs is not allowed. Use an Ingress or a NodePort"
+    if kind == kinds.SERVICE:
+        before = service_rules(attempt.old) if attempt.old else 0
+        if service_rules(new) > max(before, _MAX_PORTS):
+            yield f"a Service may have {_MAX_PORTS} ports, and fewer with source ranges"
     if kind == kinds.POD and attempt.old is None:
         if (name := new["spec"].get("priorityClassName")) in SYSTEM_CLASSES:
             yield f"{name} is for the cluster's own pods. Remove spec.priorityClassName"

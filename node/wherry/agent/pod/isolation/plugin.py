@@ -62,15 +62,15 @@ class Isolation(PodPlugin):
         """Reject unsafe sysctls, and settings that neither kernel nor runtime would enforce."""
         spec = pod.spec
         if why := why_forbidden(pod, self._settings.allowed_unsafe_sysctls):
-            return Rejection("SysctlForbidden", f"Pod was rejected: forbidden sysctl: {why}")
+            return Rejection.of_admission("SysctlForbidden", f"forbidden sysctl: {why}")
         profiles = (apparmor_profile(pod, c) for c in (*spec.init_containers, *spec.containers))
         if not self._settings.apparmor and any(p not in ("", "Unconfined") for p in profiles):
             why = "Cannot enforce AppArmor: AppArmor is not enabled on the host"
-            return Rejection("AppArmor", f"Pod was rejected: {why}")
+            return Rejection.of_admission("AppArmor", why)
         strict = spec.security_context.supplemental_groups_policy == "Strict"
         if strict and not self.features.supplemental_groups_policy:
             why = "SupplementalGroupsPolicy=Strict is not supported in this node"
-            return Rejection("SupplementalGroupsPolicyNotSupported", f"Pod was rejected: {why}")
+            return Rejection.of_admission("SupplementalGroupsPolicyNotSupported", why)
         return None
 
     def ignores_selinux(self, pod: Pod) -> bool:

@@ -84,7 +84,9 @@ def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -
     if current.is_symlink() and _same(current, wanted, group):
         _link(base, wanted)
         return
-    digest = hashlib.sha256(repr(sorted(wanted.items())).encode())
+    digest = hashlib.sha256()
+    for path, file in sorted(wanted.items()):
+        digest.update(repr((path, file.mode, file.owner, len(file.data))).encode() + file.data)
     version = base / f"..{digest.hexdigest()[:16]}"
     shutil.rmtree(version, ignore_errors=True)  # left by an agent that died while writing
     version.mkdir(mode=0o755)

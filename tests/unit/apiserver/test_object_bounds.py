@@ -1,0 +1,87 @@
+"""Objects whose lists multiply, and numbers that leave the calendar."""
+
+import asyncio
+
+import orjson
+import pytest
+
+from support.apiserver.registry_world import World, in_world
+from wherry.api import kinds
+from wherry.api.errors import ForbiddenError
+from wherry.apiserver.verbs import ApiRequest
+from wherry.kinds.catalogue import BUILT_IN
+
+
+def ports(count):
+    return [{"name": f"p{number}", "port": number + 1} for number in range(count)]
+
+
+def service(count):
+    return {"ports": ports(100), "externalIPs": [f"192.0.2.{n + 1}" for n in range(count)]}
+
+
+def policy(count):
+    peers = [{"podSelector": {}}] * 500
+    return {"podSelector": {}, "egress": [{"to": peers, "ports": [{"port": 80}] * count}]}
+
+
+def pod(count):
+    return {"containers": [{"name": f"c{number}", "image": "i"} for number in range(count)]}
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "most"),
+    [(kinds.SERVICE, service, 119), (kinds.NETWORK_POLICY, policy, 200), (kinds.POD, pod, 250)],
+)
+def test_a_product_of_lists_has_a_bound(kind, spec, most):
+    async def story(w: World) -> None:
+        await w.create(kind, "default", name="a", spec=spec(most))
+        with pytest.raises(ForbiddenError, match="and the most is"):
+            await w.create(kind, "default", name="b", spec=spec(most + 1))
+
+    in_world(story)
+
+
+def test_a_route_has_a_bound_before_its_policies_run():
+    async def story(w: World) -> None:
+        schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+        version = {
+            "name": "v1",
+            "served": True,
+            "storage": True,
+            "schema": {"openAPIV3Schema": schema},
+        }
+        kind = kinds.Kind(
+            "security.istio.io",
+            "v1",
+            "AuthorizationPolicy",
+            "authorizationpolicies",
+            namespaced=True,
+        )
+        names = {"plural": kind.plural, "kind": kind.kind}
+        spec = {"group": kind.group, "scope": "Namespaced", "names": names, "versions": [version]}
+        await w.create(kinds.CUSTOM_RESOURCE_DEFINITION, name=kind.qualified, spec=spec)
+        await asyncio.sleep(1)
+        body = {"metadata": {"name": "a"}, "spec": {"rules": [{"from": [{}] * 100}] * 100}}
+        body |= {"apiVersion": kind.api_version, "kind": kind.kind}
+        with pytest.raises(ForbiddenError, match="values in its spec"):
+            await w.api.create(kind, orjson.dumps(body), "default")
+
+    in_world(story)
+
+
+def test_a_pod_with_a_grace_period_of_ages_can_be_deleted():
+    async def story(w: World) -> None:
+        spec = pod(1) | {"nodeName": "n", "terminationGracePeriodSeconds": 2**63 - 1}
+        await w.create(kinds.POD, "default", name="a", spec=spec)
+        deleted = orjson.loads(await w.api.delete(kinds.POD, "a", "default"))
+        assert deleted["metadata"]["deletionTimestamp"].startswith("9999-")
+
+    in_world(story)
+
+
+def test_a_request_keeps_few_warnings():
+    request = ApiRequest("create", BUILT_IN[kinds.POD])
+    for number in range(5000):
+        request.advise(f"warning {number}")
+    assert len(request.warnings) == 200
