@@ -13,7 +13,7 @@ from wherry.alerts import notifier, secrets
 from wherry.alerts.settings import NAMESPACE, SECRET, TEST_ANNOTATION
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, NotFoundError
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.explain.answer import plain
@@ -31,15 +31,7 @@ def command() -> None:
 @click.option(
     "--timeout", type=click.FloatRange(min=0), default=120.0, help="Seconds to wait for the master."
 )
-@click.option(
-    "--kubeconfig",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    default=None,
-    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
-)
-@click.option(
-    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-)
+@cluster_options
 def test(timeout: float, kubeconfig: Path | None, context: str) -> None:
     """Have the leading master send a test alert to each destination, and call the heartbeat URL.
 

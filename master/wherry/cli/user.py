@@ -27,7 +27,7 @@ from wherry.api.errors import (
     UnauthorizedError,
 )
 from wherry.api.kinds import Kind
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 from wherry.client.credentials import StaticCredentials, read_pem
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
@@ -43,16 +43,6 @@ _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?")
 _NAMESPACE: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 _WAIT_S: Final = 120.0
 _POLL_S: Final = 0.2
-
-_kubeconfig = click.option(
-    "--kubeconfig",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    default=None,
-    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
-)
-_context = click.option(
-    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-)
 
 
 def _checked_name(_context: click.Context, parameter: click.Parameter, text: str) -> str:
@@ -99,8 +89,7 @@ def command() -> None:
     callback=_checked_server,
     help="The URL at which the user reaches the API.  [default: that of your kubeconfig]",
 )
-@_kubeconfig
-@_context
+@cluster_options
 def add(
     name: str, namespace: str, role: str, server: str, kubeconfig: Path | None, context: str
 ) -> None:
@@ -116,8 +105,7 @@ def add(
 
 
 @command.command("list")
-@_kubeconfig
-@_context
+@cluster_options
 def list_users(kubeconfig: Path | None, context: str) -> None:
     """Show each user's namespaces and roles, also those from bindings that others made."""
     rows = asyncio.run(_rows(load(kubeconfig, context)))
@@ -131,8 +119,7 @@ def list_users(kubeconfig: Path | None, context: str) -> None:
 
 @command.command("remove")
 @click.argument("name", callback=_checked_name)
-@_kubeconfig
-@_context
+@cluster_options
 def remove(name: str, kubeconfig: Path | None, context: str) -> None:
     """End the token of NAME on all masters, and name the access that the user may have kept.
 

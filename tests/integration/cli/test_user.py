@@ -1,0 +1,148 @@
+"""`wherry user` on a hollow cluster; docs/users.md is replayed in `clients`."""
+
+import sys
+import threading
+from contextlib import suppress
+from urllib.request import Request, urlopen
+
+import pytest
+import yaml
+
+from support import forks
+from support.clusters.hollow import hollow_cluster
+from support.clusters.kit import deployment, named
+from support.waiting import until
+from wherry.api.errors import ForbiddenError, UnauthorizedError
+from wherry.testing.client import Client
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with hollow_cluster(tmp_path_factory.mktemp("up")) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def admin(cluster):
+    with Client(cluster.kubeconfig) as client:
+        yield client
+
+
+@pytest.fixture
+def user(cluster):
+    def run(*arguments):
+        command = [sys.executable, "-m", "wherry.cli", "user", *arguments]
+        return forks.run([*command, "--kubeconfig", str(cluster.kubeconfig)], timeout=240)
+
+    return run
+
+
+@pytest.fixture
+def add(user, tmp_path):
+    def run(name, *flags):
+        done = user("add", name, *flags)
+        assert done.returncode == 0, done.stderr
+        (tmp_path / name).write_text(done.stdout)
+        return Client(tmp_path / name)
+
+    return run
+
+
+def token_of(client):
+    return yaml.safe_load(client.kubeconfig.read_text())["users"][0]["user"]["token"]
+
+
+def watching(cluster, token, namespace):
+    """Return a thread that lives as long as a watch of the namespace's pods does."""
+    url = f"{cluster.server}/api/v1/namespaces/{namespace}/pods?watch=true"
+    request = Request(url, headers={"Authorization": f"Bearer {token}"})  # noqa: S310
+    answer = urlopen(request, context=cluster.tls(None))  # noqa: S310
+
+    def read():
+        with answer, suppress(Exception):
+            answer.read()
+
+    thread = threading.Thread(target=read, daemon=True)
+    thread.start()
+    return thread
+
+
+def test_a_user_works_inside_the_fence_and_cannot_move_it(add, admin):
+    with add("ann", "-n", "ann", "--role", "admin") as ann:
+        ann.apply(deployment("web"))
+        ann.wait("deployment/web", "condition=Available", timeout=180)
+        (pod,) = ann.get("pods")
+        assert pod["spec"]["containers"][0]["resources"]["limits"]["memory"] == "512Mi"
+        for refused in (
+            lambda: ann.patch(
+                "namespace/ann", {"metadata": {"labels": {"wherry.io/fenced": None}}}
+            ),
+            lambda: ann.delete("resourcequota/wherry-fence"),
+            lambda: ann.delete("limitrange/wherry-fence"),
+            lambda: ann.get("secrets", namespace="wherry-users"),
+        ):
+            with pytest.raises(ForbiddenError):
+                refused()
+    admin.patch("namespace/ann", {"metadata": {"labels": {"wherry.io/fenced": None}}})
+    for kind in ("resourcequota", "limitrange"):
+        admin.wait(f"{kind}/wherry-fence", "delete", namespace="ann", timeout=180)
+
+
+def test_adding_again_changes_the_role_and_keeps_the_token(add, user):
+    with add("bob", "-n", "default") as bob:
+        token = token_of(bob)
+        bob.apply(named("ConfigMap", "a"))
+    assert "kubectl label namespace default" in user("add", "bob", "-n", "default").stderr
+    with add("bob", "-n", "default", "--role", "view") as bob:
+        assert token_of(bob) == token
+        with pytest.raises(ForbiddenError):
+            bob.apply(named("ConfigMap", "b"))
+    assert ["bob", "default", "view", "no"] in [
+        row.split()[:4] for row in user("list").stdout.splitlines()
+    ]
+    assert "serviceaccount/default -n default" in user("remove", "bob").stdout
+
+
+def test_removing_ends_the_token_and_its_watches_and_names_what_is_left(cluster, add, admin, user):
+    with add("eve", "-n", "eve") as eve, add("joe", "-n", "eve") as joe:
+        account = {"kubernetes.io/service-account.name": "default"}
+        secret = named("Secret", "spare", type="kubernetes.io/service-account-token")
+        eve.apply(secret | {"metadata": {"name": "spare", "annotations": account}})
+        rbac = "rbac.authorization.k8s.io"
+        role = {"apiGroup": rbac, "kind": "ClusterRole", "name": "view"}
+        subjects = [{"kind": "ServiceAccount", "name": "default"}]
+        admin.apply(
+            named("RoleBinding", "robot", f"{rbac}/v1", roleRef=role, subjects=subjects),
+            namespace="eve",
+        )
+        minted = eve.request("POST", "/api/v1/namespaces/eve/serviceaccounts/default/token", {})
+        tokens = token_of(eve), token_of(joe), minted["status"]["token"]
+        own, others, left = (watching(cluster, token, "eve") for token in tokens)
+        said = user("remove", "eve").stdout
+        until(lambda: not own.is_alive(), "the end of the watch")
+        with pytest.raises(UnauthorizedError):
+            eve.get("pods")
+        for each in ("secret/spare", "rolebinding/robot", "serviceaccount/default"):
+            assert f"{each} -n eve" in said
+        assert left.is_alive()
+        admin.delete("serviceaccount/default", namespace="eve")
+        until(lambda: not left.is_alive(), "the end of the account's watch")
+        assert others.is_alive()
+        add("eve", "-n", "eve").close()
+        with pytest.raises(UnauthorizedError):
+            eve.get("pods")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "why"),
+    [
+        (("add", "Ann", "-n", "a"), "lower-case"),
+        (("add", "ann", "-n", "../a"), "lower-case"),
+        (("add", "ann", "-n", "wherry-users"), "holds the tokens"),
+        (("add", "ann", "-n", "a", "--server", "http://a"), "expected https://"),
+        (("remove", "nobody"), "there is no user nobody"),
+    ],
+)
+def test_a_mistake_is_named(user, arguments, why):
+    done = user(*arguments)
+    assert (done.returncode != 0, done.stdout, why in done.stderr) == (True, "", True)
