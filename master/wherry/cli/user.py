@@ -18,7 +18,7 @@ import click
 import orjson
 import yaml
 
-from wherry.api import Json, fence, kinds
+from wherry.api import Json, kinds
 from wherry.api.errors import (
     AlreadyExistsError,
     ConfigError,
@@ -27,6 +27,7 @@ from wherry.api.errors import (
     UnauthorizedError,
 )
 from wherry.api.kinds import Kind
+from wherry.api.objects import fence
 from wherry.cli.access import cluster_options, load
 from wherry.client.credentials import StaticCredentials, read_pem
 from wherry.client.kubeconfig import ClientConfig

@@ -21,8 +21,8 @@ from random import Random
 
 from wherry.api import kinds
 from wherry.api.clock import Clock
-from wherry.api.cluster_ports import cluster_ports
 from wherry.api.objects import EndpointSlice, Node, Service
+from wherry.api.objects.cluster_ports import cluster_ports
 from wherry.api.objects.service_cidr import ServiceCIDR
 from wherry.api.times import format_time
 from wherry.client.api import Api

@@ -6,8 +6,9 @@ import orjson
 import pytest
 
 from support.apiserver.registry_world import World, in_world
-from wherry.api import fence, kinds
+from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError, InvalidError
+from wherry.api.objects import fence
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.pki.reserved import NAMES_CONFIG_MAP

@@ -11,10 +11,9 @@ from msgspec.structs import replace
 from wherry.addons.ingress import outside
 from wherry.addons.ingress.table import Action, Endpoint
 from wherry.addons.ingress.views import Class, Ingress, Secret, SecretData, Settings
-from wherry.api import fence
 from wherry.api.gateway import Gateway, HttpRoute, Object, Reference, ReferenceGrant
 from wherry.api.kinds import INGRESS, SERVICE, Kind
-from wherry.api.objects import EndpointSlice, Service
+from wherry.api.objects import EndpointSlice, Service, fence
 
 NAMESPACE: Final = "kube-system"
 NAME: Final = "wherry-ingress"

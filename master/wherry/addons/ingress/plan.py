@@ -7,8 +7,8 @@ from wherry.addons.ingress import sharing, syntax
 from wherry.addons.ingress.challenge import challenge_rules
 from wherry.addons.ingress.cluster import Cluster
 from wherry.addons.ingress.gateway import GatewayState, translate_gateways
-from wherry.addons.ingress.http_route import RouteState, translate_routes
 from wherry.addons.ingress.ingress import Translated, translate_ingresses
+from wherry.addons.ingress.routes.http_route import RouteState, translate_routes
 from wherry.addons.ingress.table import (
     STANDARD_PORTS,
     Entry,

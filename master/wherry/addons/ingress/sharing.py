@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from wherry.addons.ingress import secret
 from wherry.addons.ingress.cluster import Cluster
 from wherry.addons.ingress.gateway import GatewayState, Problem
-from wherry.addons.ingress.http_route import RouteState
 from wherry.addons.ingress.ingress import Translated
+from wherry.addons.ingress.routes.http_route import RouteState
 from wherry.addons.ingress.table import Action, Certificate, Match, Rule
-from wherry.api.fence import patterns_of
 from wherry.api.objects import ObjectMeta
+from wherry.api.objects.fence import patterns_of
 
 NAMESPACE_HASHING_MS: Final = 3000
 CLUSTER_HASHING_MS: Final = 10_000

@@ -8,8 +8,8 @@ import msgspec
 
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
 from wherry.addons.ingress.gateway import GatewayState, ListenerState, Problem
-from wherry.addons.ingress.http_route import RouteState
 from wherry.addons.ingress.plan import Plan
+from wherry.addons.ingress.routes.http_route import RouteState
 from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Port
 from wherry.addons.ingress.views import CONTROLLER
 from wherry.api import Json

@@ -9,8 +9,9 @@ import logging
 from contextlib import suppress
 from typing import Any, Final
 
-from wherry.api import fence, kinds
+from wherry.api import kinds
 from wherry.api.errors import WherryError
+from wherry.api.objects import fence
 from wherry.apiserver.access.authentication.authenticator import Lookup
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN

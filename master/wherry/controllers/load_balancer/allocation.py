@@ -12,7 +12,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.api import cluster_ports
 from wherry.api.families import IPV4, family_of
 from wherry.api.load_balancer import (
     EXCLUDE_LABEL,
@@ -21,7 +20,7 @@ from wherry.api.load_balancer import (
     addresses_of,
     origin_of,
 )
-from wherry.api.objects import Node, Service
+from wherry.api.objects import Node, Service, cluster_ports
 from wherry.controllers.load_balancer.settings import CONFIG_MAP_KEY, Settings
 from wherry.controllers.load_balancer.wishes import (
     ENABLE_LABEL,

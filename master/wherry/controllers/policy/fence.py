@@ -6,8 +6,8 @@ They are created when they are missing and never overwritten, so an administrato
 from collections.abc import Iterable
 from typing import Any, Final
 
-from wherry.api import fence
 from wherry.api.kinds import LIMIT_RANGE, NAMESPACE, RESOURCE_QUOTA
+from wherry.api.objects import fence
 from wherry.control.framework import Action, Caches, Create, Environment, Result, Source, own_key
 from wherry.control.guarded import delete
 

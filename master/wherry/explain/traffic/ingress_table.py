@@ -17,8 +17,8 @@ from wherry.addons.ingress.plan import plan
 from wherry.addons.ingress.table import Rule
 from wherry.api import Json, gateway, kinds
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
-from wherry.api.fence import patterns_of
 from wherry.api.objects import ObjectMeta, Service, View
+from wherry.api.objects.fence import patterns_of
 from wherry.explain.reader import CachedReader
 
 T = TypeVar("T")

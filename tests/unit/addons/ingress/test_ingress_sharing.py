@@ -12,8 +12,8 @@ from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.haproxy.archive import default_certificate
 from wherry.addons.ingress.plan import plan
 from wherry.addons.ingress.table import HTTP, Certificate, Rule
-from wherry.api import fence, gateway, kinds
-from wherry.api.objects import EndpointSlice, Service
+from wherry.api import gateway, kinds
+from wherry.api.objects import EndpointSlice, Service, fence
 from wherry.explain.ask import judge
 from wherry.explain.reader import CachedReader
 

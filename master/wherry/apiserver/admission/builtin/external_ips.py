@@ -12,8 +12,8 @@ from typing import Final
 import orjson
 
 from wherry.api import Object, kinds
-from wherry.api.cluster_ports import cluster_ports
 from wherry.api.kinds import Kind
+from wherry.api.objects.cluster_ports import cluster_ports
 from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN

@@ -1,7 +1,7 @@
 """NamespaceFence: refuses what would let a fenced namespace reach or crowd out the others.
 
 Only what a request adds is refused, so objects that are older than the fence can still be changed
-and deleted. `wherry.api.fence` names the fence's other parts.
+and deleted. `wherry.api.objects.fence` names the fence's other parts.
 """
 
 from collections.abc import Iterator, Mapping
@@ -9,10 +9,11 @@ from typing import Final
 
 import orjson
 
-from wherry.api import Object, fence, kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import InvalidQuantityError
 from wherry.api.gateway import HTTP_ROUTE
 from wherry.api.kinds import Kind
+from wherry.api.objects import fence
 from wherry.api.quantity import format_bytes, parse_quantity
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.builtin.bounds import service_rules

@@ -9,7 +9,7 @@ import msgspec
 
 from wherry.api import Object
 from wherry.api.errors import Cause
-from wherry.api.fence import is_fenced
+from wherry.api.objects.fence import is_fenced
 from wherry.apiserver.admission.pod_security import checks
 from wherry.kinds.rules import fields
 

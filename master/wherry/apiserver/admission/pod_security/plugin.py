@@ -5,9 +5,10 @@ from typing import Final
 
 import orjson
 
-from wherry.api import Object, fence, kinds
+from wherry.api import Object, kinds
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import Kind
+from wherry.api.objects import fence
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.pod_security.levels import (

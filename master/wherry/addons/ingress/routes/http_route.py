@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from wherry.addons.ingress import pattern, syntax
 from wherry.addons.ingress.cluster import Backend, Cluster, oldest_first
-from wherry.addons.ingress.filters import apply_filters
 from wherry.addons.ingress.gateway import GatewayState, ListenerState, Problem
-from wherry.addons.ingress.session import session_of
+from wherry.addons.ingress.routes.filters import apply_filters
+from wherry.addons.ingress.routes.session import session_of
 from wherry.addons.ingress.table import (
     ALL,
     LONGEST_MS,
