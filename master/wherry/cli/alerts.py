@@ -3,8 +3,7 @@
 import asyncio
 import sys
 import uuid
-from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import click
 import orjson
@@ -13,10 +12,11 @@ from wherry.alerts import notifier, secrets
 from wherry.alerts.settings import NAMESPACE, SECRET, TEST_ANNOTATION
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, NotFoundError
-from wherry.cli.access import cluster_options, load
+from wherry.cli.access import Context, Kubeconfig, load
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.explain.answer import plain
+from wherry.process.flags import with_parameters
 
 _POLL_S: Final = 0.5
 _OFF: Final = "start every master with --enable alerts"
@@ -28,11 +28,13 @@ def command() -> None:
 
 
 @command.command("test", context_settings={"show_default": True})
-@click.option(
-    "--timeout", type=click.FloatRange(min=0), default=120.0, help="Seconds to wait for the master."
-)
-@cluster_options
-def test(timeout: float, kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def send_test(
+    *,
+    timeout: Annotated[float, click.FloatRange(min=0), "Seconds to wait for the master."] = 120.0,
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
+) -> None:
     """Have the leading master send a test alert to each destination, and call the heartbeat URL.
 
     The exit code is 1 if one of them fails, or if the Secret has a mistake.

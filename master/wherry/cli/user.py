@@ -11,8 +11,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
-from typing import Final
+from typing import Annotated, Final, Literal
 
 import click
 import orjson
@@ -28,11 +27,12 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
-from wherry.cli.access import cluster_options, load
+from wherry.cli.access import Context, Kubeconfig, load
 from wherry.client.credentials import StaticCredentials, read_pem
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.explain.answer import plain
+from wherry.process.flags import Flag, with_parameters
 from wherry.process.text_table import format_columns
 
 _USER: Final = "wherry.io/user"
@@ -71,28 +71,25 @@ def command() -> None:
 
 @command.command("add", context_settings={"show_default": True})
 @click.argument("name", callback=_checked_name)
-@click.option(
-    "--namespace",
-    "-n",
-    required=True,
-    callback=_checked_name,
-    help="The user's namespace. If it does not exist, it is created and fenced.",
-)
-@click.option(
-    "--role",
-    type=click.Choice(["view", "edit", "admin"]),
-    default="edit",
-    help="The ClusterRole that the user gets in that namespace.",
-)
-@click.option(
-    "--server",
-    default="",
-    callback=_checked_server,
-    help="The URL at which the user reaches the API.  [default: that of your kubeconfig]",
-)
-@cluster_options
+@with_parameters
 def add(
-    name: str, namespace: str, role: str, server: str, kubeconfig: Path | None, context: str
+    *,
+    name: str,
+    namespace: Annotated[
+        str,
+        "The user's namespace. If it does not exist, it is created and fenced.",
+        Flag("--namespace", "-n", callback=_checked_name),
+    ],
+    role: Annotated[
+        Literal["view", "edit", "admin"], "The ClusterRole that the user gets in that namespace."
+    ] = "edit",
+    server: Annotated[
+        str,
+        "The URL at which the user reaches the API.  [default: that of your kubeconfig]",
+        Flag(callback=_checked_server),
+    ] = "",
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
 ) -> None:
     """Give NAME a role in a namespace, and print the user's kubeconfig.
 
@@ -106,8 +103,8 @@ def add(
 
 
 @command.command("list")
-@cluster_options
-def list_users(kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def list_users(*, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
     """Show each user's namespaces and roles, also those from bindings that others made."""
     rows = asyncio.run(_rows(load(kubeconfig, context)))
     if not rows:
@@ -120,8 +117,8 @@ def list_users(kubeconfig: Path | None, context: str) -> None:
 
 @command.command("remove")
 @click.argument("name", callback=_checked_name)
-@cluster_options
-def remove(name: str, kubeconfig: Path | None, context: str) -> None:
+@with_parameters
+def remove(*, name: str, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
     """End the token of NAME on all masters, and name the access that the user may have kept.
 
     The user's namespaces and their pods stay.
