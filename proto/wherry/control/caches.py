@@ -1,7 +1,7 @@
 """The informers that the controllers of one process share, one for each kind."""
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from random import Random
 from typing import Any
 
@@ -19,15 +19,20 @@ class InformerSet:
         api: Where to list and watch.
         rng: Jitter of the back-off.
         views: The view in which each kind is cached; every other kind is cached as `Meta`.
+        given: The caller's own informers, for kinds that need a selector.
     """
 
     def __init__(
-        self, api: Api, rng: Random, views: Mapping[Kind, type[View]] | None = None
+        self,
+        api: Api,
+        rng: Random,
+        views: Mapping[Kind, type[View]] | None = None,
+        given: Iterable[Informer[Any]] = (),
     ) -> None:
         self._api = api
         self._rng = rng
         self._views = views or {}
-        self._informers: dict[Kind, Informer[Any]] = {}
+        self._informers: dict[Kind, Informer[Any]] = {each.kind: each for each in given}
         self._indices: set[tuple[Kind, str]] = set()
         self._tasks = asyncio.TaskGroup()
 

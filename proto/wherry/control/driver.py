@@ -25,13 +25,17 @@ from wherry.api.errors import (
     ForbiddenError,
     InvalidError,
     NotFoundError,
+    ServiceUnavailableError,
     StatusError,
+    TimeoutStatusError,
     UnavailableError,
+    WherryError,
     is_of_another,
 )
 from wherry.api.kinds import NAMESPACE, POD, Kind
 from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
+from wherry.client.backoff import exponential_s
 from wherry.client.events import EventRecorder
 from wherry.client.workqueue import MAX_DELAY_S, WorkQueue
 from wherry.control.caches import InformerSet
@@ -40,12 +44,15 @@ from wherry.control.framework import (
     Action,
     Apply,
     Caches,
+    Cancel,
     Controller,
     Create,
     Delete,
     Emit,
     Finalize,
     Patch,
+    Result,
+    Run,
     Source,
     Telling,
 )
@@ -76,6 +83,7 @@ class Pass:
     current: bool
     failure: str
     api: Api
+    running: frozenset[str] = frozenset()
 
     async def fetch(self, kind: Kind, name: str, namespace: str = "") -> Meta | None:
         """Read an object's metadata from the server."""
@@ -165,6 +173,9 @@ class Driver:
         self._expectations = Expectations(self._look)
         self._failures: dict[str, str] = {}
         self._uncertain: dict[str, set[tuple[Kind, str]]] = {}
+        self._running: dict[str, asyncio.Task[float | None]] = {}
+        self._asked_again: set[str] = set()
+        self._task_failures: dict[str, int] = {}
         for index in controller.indices:
             caches.want_index(index)
         for source in controller.sources:
@@ -172,9 +183,9 @@ class Driver:
 
     async def run(self) -> None:
         """Start the workers that reconcile keys, until cancelled; the caches must be synced."""
-        async with asyncio.TaskGroup() as group:
+        async with asyncio.TaskGroup() as self._group:
             for n in range(self._workers):
-                group.create_task(self._work(), name=f"{self._controller.name} {n}")
+                self._group.create_task(self._work(), name=f"{self._controller.name} {n}")
 
     def _listener(self, source: Source) -> Callable[[Any, Any], None]:
         def changed(old: Any, new: Any) -> None:
@@ -244,9 +255,11 @@ class Driver:
         await self._settle(key)
         current = self._expectations.current(key, now_s=self._clock.monotonic())
         failure = self._failures.get(key, "")
-        env = Pass(self._caches, self._clock.now(), current, failure, self._api)
+        env = Pass(
+            self._caches, self._clock.now(), current, failure, self._api, frozenset(self._running)
+        )
         result = await self._controller.reconcile(key, env)
-        await self._perform(key, result.actions)
+        await self._perform(key, result)
         self._failures.pop(key, None)
         self.queue.forget(key)
         if not current:
@@ -256,15 +269,54 @@ class Driver:
         _PASSES.labels(self._controller.name, "ok").inc()
         return result.pause_s
 
-    async def _perform(self, key: str, actions: Sequence[Action]) -> None:
-        for batch in _batches(actions):
+    def _start(self, key: str, action: Run) -> None:
+        def ended(task: asyncio.Task[float | None]) -> None:
+            del self._running[action.name]
+            again_s = 0 if task.cancelled() or action.name in self._asked_again else task.result()
+            self._asked_again.discard(action.name)
+            if again_s is not None:
+                self.queue.add_after(key, again_s)
+
+        if action.name in self._running:
+            self._asked_again.add(action.name)
+        else:
+            self._running[action.name] = self._group.create_task(self._run_task(key, action))
+            self._running[action.name].add_done_callback(ended)
+
+    async def _run_task(self, key: str, action: Run) -> float | None:
+        """Run a long task and perform its actions; return the seconds until the key's next pass."""
+        failures = self._task_failures.pop(action.name, 0)
+        try:
+            result = await action.work()
+            while True:  # the outcome of hours of work outlives a change of the masters
+                with suppress(UnavailableError, ServiceUnavailableError, TimeoutStatusError):
+                    await self._perform(key, result)
+                    break
+                await asyncio.sleep(UNAVAILABLE_S)
+        except Exception as error:  # a bug in one task must not end the others
+            level, is_bug = (
+                logging.DEBUG if failures else logging.WARNING,
+                not isinstance(error, WherryError),
+            )
+            log.log(level, "%s %s: %s", self._controller.name, action.name, error, exc_info=is_bug)
+            self._task_failures[action.name] = failures + 1
+            return exponential_s(failures, first_s=1, most_s=120)
+        if failures and result.again_s == 0:  # a step between two errors does not end the back-off
+            self._task_failures[action.name] = failures
+        return result.again_s
+
+    async def _perform(self, key: str, result: Result) -> None:
+        for batch in [result.actions] if result.independent else _batches(result.actions):
             calls: list[Callable[[], Awaitable[None]]] = []
             for action in batch:
                 if isinstance(action, Create):
                     calls += [self._call(key, action, orjson.dumps(action.body))] * action.count
                 else:
                     calls.append(self._call(key, action, b""))
-            await (_slow_start(calls) if isinstance(batch[0], Create) else _each(calls))
+            if result.independent:
+                await _each(calls, at_once=1)
+            else:
+                await (_slow_start(calls) if isinstance(batch[0], Create) else _each(calls))
 
     def _call(self, key: str, action: Action, body: bytes) -> Callable[[], Awaitable[None]]:
         async def call() -> None:
@@ -281,6 +333,11 @@ class Driver:
                     await self._delete(key, action)
                 case Finalize():
                     await self._finalize(action)
+                case Run():
+                    self._start(key, action)
+                case Cancel():
+                    if (task := self._running.get(action.name)) and not task.cancelling():
+                        task.cancel()
 
         return call
 
@@ -420,15 +477,15 @@ def _parallel(one: Action, other: Action) -> bool:
     return isinstance(one, Delete) and isinstance(other, Delete) and not other.ordered
 
 
-async def _each(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
-    """Run all `calls`, up to `PARALLEL` at once; a refusal of one does not stop the rest.
+async def _each(calls: Sequence[Callable[[], Awaitable[None]]], at_once: int = PARALLEL) -> None:
+    """Run all `calls`, up to `at_once` at a time; a refusal of one does not stop the rest.
 
     Raises:
         WherryError: the first failure, after all calls; at once if no server answers.
     """
     failures: list[BaseException] = []
-    for start in range(0, len(calls), PARALLEL):
-        failures += [e for e in await _together(calls[start : start + PARALLEL]) if e is not None]
+    for start in range(0, len(calls), at_once):
+        failures += [e for e in await _together(calls[start : start + at_once]) if e is not None]
         if any(not isinstance(failure, StatusError) for failure in failures):
             break
     if failures:

@@ -8,8 +8,8 @@ the caches have not shown yet, and calls again.
     cache event -> Source.keys -> work queue -> reconcile(key, env) -> Result -> driver -> Api
 """
 
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 from wherry.api import Json
@@ -109,7 +109,26 @@ class Finalize:
     uid: str
 
 
-Action = Create | Patch | Apply | Delete | Finalize | Emit
+@dataclass(frozen=True, slots=True)
+class Run:
+    """Start the long task `work` beside the passes; its `Result` is performed like a pass's.
+
+    One task of a `name` runs at a time: while it does, this only asks for a pass at its end. If
+    `work` raises an error, the key is reconciled again after 1, 2, 4, up to 120 seconds.
+    """
+
+    name: str
+    work: Callable[[], Awaitable["Result"]]
+
+
+@dataclass(frozen=True, slots=True)
+class Cancel:
+    """Cancel the long task `name`; its key is reconciled when the task has ended."""
+
+    name: str
+
+
+Action = Create | Patch | Apply | Delete | Finalize | Emit | Run | Cancel
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,16 +136,18 @@ class Result:
     """The result of a `reconcile` call: the actions to perform, in order, and when to requeue.
 
     The key is reconciled again within `again_s` seconds, if set, but not before `pause_s`: a pass
-    over thousands of pods must not follow each change of one of them.
+    over thousands of pods must not follow each change of one of them. A refused action skips
+    the later ones, unless they are `independent`.
     """
 
     actions: Sequence[Action] = ()
     again_s: float | None = None
     pause_s: float = 0.0
+    independent: bool = False
 
     def paced(self, objects: int) -> "Result":
         """Return the result with a pause of at least 10 ms for each full 100 `objects` read."""
-        return Result(self.actions, self.again_s, max(self.pause_s, objects // 100 * 0.01))
+        return replace(self, pause_s=max(self.pause_s, objects // 100 * 0.01))
 
 
 NOTHING = Result()
@@ -189,6 +210,11 @@ class Environment(Protocol):
     @property
     def failure(self) -> str:
         """Why the last pass for this key failed to perform its actions, "" if it did not."""
+        ...
+
+    @property
+    def running(self) -> frozenset[str]:
+        """The names of the controller's long tasks (`Run`) that have not ended."""
         ...
 
     async def fetch(self, kind: Kind, name: str, namespace: str = "") -> Meta | None:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Mapping
 from random import Random, SystemRandom
+from typing import Any
 
 from wherry.api.clock import Clock
 from wherry.api.kinds import Kind
@@ -10,6 +11,8 @@ from wherry.api.objects import View
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.client.events import EventRecorder
+from wherry.client.informer import Informer
+from wherry.client.workqueue import MAX_DELAY_S
 from wherry.control.caches import InformerSet
 from wherry.control.driver import Driver
 from wherry.control.framework import Controller
@@ -22,6 +25,8 @@ async def run_controllers(
     clock: Clock | None = None,
     rng: Random | None = None,
     views: Mapping[Kind, type[View]] | None = None,
+    informers: Iterable[Informer[Any]] = (),
+    most_delay_s: float = MAX_DELAY_S,
 ) -> None:
     """Run controllers on shared caches until cancelled.
 
@@ -31,15 +36,27 @@ async def run_controllers(
         clock: Dates and measured time; by default the machine's.
         rng: Jitter of retries, and names of Events.
         views: The view in which each kind is cached; every other kind is cached as `Meta`.
+        informers: The caller's own informers, for kinds that need a selector.
+        most_delay_s: The longest back-off of a key that keeps failing.
     """
     clock, rng = clock or SystemClock(), rng or SystemRandom()
-    caches = InformerSet(api, rng, views)
+    caches = InformerSet(api, rng, views, informers)
     async with asyncio.TaskGroup() as group:
         drivers = []
         for controller in controllers:
             events = EventRecorder(api, clock, controller.name, rng=rng)
             group.create_task(events.run(), name="events")
-            drivers.append(Driver(controller, api, caches, clock=clock, rng=rng, events=events))
+            drivers.append(
+                Driver(
+                    controller,
+                    api,
+                    caches,
+                    clock=clock,
+                    rng=rng,
+                    events=events,
+                    most_delay_s=most_delay_s,
+                )
+            )
         group.create_task(caches.run(), name="informers")
         await caches.wait_synced()
         for driver in drivers:

@@ -22,6 +22,7 @@ from wherry.control.driver import Driver
 from wherry.control.expectations import TIMEOUT_S, Expectations, Expected, Seen, is_met
 from wherry.control.framework import (
     Action,
+    Cancel,
     Create,
     Delete,
     Emit,
@@ -29,6 +30,7 @@ from wherry.control.framework import (
     Index,
     Patch,
     Result,
+    Run,
     Source,
     Telling,
     own_key,
@@ -446,3 +448,82 @@ def test_a_creation_whose_answer_was_lost_is_not_repeated() -> None:
         assert len(api.objects(POD)) == wanted
 
     play(decide, story, api=Lossy)
+
+
+def test_a_long_task_runs_once_and_its_outcome_outlives_the_masters() -> None:
+    started, may_end = [], asyncio.Event()
+
+    async def work() -> Result:
+        started.append(True)
+        await may_end.wait()
+        return Result([a_pod()], again_s=0)
+
+    def decide(_key: str, env: Environment) -> Sequence[Action]:
+        return [Run("task", work)] if env.current and not env.caches[POD].values() else []
+
+    async def story(api: Refusing, controller: Scripted) -> None:
+        await put(api)
+        await put(api, "second")
+        await eventually(lambda: len(controller.passes) == 2)
+        await api.delete(CONFIG_MAP, "second", "default")
+        api.error = UnavailableError("no master")
+        may_end.set()
+        await eventually(lambda: api.attempts > 3)
+        api.error = None
+        await eventually(lambda: api.objects(POD))
+        await asyncio.sleep(60)
+        assert len(started) == 1
+
+    play(decide, story)
+
+
+@pytest.mark.parametrize("error", [WherryError("refused"), KeyError("a bug")])
+def test_a_long_task_that_fails_backs_off(error: Exception) -> None:
+    async def work() -> Result:
+        raise error
+
+    async def story(api: Refusing, controller: Scripted) -> None:
+        await put(api)
+        await asyncio.sleep(400)
+        pauses = [round(b[0] - a[0]) for a, b in itertools.pairwise(controller.passes)]
+        assert pauses == [1, 2, 4, 8, 16, 32, 64, 120, 120]
+
+    play(lambda _key, _env: [Run("task", work)], story)
+
+
+def test_a_cancelled_task_counts_as_running_until_it_has_cleaned_up() -> None:
+    seen, cleaned = [], []
+
+    async def work() -> Result:
+        try:
+            await asyncio.sleep(3600)
+        finally:
+            await asyncio.sleep(10)
+            cleaned.append(True)
+        return Result()
+
+    def decide(_key: str, env: Environment) -> Sequence[Action]:
+        seen.append(set(env.running))
+        return [Run("task", work)] if len(seen) == 1 else [Cancel("task")]
+
+    async def story(api: Refusing, _controller: Scripted) -> None:
+        for name in "abc":
+            await put(api, name)
+            await asyncio.sleep(1)
+        await asyncio.sleep(20)
+        assert (seen, cleaned) == ([set(), {"task"}, {"task"}, set()], [True])
+
+    play(decide, story)
+
+
+def test_a_refusal_does_not_skip_independent_actions() -> None:
+    async def work() -> Result:
+        made = Create(CONFIG_MAP, "default", {"metadata": {"name": "made"}}, exists_ok=True)
+        return Result([a_pod(), made], independent=True)
+
+    async def story(api: Refusing, _controller: Scripted) -> None:
+        api.error = ForbiddenError("quota")
+        await put(api)
+        await eventually(lambda: len(api.objects(CONFIG_MAP)) == 2)
+
+    play(lambda _key, _env: [Run("task", work)], story)
