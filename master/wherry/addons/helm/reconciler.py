@@ -44,6 +44,7 @@ from wherry.api.times import format_time, parse_time
 from wherry.client.api import Api
 from wherry.client.backoff import exponential_s
 from wherry.client.events import EventRecorder
+from wherry.control.framework import reference
 
 log = logging.getLogger(__name__)
 FINALIZER: Final = "wherry.io/helm-uninstall"
@@ -255,22 +256,21 @@ class Pass:
     async def _count(self, error: HelmError, step: Step) -> None:
         status, text = self._status, str(error)
         if step is Step.ROLLBACK:
-            first = status.last_error.partition("; the rollback has failed too")[0]
-            text = f"{first}; the rollback has failed too: {text}"
+            status = replace(status, rollback_error=text)
         elif "conflict with" in text or "conflicts with" in text:
             text += "; spec.forceConflicts overwrites such fields"
         elif timed_out(text):
             text += "; spec.timeout sets how long helm waits"
             if inputs.waits(self._chart):
                 text += f'; with the annotation {inputs.WAIT}: "false" it waits only for hooks'
+        if step is not Step.ROLLBACK:
+            status = replace(status, last_error=text, rollback_error="")
         log.warning("%s: %s", self._meta.key, error)
-        self._event("Warning", f"{step.name.title()}Failed", text)
+        self._event("Warning", f"{step.name.title()}Failed", status.error)
         delay_s = exponential_s(status.failures, first_s=10, most_s=600)
         retry_after = format_time(self._clock.now() + delay_s)
         failures = status.failures + 1
-        await self._write(
-            replace(status, failures=failures, last_error=text, retry_after=retry_after)
-        )
+        await self._write(replace(status, failures=failures, retry_after=retry_after))
 
     async def _delete(self) -> None:
         if FINALIZER in self._meta.finalizers:
@@ -336,7 +336,7 @@ class Pass:
         `error` is the message of Failed; it defaults to the last error in `status`.
         """
         status, now = status or self._status, self._clock.now()
-        error = status.last_error if error is None else error
+        error = status.error if error is None else error
         rows = (("Ready", reason == "Deployed", message), ("Failed", bool(error), error))
         new = [
             replace(
@@ -353,7 +353,7 @@ class Pass:
         await self._write(replace(status, conditions=new))
         if before != [(each.reason, each.message) for each in new]:
             log.info("%s: %s: %s", self._meta.key, reason, message)
-            if error and error != status.last_error:
+            if error and error != status.error:
                 self._event("Warning", reason, error)
             else:
                 self._event("Warning" if reason == "NotReady" else "Normal", reason, message)
@@ -382,10 +382,7 @@ class Pass:
             )
 
     def _event(self, type_: str, reason: str, message: str) -> None:
-        meta = self._meta
-        kind = {"apiVersion": HELM_CHART.api_version, "kind": HELM_CHART.kind}
-        about = {**kind, "namespace": meta.namespace, "name": meta.name, "uid": meta.uid}
-        self._events.event(about, type_, reason, message)
+        self._events.event(reference(HELM_CHART, self._meta), type_, reason, message)
 
 
 async def read(api: Api, namespace: str, name: str) -> HelmChart | None:

@@ -85,8 +85,15 @@ class Status(View, frozen=True, kw_only=True):
     failures: int = 0
     rollbacks: int = 0
     last_error: str = ""
+    rollback_error: str = ""
     retry_after: str = ""
     wait_by_default: str = ""
+
+    @property
+    def error(self) -> str:
+        """The message of the condition Failed."""
+        too = self.rollback_error and f"; the rollback has failed too: {self.rollback_error}"
+        return self.last_error + too
 
 
 class HelmChart(View, frozen=True, kw_only=True):

@@ -115,6 +115,7 @@ spec:
                 failures: {type: integer, description: Failed attempts with this digest.}
                 rollbacks: {type: integer, description: Rollbacks with this digest.}
                 lastError: {type: string, description: helm's last error with this digest.}
+                rollbackError: {type: string, description: Why the rollback after that error has failed too.}
                 retryAfter: {type: string, format: date-time, description: The time of the next attempt.}
                 waitByDefault:
                   description: >-
