@@ -1,6 +1,6 @@
 """The ACME control loop: each pass checks all certificates and starts the orders that are due.
 
-An order takes minutes, so it runs as a task beside the passes. The ManagedCertificates, which
+An order takes minutes, so it is a long task of the driver. The ManagedCertificates, which
 record the orders, are read from the API server and not from a cache: a stale one would cause a
 duplicate order.
 """
@@ -8,7 +8,8 @@ duplicate order.
 import asyncio
 import logging
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import suppress
+from functools import partial
 from importlib.resources import files
 from random import Random
 from typing import Any, Final
@@ -53,7 +54,19 @@ from wherry.api.yaml_text import decode
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.informer import Informer
-from wherry.control.framework import Emit
+from wherry.control.caches import InformerSet
+from wherry.control.driver import Driver
+from wherry.control.framework import (
+    Action,
+    Apply,
+    Create,
+    Delete,
+    Emit,
+    Environment,
+    Patch,
+    Result,
+    Run,
+)
 from wherry.pki.certificates import create_key
 
 log = logging.getLogger(__name__)
@@ -83,20 +96,29 @@ class Controller:
     the host's HTTP-01 challenge rule.
     """
 
+    name = NAME
+    sources = indices = ()
+
     def __init__(self, api: Api, clock: Clock, rng: Random, *, settle_s: float = 10.0) -> None:
         self._api, self._clock, self._settle_s = api, clock, settle_s
         self._events = EventRecorder(api, clock, NAME, rng=rng)
-        self._tasks = asyncio.TaskGroup()
-        self._changed = asyncio.Event()
-        self._running: set[str] = set()
-        self._answered_since: dict[tuple[str, str], float] = {}
+        self._driver = Driver(
+            self,
+            api,
+            InformerSet(api, rng),
+            clock=clock,
+            rng=rng,
+            events=self._events,
+            most_delay_s=_PERIOD_S,
+        )
+        self._answered_since: dict[tuple[str, ...], float] = {}
         self._warned_at: dict[tuple[str, str], float] = {}
         self._defined = False
         self._informers: list[Informer[Any]] = []
 
         def watch(kind: Kind, view: type[View], **options: Any) -> Informer[Any]:
             made: Informer[Any] = Informer(api, kind, view, rng=rng, **options)
-            made.add_listener(lambda *_: self._changed.set())
+            made.add_listener(lambda *_: self._driver.queue.add("certificates"))
             self._informers.append(made)
             return made
 
@@ -117,25 +139,15 @@ class Controller:
 
     async def run(self) -> None:
         """Run the informers and the certificate control loop until cancelled."""
-        async with self._tasks:
-            self._tasks.create_task(self._events.run())
-            for informer in self._informers:
-                self._tasks.create_task(informer.run())
-            while True:
-                self._changed.clear()
-                soon = True
-                with _logged("certificates are not looked after"):
-                    soon = await self._pass()
-                await asyncio.sleep(_PAUSE_S)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(1.0 if soon else _PERIOD_S):
-                        await self._changed.wait()
+        self._driver.queue.add("certificates")
+        async with asyncio.TaskGroup() as tasks:
+            for run in (self._events.run, self._driver.run, *(it.run for it in self._informers)):
+                tasks.create_task(run())
 
-    async def _pass(self) -> bool:
-        """Reconcile all certificates; return True if another pass is due within a second."""
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Update all ManagedCertificates, and start the orders that are due."""
         if not await self._is_synced():
-            return True
-        running, now_s = frozenset(self._running), self._clock.now()
+            return Result(again_s=1.0, pause_s=_PAUSE_S)
         listed = (await self._api.list(MANAGED_CERTIFICATE)).items
         records = {
             it.metadata.key: it for it in (msgspec.json.decode(raw, type=Object) for raw in listed)
@@ -144,34 +156,39 @@ class Controller:
         stand_back = self._stands_back()
         ingresses, gateways = self._ingresses.values(), self._gateways.values()
         wanted, warnings = ({}, []) if stand_back else wishes(ingresses, gateways)
+        issuers = {} if stand_back else await self._read_issuers()
         world = World(
-            now_s=now_s,
-            issuers={} if stand_back else await self._read_issuers(),
+            now_s=env.now,
+            issuers=issuers,
             secrets=dict(self._certificates.items),
             served=claims(ingresses, gateways, self._routes.values()),
             entrance=any(each.status.load_balancer.ingress for each in self._entrance.values()),
-            running=running,
+            running=env.running,
         )
-        self._warn(warnings)
         decisions = {
             key: decide(key, wish, old.get(key, CertificateStatus()), world)
             for key, wish in wanted.items()
         }
-        await self._answer_challenges(decisions, running)
+        actions: list[Action] = [*self._warn(warnings), *self._report(issuers)]
+        actions += await self._answer_challenges(decisions, env.running)
         for key, decision in decisions.items():
-            with _logged(key):
-                await self._write_status(key, records.get(key), decision.status)
-                if decision.order and decision.due and self._may_start(decision.order):
-                    await self._start(key, decision.order, old.get(key, CertificateStatus()))
+            if key not in records:
+                body = _body(MANAGED_CERTIFICATE, key.split("/")[1], await self._owned())
+                actions.append(Create(MANAGED_CERTIFICATE, key.split("/")[0], body))
+            actions += _status(key, decision.status, records.get(key))
+        due = [(key, it.order) for key, it in decisions.items() if it.order and it.due]
+        ready = [(key, order) for key, order in due if key in old and self._is_answered(order)]
+        for key, order in ready[: _MAX_ORDERS - len(env.running)]:
+            actions.append(Run(key, partial(self._order, key, order, old[key])))
         for key in records.keys() - wanted.keys():
             meta = records[key].metadata
             # The back-off outlives an Ingress that is deleted and created again.
-            if stand_back or now_s >= next_order_s(old[key].last_order):
-                await self._api.delete(MANAGED_CERTIFICATE, meta.name, meta.namespace, uid=meta.uid)
+            if stand_back or env.now >= next_order_s(old[key].last_order):
+                actions.append(Delete(MANAGED_CERTIFICATE, meta.namespace, meta.name, meta.uid))
             else:
                 unused = {"conditions": None, "notAfter": None, "renewalTime": None}
-                await self._write_status(key, records[key], unused)
-        return any(each.due for each in decisions.values())
+                actions += _status(key, unused, records[key])
+        return Result(actions, 1.0 if due else _PERIOD_S, _PAUSE_S, independent=True)
 
     def _stands_back(self) -> bool:
         return any(each.is_cert_manager for each in self._deployments.values())
@@ -203,16 +220,14 @@ class Controller:
         kind, name = kinds.CUSTOM_RESOURCE_DEFINITION, document["metadata"]["name"]
         with suppress(NotFoundError):
             actual = msgspec.json.decode(await self._api.get(kind, name))
-            if "Wherry" not in str(actual["spec"]["versions"]):
+            fields = actual["metadata"].get("managedFields", ())
+            ours = (each["fieldsV1"] for each in fields if each["manager"] == NAME)
+            if not any("f:versions" in each.get("f:spec", ()) for each in ours):
                 return  # cert-manager's own
         await self._api.apply(kind, name, msgspec.json.encode(document), manager=NAME)
 
     async def _read_issuers(self) -> dict[str, issuer.Issuer | str]:
-        """Parse all ClusterIssuers, and write each one's Ready condition.
-
-        The result maps each name to the parsed issuer, or to a text that says why it cannot be
-        used.
-        """
+        """Parse all ClusterIssuers by name; a string says why one cannot be used."""
         secrets = {each.metadata.name: each.data for each in self._credentials.values()}
         found: dict[str, issuer.Issuer | str] = {}
         for each in self._issuers.values():
@@ -221,8 +236,6 @@ class Controller:
                 found[name] = lego.missing() or await self._read_issuer(each, secrets)
             except (ValueError, StatusError) as error:
                 found[name] = str(error)
-            with _logged(f"ClusterIssuer {name}"):
-                await self._report(each, found[name])
         return found
 
     async def _read_issuer(
@@ -234,39 +247,42 @@ class Controller:
             name, key = error.args
         with suppress(AlreadyExistsError):
             body = _body(SECRET, name, {}, data={key: create_key()})
-            await self._api.create(SECRET, body, issuer.NAMESPACE)
+            await self._api.create(SECRET, msgspec.json.encode(body), issuer.NAMESPACE)
         stored = msgspec.json.decode(
             await self._api.get(SECRET, name, issuer.NAMESPACE), type=Secret
         )
         return issuer.parse(given, {**secrets, name: stored.data})
 
-    async def _report(self, given: issuer.ClusterIssuer, parsed: issuer.Issuer | str) -> None:
-        old = next(iter(given.status.get("conditions") or ()), None)
-        ready = not isinstance(parsed, str)
-        condition = {
-            "type": "Ready",
-            "status": str(ready),
-            "reason": "Configured" if ready else "NotUsable",
-            "message": "the server is first asked with an order" if ready else parsed,
-            "observedGeneration": given.metadata.generation,
-            "lastTransitionTime": transition_time(old, str(ready), self._clock.now()),
-        }
-        if condition != old:
-            body = msgspec.json.encode({"status": {"conditions": [condition]}})
-            await self._api.patch(CLUSTER_ISSUER, given.metadata.name, body, subresource="status")
+    def _report(self, issuers: Mapping[str, issuer.Issuer | str]) -> Iterator[Patch]:
+        for name, parsed in issuers.items():
+            given = self._issuers.get(name) or issuer.ClusterIssuer()
+            old = next(iter(given.status.get("conditions") or ()), None)
+            ready = not isinstance(parsed, str)
+            condition = {
+                "type": "Ready",
+                "status": str(ready),
+                "reason": "Configured" if ready else "NotUsable",
+                "message": "the server is first asked with an order" if ready else parsed,
+                "observedGeneration": given.metadata.generation,
+                "lastTransitionTime": transition_time(old, str(ready), self._clock.now()),
+            }
+            if condition != old:
+                yield Patch(
+                    CLUSTER_ISSUER, "", name, {"status": {"conditions": [condition]}}, "status"
+                )
 
-    def _warn(self, warnings: list[Emit]) -> None:
+    def _warn(self, warnings: list[Emit]) -> Iterator[Emit]:
         now_s = self._clock.now()
         self._warned_at = {k: at for k, at in self._warned_at.items() if now_s - at < _WARN_AGAIN_S}
         for each in warnings:
             if (key := (each.ref.get("uid", ""), each.message)) not in self._warned_at:
                 self._warned_at[key] = now_s
-                self._events.event(each.ref, each.type, each.reason, each.message)
+                yield each
 
     async def _answer_challenges(
         self, decisions: Mapping[str, Decision], running: frozenset[str]
-    ) -> None:
-        """Write the Secret from which the ingress answers ACME HTTP-01 challenges.
+    ) -> list[Apply]:
+        """Update the Secret from which the ingress answers ACME HTTP-01 challenges.
 
         It lists the ACME account's thumbprint for each host. If certificates share a host, a
         running or due order wins.
@@ -279,12 +295,14 @@ class Controller:
             for host in order.wish.hosts
         }
         text = "".join(f"{host} {account}\n" for host, account in sorted(accounts.items())).encode()
-        actual = self._challenges.get(f"{_SYSTEM}/{CHALLENGES}") or Secret()
-        if actual.data.get(CHALLENGES_KEY, b"") != text:
-            body = _body(SECRET, CHALLENGES, await self._owned(), data={CHALLENGES_KEY: text})
-            await self._api.apply(SECRET, CHALLENGES, body, _SYSTEM, manager=NAME)
-        since, now_s = self._answered_since, self._clock.monotonic()
-        self._answered_since = {each: since.get(each, now_s) for each in accounts.items()}
+        secret = self._challenges.get(f"{_SYSTEM}/{CHALLENGES}") or Secret()
+        actual, since = secret.data.get(CHALLENGES_KEY, b""), self._answered_since
+        answered = (tuple(line.split()) for line in actual.decode(errors="replace").splitlines())
+        self._answered_since = {each: since.get(each, self._clock.monotonic()) for each in answered}
+        if actual == text:
+            return []
+        body = _body(SECRET, CHALLENGES, await self._owned(), data={CHALLENGES_KEY: text})
+        return [Apply(SECRET, _SYSTEM, CHALLENGES, body)]
 
     async def _owned(self) -> Json:
         """Return metadata with an ownerReference to the add-on's ClusterRole `wherry:acme`.
@@ -296,34 +314,18 @@ class Controller:
         owner = {"apiVersion": kind.api_version, "kind": kind.kind, "name": role.name}
         return {"ownerReferences": [owner | {"uid": role.uid}]}
 
-    async def _write_status(self, key: str, record: Object | None, status: Json) -> None:
-        if record is None:
-            namespace, name = key.split("/")
-            body = _body(MANAGED_CERTIFICATE, name, await self._owned())
-            await self._api.create(MANAGED_CERTIFICATE, body, namespace)
-        if record is None or any(
-            record.status.get(field) != value for field, value in status.items()
-        ):
-            await self._patch(key, status)
-
-    async def _patch(self, key: str, status: Json) -> None:
-        namespace, name = key.split("/")
-        body = msgspec.json.encode({"status": status})
-        await self._api.patch(MANAGED_CERTIFICATE, name, body, namespace, subresource="status")
-
-    def _may_start(self, order: Order) -> bool:
+    def _is_answered(self, order: Order) -> bool:
         now_s, account = self._clock.monotonic(), order.issuer.account.thumbprint
         since = [self._answered_since.get((host, account)) for host in order.wish.hosts]
         settled = all(each is not None and now_s - each >= self._settle_s for each in since)
-        return len(self._running) < _MAX_ORDERS and (settled or bool(order.solver.provider))
+        return settled or bool(order.solver.provider)
 
-    async def _start(self, key: str, order: Order, old: CertificateStatus) -> None:
-        await self._patch(key, {"lastOrder": begun(old.last_order, order, self._clock.now())})
-        self._running.add(key)
-        self._tasks.create_task(self._order(key, order))
-
-    async def _order(self, key: str, order: Order) -> None:
+    async def _order(self, key: str, order: Order, old: CertificateStatus) -> Result:
         namespace, name = key.split("/")
+        body = msgspec.json.encode(
+            {"status": {"lastOrder": begun(old.last_order, order, self._clock.now())}}
+        )
+        await self._api.patch(MANAGED_CERTIFICATE, name, body, namespace, subresource="status")
         log.info("%s: ordering a certificate for %s", key, ", ".join(order.wish.hosts))
         try:
             with suppress(NotFoundError):
@@ -336,10 +338,7 @@ class Controller:
         except WherryError as error:
             outcome = {"lastOrder": {"error": str(error)}}
             log.warning("%s: %s", key, error)
-        with _logged(key):
-            await self._patch(key, outcome)
-        self._running.remove(key)
-        self._changed.set()
+        return Result(_status(key, outcome), again_s=0)
 
     async def _save(self, namespace: str, name: str, order: Order, data: dict[str, bytes]) -> None:
         """Write an issued certificate to its TLS Secret, retrying for about two minutes.
@@ -352,7 +351,9 @@ class Controller:
             "cert-manager.io/issuer-group": CLUSTER_ISSUER.group,
             SERVER: order.issuer.acme.server,
         }
-        body = _body(SECRET, name, {"annotations": notes}, type=_TLS, data=data)
+        body = msgspec.json.encode(
+            _body(SECRET, name, {"annotations": notes}, type=_TLS, data=data)
+        )
         for left in reversed(range(_SAVE_ATTEMPTS)):
             try:
                 await self._api.apply(SECRET, name, body, namespace, manager=NAME)
@@ -364,18 +365,14 @@ class Controller:
                 return
 
 
-def _body(kind: Kind, name: str, metadata: Json, **fields: Any) -> bytes:
+def _body(kind: Kind, name: str, metadata: Json, **fields: Any) -> Json:
     head = {"apiVersion": kind.api_version, "kind": kind.kind}
-    return msgspec.json.encode(head | {"metadata": {"name": name, **metadata}, **fields})
+    return head | {"metadata": {"name": name, **metadata}, **msgspec.to_builtins(fields)}
 
 
-@contextmanager
-def _logged(what: str) -> Iterator[None]:
-    """Log and suppress a `WherryError` in the block, with `what` as the log line's subject.
-
-    One refused write then does not stop the others; the next pass repeats it.
-    """
-    try:
-        yield
-    except WherryError as error:
-        log.warning("%s: %s", what, error)
+def _status(key: str, status: Json, record: Object | None = None) -> list[Patch]:
+    """Return the patch of a ManagedCertificate's status, unless the `record` has these values."""
+    if record and all(record.status.get(field) == value for field, value in status.items()):
+        return []
+    namespace, name = key.split("/")
+    return [Patch(MANAGED_CERTIFICATE, namespace, name, {"status": status}, "status")]
