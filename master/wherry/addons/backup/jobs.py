@@ -6,8 +6,9 @@ from typing import Final, Literal
 
 from wherry.addons.backup.catalogue import KEEP_ALL_S, Retention, expired
 from wherry.addons.backup.restic import LIST_S, Restic
-from wherry.addons.backup.schedule import DAY_S, last_of
+from wherry.addons.backup.schedule import DAY_S, last_of, retry_s
 from wherry.addons.backup.views import World
+from wherry.api.times import format_time
 from wherry.api.volumes.backup import RECENT_S, time_of
 from wherry.process.addon import Master
 
@@ -40,9 +41,22 @@ def due(
     done = {job: at if (at := time_of(state.get(job))) <= now else 0.0 for job in JOBS}
     saved = max((last_of(claim.metadata, now) for claim in world.claims.values()), default=0.0)
     if busy:
-        return ["archive"] if now - done["archive"] > DAY_S + 3600 else []
-    since = {"archive": max(night, saved), "prune": night, "check": night - 6 * DAY_S}
-    return [job for job in JOBS if done[job] < since[job]]
+        since = {"archive": now - DAY_S - 3600}
+    else:
+        since = {"archive": max(night, saved), "prune": night, "check": night - 6 * DAY_S}
+    waiting = [job for job in JOBS if 0 < time_of(state.get(f"{job}-retry")) - now <= DAY_S]
+    return [job for job in JOBS if done[job] < since.get(job, 0) and job not in waiting]
+
+
+def recorded(
+    job: Job, state: Mapping[str, str], failure: str, begun: float, now: float
+) -> dict[str, str]:
+    """Return `state` with the outcome of a job, and with its back-off after a `failure`."""
+    before = state.get(f"{job}-failures", "")
+    count = (int(before) if before.isdecimal() else 0) + 1 if failure else 0
+    retry = format_time(now + retry_s(count)) if failure else ""
+    notes = {f"{job}-problem": failure, f"{job}-failures": str(count), f"{job}-retry": retry}
+    return {**state, **notes} | ({} if failure else {job: format_time(begun)})
 
 
 def problem(job: Job, state: Mapping[str, str], now: float) -> str:

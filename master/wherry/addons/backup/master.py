@@ -1,14 +1,13 @@
 """The add-on `backup` on each master: all report problems, and the leader does the work.
 
-A task waits for hours, so the controller does not fit the shared driver. One loop reads the caches,
-writes what `schedule.py` decides, and starts or cancels a coroutine for each task.
+Each pass returns what `schedule.py` decides. A BackupTask or a job is a long task of the driver.
 """
 
 import asyncio
 import base64
 import contextlib
 import logging
-from collections import defaultdict
+from collections.abc import Mapping
 from functools import partial
 from random import Random
 from typing import Any, Final
@@ -22,14 +21,13 @@ from wherry.addons.backup.pods import Pods
 from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import save
-from wherry.addons.backup.views import COMMAND, Data, TaskError, World
-from wherry.addons.backup.work import Work, set_status
+from wherry.addons.backup.views import COMMAND, Data, TaskError, World, users_of
+from wherry.addons.backup.work import Work
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     AlreadyExistsError,
     ServiceUnavailableError,
-    StatusError,
     TimeoutStatusError,
     UnavailableError,
     WherryError,
@@ -47,7 +45,17 @@ from wherry.api.volumes.backup import (
 )
 from wherry.client.api import Api
 from wherry.client.informer import Informer
-from wherry.control.framework import Create, Delete, Patch
+from wherry.control.framework import (
+    Action,
+    Apply,
+    Cancel,
+    Environment,
+    Patch,
+    Result,
+    Run,
+    Source,
+)
+from wherry.control.manager import run_controllers
 from wherry.process.addon import Master
 
 log = logging.getLogger(__name__)
@@ -60,79 +68,52 @@ _NO_REPOSITORY: Final = "there is no backup location: run 'wherry recovery setup
 
 async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
     """Report backup problems, and run the backup controller while leader, until cancelled."""
-    controller = Controller(api, clock, rng, master)
-    master.health.add_problem("backup-location", controller.location_problem)
-    master.health.add_problem("backup-claims", controller.claims_problem)
+    report = Report(api, clock, rng, master)
+    master.health.add_problem("backup-location", report.location_problem)
+    master.health.add_problem("backup-claims", report.claims_problem)
     for job in jobs.JOBS:
-        master.health.add_problem(f"backup-{job}", partial(controller.job_problem, job))
+        master.health.add_problem(f"backup-{job}", partial(report.job_problem, job))
     async with asyncio.TaskGroup() as group:
-        for informer in controller.reported:
+        group.create_task(report.claims.run())
+        for informer in (report.state, *report.secrets.values()):
             group.create_task(informer.run())
-        await master.elect(controller.lead)
+        await master.elect(lambda: Controller(api, clock, rng, master, report).run())
 
 
-class Controller:
-    """Creates and runs BackupTasks, and runs the archive, prune and check jobs between them."""
+def _named(api: Api, rng: Random, kind: kinds.Kind, name: str) -> Informer[Data]:
+    return Informer(api, kind, Data, namespace=NAMESPACE, fields=f"metadata.name={name}", rng=rng)
+
+
+class Report:
+    """The caches that every master keeps, and the problems that `wherry status` shows."""
 
     def __init__(self, api: Api, clock: Clock, rng: Random, master: Master) -> None:
-        self._api = api
         self._clock = clock
-        self._rng = rng
-        self._master = master
+        self._cache = master.directory / "restic-cache"
+        self.claims = Informer(api, kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, rng=rng)
+        self.secrets = {
+            n: _named(api, rng, kinds.SECRET, n) for n in (VOLUMES_SECRET, MASTERS_SECRET)
+        }
+        self.state = _named(api, rng, kinds.CONFIG_MAP, backup.STATE)
+        self.pods: Mapping[str, Pod] = {}
+        """The leader's cache of pods."""
 
-        def named(kind: kinds.Kind, name: str) -> Informer[Data]:
-            fields = f"metadata.name={name}"
-            return Informer(api, kind, Data, namespace=NAMESPACE, fields=fields, rng=rng)
-
-        self._claims = Informer(api, kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, rng=rng)
-        self._secrets = {n: named(kinds.SECRET, n) for n in (VOLUMES_SECRET, MASTERS_SECRET)}
-        self._state = named(kinds.CONFIG_MAP, backup.STATE)
-        self.reported: list[Informer[Any]] = [self._claims, self._state, *self._secrets.values()]
-        """The caches that every master keeps, for `wherry status`."""
-        self._volumes = Informer(api, kinds.PERSISTENT_VOLUME, PersistentVolume, rng=rng)
-        self._nodes = Informer(api, kinds.NODE, Node, rng=rng)
-        self._all_pods = Informer(api, kinds.POD, Pod, rng=rng)
-        self._tasks = Informer(api, BACKUP_TASK, BackupTask, rng=rng)
-        self._pods = Pods(api, clock, self._all_pods, self._nodes)
-        self._wake = asyncio.Event()
-        for informer in (*self.reported, self._volumes, self._nodes, self._tasks):
-            informer.add_listener(lambda _old, _new: self._wake.set())
-        self._running: dict[str, asyncio.Task[None]] = {}
-        """The running backups and restores by task uid, kept until the cache shows that the task
-        has ended."""
-        self._job: asyncio.Task[str] | None = None
-        """The running job, if any; its asyncio task has the job's name."""
-        self._job_lock = asyncio.Lock()
-        self._failures: dict[jobs.Job, tuple[int, float]] = {}
-        """For each job: its consecutive failures, and when it may run again."""
-
-    def _restic(self, secret: str) -> Restic:
-        found = self._secrets[secret].values()
+    def restic(self, secret: str) -> Restic:
+        """Return the repository that a Secret describes, or raise `TaskError`."""
+        found = self.secrets[secret].values()
         if not found:
             raise TaskError(_NO_REPOSITORY)
-        data = {key: base64.b64decode(value) for key, value in found[0].data.items()}
-        return Restic(data, self._master.directory / "restic-cache")
+        return Restic({k: base64.b64decode(v) for k, v in found[0].data.items()}, self._cache)
 
-    def _settings(self) -> schedule.Settings:
-        return schedule.parse_settings(self._restic(VOLUMES_SECRET).data)
-
-    def _recorded(self) -> dict[str, str]:
-        return next((each.data for each in self._state.values()), {})
-
-    def _world(self) -> World:
-        users = defaultdict(list)
-        for pod in self._all_pods.values():
-            for key in pod.claim_keys:
-                users[key].append(pod)
-        return World(
-            self._claims.items, self._volumes.items, self._nodes.items, users, self._tasks.items
-        )
+    def settings(self) -> schedule.Settings:
+        """Return the schedule, or raise `TaskError`."""
+        return schedule.parse_settings(self.restic(VOLUMES_SECRET).data)
 
     def location_problem(self) -> str | None:
         """Say why the backup location's settings prevent all backups; None if they are usable."""
         try:
-            if self._secrets[VOLUMES_SECRET].synced.is_set():
-                self._settings()
+            if self.secrets[VOLUMES_SECRET].synced.is_set():
+                self.settings()
         except TaskError as error:
             return f"no volume is backed up: {error}"
         return None
@@ -142,125 +123,127 @@ class Controller:
 
         It also names pods that have `k8up.io/backupcommand` but no claim to attach the dump to.
         """
-        now, claims = self._clock.now(), sorted(self._claims.items.items())
+        now, claims = self._clock.now(), sorted(self.claims.items.items())
         said = [f"claim {key} {why}" for key, one in claims if (why := backup.concern(one, now))]
         said += [
             f"pod {pod.metadata.key} has {COMMAND} and no claim, so the command is not run"
-            for pod in self._all_pods.values()
+            for pod in self.pods.values()
             if COMMAND in pod.metadata.annotations and pod.active and not pod.claim_keys
         ]
         return ". ".join(said) or None
 
     def job_problem(self, job: jobs.Job) -> str | None:
         """Return a line for `wherry status` if the backup `job` failed or is overdue, or None."""
-        return jobs.problem(job, self._recorded(), self._clock.now()) or None
+        return jobs.problem(job, _data(self.state), self._clock.now()) or None
 
-    async def lead(self) -> None:
-        """Run the backup control loop as the elected leader, until cancelled."""
-        informers: list[Informer[Any]] = [self._volumes, self._nodes, self._all_pods, self._tasks]
-        self._running, self._job = {}, None
+
+def _data(informer: Informer[Data]) -> dict[str, str]:
+    return next((each.data for each in informer.values()), {})
+
+
+class Controller:
+    """Creates and runs BackupTasks, and runs the archive, prune and check jobs between them."""
+
+    name = "backup"
+    indices = ()
+
+    def __init__(self, api: Api, clock: Clock, rng: Random, master: Master, report: Report) -> None:
+        self._api, self._clock, self._rng = api, clock, rng
+        self._master, self._report = master, report
+        self._state = _named(api, rng, kinds.CONFIG_MAP, backup.STATE)
+        self._claims = Informer(api, kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, rng=rng)
+        self._volumes = Informer(api, kinds.PERSISTENT_VOLUME, PersistentVolume, rng=rng)
+        self._nodes = Informer(api, kinds.NODE, Node, rng=rng)
+        self._all_pods = Informer(api, kinds.POD, Pod, rng=rng)
+        self._tasks = Informer(api, BACKUP_TASK, BackupTask, rng=rng)
+        secret = _named(api, rng, kinds.SECRET, VOLUMES_SECRET)
+        self._waking: list[Informer[Any]] = [
+            secret,
+            self._state,
+            self._claims,
+            self._volumes,
+            self._nodes,
+            self._tasks,
+        ]
+        self.sources = [Source(each.kind, lambda *_: ("backups",)) for each in self._waking]
+        self._pods = Pods(api, clock, self._all_pods, self._nodes)
+        self._job_lock = asyncio.Lock()
+
+    async def run(self) -> None:
+        """Run the control loop for one term as the leader, until cancelled."""
+        for secret in self._report.secrets.values():
+            await secret.synced.wait()
+        self._report.pods = self._all_pods.items
+        informers = (*self._waking, self._all_pods)
         try:
-            async with asyncio.TaskGroup() as group:
-                for informer in informers:
-                    informer.revision = 0  # an earlier term may have left it out of date
-                    informer.synced.clear()
-                    group.create_task(informer.run())
-                for informer in (*informers, *self.reported):
-                    await informer.synced.wait()
-                while True:
-                    self._wake.clear()
-                    with contextlib.suppress(StatusError, UnavailableError):
-                        await self._pods.sweep()
-                    await self._pass(group)
-                    await asyncio.sleep(_PAUSE_S)
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(1 if self._running else _PERIOD_S):
-                            await self._wake.wait()
+            await run_controllers(
+                self._api,
+                [self],
+                clock=self._clock,
+                rng=self._rng,
+                informers=informers,
+                most_delay_s=_PERIOD_S,
+            )
         finally:
-            self._all_pods.items.clear()
+            self._report.pods = {}
 
-    async def _pass(self, group: asyncio.TaskGroup) -> None:
-        world, now = self._world(), self._clock.now()
-        actions = [*schedule.upkeep(world, now), *schedule.refills(world, now)]
-        unfinished = {task.metadata.uid: task for task in world.tasks.values() if not task.ended}
-        for uid in self._running.keys() - unfinished.keys():
-            self._running.pop(uid).cancel()
-        blocked = self._blocked(
-            restoring=any(t.spec.action == "Restore" for t in unfinished.values())
+    def _world(self) -> World:
+        users = users_of(self._all_pods.values())
+        return World(
+            self._claims.items, self._volumes.items, self._nodes.items, users, self._tasks.items
         )
-        for task in schedule.startable(world, self._running, blocked):
-            self._running[task.metadata.uid] = group.create_task(self._do(task))
+
+    async def reconcile(self, key: str, env: Environment) -> Result:  # noqa: ARG002
+        """Create, start and cancel tasks and jobs, and update the claims' annotations."""
+        if not env.current:  # a task that has just ended would begin again
+            return Result(again_s=_PAUSE_S)
+        world, now = self._world(), env.now
+        unfinished = {task.metadata.uid: task for task in world.tasks.values() if not task.ended}
+        job = next((name for name in jobs.JOBS if name in env.running), "")
+        blocked = jobs.BLOCKS.get(job, ())
+        actions: list[Action] = [Cancel(uid) for uid in env.running - {job, *unfinished}]
+        if "Restore" in blocked and any(t.spec.action == "Restore" for t in unfinished.values()):
+            actions.append(Cancel(job))
+        for task in schedule.startable(world, env.running, blocked):
+            actions.append(Run(task.metadata.uid, partial(self._do, task)))
+        actions += (
+            *self._pods.sweep(),
+            *schedule.upkeep(world, now),
+            *schedule.refills(world, now),
+        )
         with contextlib.suppress(TaskError):  # `location_problem` tells
-            night = self._settings().night(now)
+            night = self._report.settings().night(now)
             nightly = list(schedule.nightly(world, night, now))
-            actions += nightly
             copying = [t for t in unfinished.values() if t.spec.action != "List"]
             busy = bool(nightly or copying or self._pods.ours())
-            for job in jobs.due(world, self._recorded(), night, now, busy=busy):
-                if self._job is None and now >= self._failures.get(job, (0, 0.0))[1]:
-                    self._job = group.create_task(self._run_job(job), name=job)
-                    self._job.add_done_callback(lambda _: self._wake.set())
-        for action in actions:
-            try:
-                await self._perform(action)
-            except (StatusError, UnavailableError) as error:  # the next pass decides again
-                log.debug("%s: %s", action, error)
+            due = [] if job else jobs.due(world, _data(self._state), night, now, busy=busy)
+            actions += (*nightly, *(Run(each, partial(self._job, each)) for each in due[:1]))
+        return Result(actions, 1 if unfinished else _PERIOD_S, _PAUSE_S, independent=True)
 
-    def _blocked(self, *, restoring: bool) -> tuple[str, ...]:
-        """Return the BackupTask actions that must wait for the running prune or check job.
+    async def _do(self, task: BackupTask) -> Result:
+        """Run a BackupTask, and return its final status. Without an API server it begins again."""
+        meta, status = task.metadata, {"phase": "Failed"}
+        after: list[Action] = []
+        try:
+            status = {"phase": "Succeeded", **await self._try(task, after)}
+        except _NO_API:
+            raise
+        except WherryError as error:
+            status["message"] = str(error)
+        except Exception as error:
+            log.exception("task %s", meta.key)
+            status["message"] = f"internal error: {error!r}"
+        log.info("task %s: %s: %s", meta.key, status["phase"], status["message"])
+        body = {"status": status | {"finished": format_time(self._clock.now())}}
+        after.append(Patch(BACKUP_TASK, meta.namespace, meta.name, body, "status", meta.uid))
+        return Result(after, again_s=0, independent=True)
 
-        If `restoring` says that a restore is waiting, a job that blocks it is cancelled.
-        """
-        if self._job is None or self._job.done():
-            self._job = None
-            return ()
-        blocked = jobs.BLOCKS.get(self._job.get_name(), ())
-        if restoring and "Restore" in blocked and not self._job.cancelling():
-            self._job.cancel()
-        return blocked
-
-    async def _perform(self, action: Create | Patch | Delete) -> None:
-        match action:
-            case Create():
-                with contextlib.suppress(AlreadyExistsError):
-                    await self._api.create(action.kind, orjson.dumps(action.body), action.namespace)
-            case Patch():
-                guard = {"uid": action.uid, "resourceVersion": action.revision}
-                meta = action.body["metadata"] | {k: v for k, v in guard.items() if v}
-                body = orjson.dumps({"metadata": meta})
-                await self._api.patch(action.kind, action.name, body, action.namespace)
-            case Delete():
-                await self._api.delete(action.kind, action.name, action.namespace, uid=action.uid)
-
-    async def _do(self, task: BackupTask) -> None:
-        """Run a BackupTask and write its final status; retry while no API server answers."""
-        while True:
-            status: dict[str, Any] = {"phase": "Failed"}
-            try:
-                status = {"phase": "Succeeded", **await self._try(task)}
-            except _NO_API as error:
-                log.warning("task %s begins again: %s", task.metadata.key, error)
-                await asyncio.sleep(_PERIOD_S)
-                continue
-            except WherryError as error:
-                status["message"] = str(error)
-            except Exception as error:  # a bug in one task must not end the others
-                log.exception("task %s", task.metadata.key)
-                status["message"] = f"internal error: {error!r}"
-            log.info("task %s: %s: %s", task.metadata.key, status["phase"], status["message"])
-            while True:  # the loop cancels this when the task has ended or is gone
-                with contextlib.suppress(StatusError, UnavailableError):
-                    finished = format_time(self._clock.now())
-                    await set_status(self._api, task, finished=finished, **status)
-                    return
-                await asyncio.sleep(1)
-
-    async def _try(self, task: BackupTask) -> dict[str, Any]:
+    async def _try(self, task: BackupTask, after: list[Action]) -> dict[str, Any]:
         work = Work(
             api=self._api,
             rest=self._master.rest,
             clock=self._clock,
-            restic=self._restic(VOLUMES_SECRET),
+            restic=self._report.restic(VOLUMES_SECRET),
             pods=self._pods,
             world=self._world,
             task=task,
@@ -272,19 +255,19 @@ class Controller:
             return {"message": "", "snapshots": msgspec.to_builtins(found[-_MAX_LISTED:])}
         if task.spec.action == "Restore":
             return {"message": await restore(work)}
-        return {"message": await (save(work) if claim else self._save_all(work))}
+        return {"message": await (save(work) if claim else self._save_all(work, after))}
 
-    async def _save_all(self, work: Work) -> str:
+    async def _save_all(self, work: Work, after: list[Action]) -> str:
         if work.namespace != NAMESPACE:
             raise TaskError(f"only a task in {NAMESPACE} saves everything: name a claim")
-        keys = []
+        keys, failed = [], []
         for claim in self._world().to_save():
             meta = claim.metadata
             name = f"all-{work.id[:8]}-{meta.uid[:8]}"
-            body = backup.task_body("Backup", meta.name)
-            await self._perform(schedule.named_task(claim, name, body))
+            body = backup.task_body("Backup", meta.name) | {"metadata": {"name": name}}
+            with contextlib.suppress(AlreadyExistsError):
+                await self._api.create(BACKUP_TASK, orjson.dumps(body), meta.namespace)
             keys.append((meta.namespace, name))
-        failed = []
         for number, (namespace, name) in enumerate(keys, 1):
             await work.tell(f"waiting for claim {number} of {len(keys)}")
             while True:
@@ -295,37 +278,33 @@ class Controller:
             if task.status.phase == "Failed":
                 failed.append(f"claim {namespace}/{task.spec.claim}: {task.status.message}")
         await work.tell("saving the masters' archive")
-        if failure := await self._run_job("archive"):
+        failure, record = await self._run_job("archive")
+        after.append(record)
+        if failure:
             failed.append(f"{jobs.JOBS['archive']}: {failure}")
         if failed:
             raise TaskError(". ".join(failed))
         return f"saved {len(keys)} claim(s) and the masters' archive"
 
-    async def _run_job(self, job: jobs.Job) -> str:
-        """Run the archive, prune or check `job`; return its error, or "" on success.
+    async def _job(self, job: jobs.Job) -> Result:
+        return Result([(await self._run_job(job))[1]], again_s=0)
 
-        The outcome is also recorded in the add-on's ConfigMap.
-        """
+    async def _run_job(self, job: jobs.Job) -> tuple[str, Apply]:
+        """Run a job; return its error or "", and its record for the add-on's ConfigMap."""
         async with self._job_lock:
             begun, failure = self._clock.now(), ""
             try:
-                volumes, masters = self._restic(VOLUMES_SECRET), self._restic(MASTERS_SECRET)
+                volumes, masters = map(self._report.restic, (VOLUMES_SECRET, MASTERS_SECRET))
                 if job == "archive":
                     await masters.run("unlock", deadline_s=LIST_S)
                     await jobs.save_archive(masters, self._master)
                 elif job == "prune":
-                    await jobs.prune(volumes, masters, self._settings().retention, begun)
+                    await jobs.prune(volumes, masters, self._report.settings().retention, begun)
                 else:
                     await jobs.check(volumes, masters, begun)
             except (WherryError, OSError, ValueError) as error:
                 log.warning("%s: %s", jobs.JOBS[job], error)
                 failure = str(error)
-            count = self._failures.get(job, (0, 0.0))[0] + 1 if failure else 0
-            self._failures[job] = count, self._clock.now() + schedule.retry_s(count)
-            data = {f"{job}-problem": failure} | ({} if failure else {job: format_time(begun)})
-            body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": backup.STATE}}
-            with contextlib.suppress(StatusError, UnavailableError):  # then the job runs again
-                await self._perform(Create(kinds.CONFIG_MAP, NAMESPACE, body))
-                patch = orjson.dumps({"data": data})
-                await self._api.patch(kinds.CONFIG_MAP, backup.STATE, patch, NAMESPACE)
-            return failure
+        data = jobs.recorded(job, _data(self._state), failure, begun, self._clock.now())
+        body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": backup.STATE}}
+        return failure, Apply(kinds.CONFIG_MAP, NAMESPACE, backup.STATE, body | {"data": data})

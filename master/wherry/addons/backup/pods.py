@@ -5,9 +5,8 @@ dead leader or of a cancelled task end in the same way as those that are done.
 """
 
 import asyncio
-import contextlib
 import hashlib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -16,12 +15,13 @@ import orjson
 from wherry.addons.backup.restic import FILES, Restic, brief, options
 from wherry.addons.backup.views import TaskError, is_ready
 from wherry.api.clock import Clock
-from wherry.api.errors import ConflictError, NotFoundError
+from wherry.api.errors import NotFoundError
 from wherry.api.kinds import EVENT, POD, POD_TEMPLATE
 from wherry.api.objects import Node, Pod
 from wherry.api.volumes.backup import NAMESPACE, VOLUMES_SECRET
 from wherry.client.api import Api
 from wherry.client.informer import Informer
+from wherry.control.framework import Delete
 
 LABEL: Final = "backup.wherry.io/claim"
 """On the pods: the uid of their claim."""
@@ -106,14 +106,12 @@ class Pods:
         metas = ((pod, pod.metadata) for pod in self._pods.values())
         return [pod for pod, meta in metas if LABEL in meta.labels and meta.namespace == NAMESPACE]
 
-    async def sweep(self) -> None:
+    def sweep(self) -> Iterator[Delete]:
         """Delete the backup pods that no task waits for; on a dead node, without a grace period."""
         for pod in self._all():
             meta, alive = pod.metadata, is_ready(self._nodes.get(pod.spec.node_name))
             if meta.name not in self._awaited and not (alive and meta.deleting):
-                with contextlib.suppress(NotFoundError, ConflictError):
-                    grace_s = None if alive else 0
-                    await self._api.delete(POD, meta.name, NAMESPACE, uid=meta.uid, grace_s=grace_s)
+                yield Delete(POD, NAMESPACE, meta.name, meta.uid, None if alive else 0)
 
     async def run(
         self, name: str, step: Step, restic: Restic, meanwhile: Callable[[], Awaitable[None]]

@@ -67,12 +67,6 @@ def retry_s(failures: int) -> float:
     return min(_FIRST_RETRY_S * 4.0 ** min(failures - 1, 5), _LAST_RETRY_S)
 
 
-def named_task(claim: PersistentVolumeClaim, name: str, body: Json) -> Create:
-    """Return the action that creates the BackupTask `name` in the namespace of `claim`."""
-    named = body | {"metadata": {"name": name}}
-    return Create(BACKUP_TASK, claim.metadata.namespace, named, exists_ok=True)
-
-
 def _next_try(
     world: World, claim: PersistentVolumeClaim, prefix: str, body: Json, now: float
 ) -> Iterator[Create]:
@@ -82,7 +76,8 @@ def _next_try(
     ended = max((time_of(task.status.finished) for task in tries), default=0.0)
     if all(task.ended for task in tries) and now >= ended + retry_s(len(failed)):
         number = next(n for n in range(1, len(tries) + 2) if f"{start}{n}" not in world.tasks)
-        yield named_task(claim, f"{prefix}-{number}", body)
+        named = body | {"metadata": {"name": f"{prefix}-{number}"}}
+        yield Create(BACKUP_TASK, claim.metadata.namespace, named, exists_ok=True)
 
 
 def nightly(world: World, night: float, now: float) -> Iterator[Create]:

@@ -1,6 +1,7 @@
 """The backup controller's view of the cluster, and which node has a claim's files. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -54,6 +55,15 @@ def uncovered(volume: PersistentVolume) -> str:
     )
 
 
+def users_of(pods: Iterable[Pod]) -> dict[str, list[Pod]]:
+    """Return the pods by the keys of the claims that they name."""
+    users = defaultdict(list)
+    for pod in pods:
+        for key in pod.claim_keys:
+            users[key].append(pod)
+    return users
+
+
 @dataclass(frozen=True, slots=True)
 class World:
     """The backup controller's cached objects by key; `users` maps a PVC's key to its pods."""
@@ -80,11 +90,13 @@ class World:
             return owner
         ran = [pod for pod in self.users.get(volume.claim_key, ()) if pod.status.phase != "Pending"]
         used_on = volume.metadata.annotations.get(backup.USED_ON, "")
+        reaching = self.reaching(volume)
+        if used_on in self.nodes and used_on not in reaching:
+            used_on = ""
         nodes = sorted({pod.spec.node_name for pod in ran if not pod.finished})
         nodes = nodes or ([used_on] if used_on else sorted({pod.spec.node_name for pod in ran}))
         if nodes:
             return used_on if used_on in nodes else nodes[0]
-        reaching = self.reaching(volume)
         return reaching[0] if len(reaching) == 1 else ""
 
     def has_files(self, claim: PersistentVolumeClaim) -> bool:

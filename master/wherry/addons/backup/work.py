@@ -29,13 +29,6 @@ _POLL_S: Final = 0.5
 _decode = Decoder(Meta)
 
 
-async def set_status(api: Api, task: BackupTask, **status: Any) -> None:
-    """Patch the status of a BackupTask; its uid guards against a namesake being changed."""
-    meta = task.metadata
-    patch = orjson.dumps({"metadata": {"uid": meta.uid}, "status": status})
-    await api.patch(BACKUP_TASK, meta.name, patch, meta.namespace, subresource="status")
-
-
 @dataclass(kw_only=True)
 class Work:
     """One attempt at a BackupTask. A new leader starts the task again with another `id`.
@@ -76,7 +69,9 @@ class Work:
 
     async def tell(self, message: str) -> None:
         """Write a progress message into the task's status."""
-        await set_status(self.api, self.task, phase="Running", message=message)
+        meta, status = self.task.metadata, {"phase": "Running", "message": message}
+        patch = orjson.dumps({"metadata": {"uid": meta.uid}, "status": status})
+        await self.api.patch(BACKUP_TASK, meta.name, patch, meta.namespace, subresource="status")
 
     async def annotate(self, kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | None]) -> None:
         """Set the annotations `notes` on the object with `meta`'s uid; None removes a key."""

@@ -14,10 +14,12 @@ from typing import Any, Final
 
 import orjson
 
+from wherry.addons.backup.views import World, users_of
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.kinds import Kind
-from wherry.api.objects import Decoder
+from wherry.api.objects import Decoder, Node, Pod
+from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.client.api import Api
 from wherry.client.kubeconfig import load
@@ -60,16 +62,17 @@ async def restore_volumes(
                 back = f"kubectl taint node {name} {OUT_OF_SERVICE}-"
                 say(f"node {name} does not answer: its claims come here. When it is back: {back}")
         tasks = []
-        for volume in await _all(api, kinds.PERSISTENT_VOLUME):
-            claim, notes = volume["spec"].get("claimRef"), volume["metadata"].get("annotations", {})
-            if volume.get("status", {}).get("phase") != "Bound" or _node_of(volume) in spared:
+        world = await _world(api)
+        for key, claim in world.claims.items():
+            meta, volume = claim.metadata, world.volume(claim)
+            if volume is None or world.node(volume) in spared:
                 continue
-            if notes.get(backup.SAVED) == claim["uid"]:
-                body = backup.task_body("Restore", claim["name"], node=here, ifMissing=True)
-                made = await api.create(backup.BACKUP_TASK, orjson.dumps(body), claim["namespace"])
+            if volume.metadata.annotations.get(backup.SAVED) == meta.uid:
+                body = backup.task_body("Restore", meta.name, node=here, ifMissing=True)
+                made = await api.create(backup.BACKUP_TASK, orjson.dumps(body), meta.namespace)
                 tasks.append(_decode_task(made))
             else:
-                say(f"claim {claim['namespace']}/{claim['name']} has no backup with files")
+                say(f"claim {key} has no backup with files")
         say(f"wait for the backups of {len(tasks)} claims")
         restored = [await _succeeds(api, task, say) for task in tasks]
     if not all(restored):
@@ -83,17 +86,14 @@ async def _all(api: Api, kind: Kind) -> list[_Json]:
     return [orjson.loads(item) for item in (await api.list(kind)).items]
 
 
-def _node_of(volume: _Json) -> str:
-    """Return a PersistentVolume's node, from `nodeAffinity` or the backup's annotation; or "".
+async def _world(api: Api) -> World:
+    async def read(kind: Kind, view: Any) -> dict[str, Any]:
+        return {it.metadata.key: it for it in map(Decoder(view), (await api.list(kind)).items)}
 
-    Most hostPath volumes name no node themselves.
-    """
-    required = volume["spec"].get("nodeAffinity", {}).get("required", {})
-    for term in required.get("nodeSelectorTerms", ()):
-        for rule in (*term.get("matchExpressions", ()), *term.get("matchFields", ())):
-            if rule["key"] in ("kubernetes.io/hostname", "metadata.name") and rule.get("values"):
-                return str(rule["values"][0])
-    return str(volume["metadata"].get("annotations", {}).get(backup.USED_ON, ""))
+    claims = await read(kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim)
+    volumes = await read(kinds.PERSISTENT_VOLUME, PersistentVolume)
+    users = users_of((await read(kinds.POD, Pod)).values())
+    return World(claims, volumes, await read(kinds.NODE, Node), users, {})
 
 
 async def _answers(node: _Json, own_address: str, trust: ssl.SSLContext) -> bool:
