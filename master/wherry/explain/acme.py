@@ -24,8 +24,10 @@ def explain_certificate(record: ManagedCertificate, _reader: CachedReader) -> An
             about, FINE, "Ready", "is named by no Ingress or Gateway, and will be deleted"
         )
     if failed.status == "True":
-        cause, _, helps = failed.message.rpartition("; ")
-        cause = f"cannot be issued, and {ready.message}: {cause or helps}"
+        helps = record.status.remedy or ""
+        cause = (
+            f"cannot be issued, and {ready.message}: {failed.message.removesuffix(f'; {helps}')}"
+        )
         return Answer(about, BROKEN, "CertificateNotIssued", cause, helps)
     if ready.status != "True":
         then = "the add-on acme writes the Secret when lego has got the certificate"

@@ -26,13 +26,13 @@ THEIRS = {
 def record(ready, failed):
     conditions = [
         {"type": "Ready", "status": str(ready), "message": "it ends soon"},
-        {"type": "Failed", "status": str(failed), "message": "refused; wait"},
+        {"type": "Failed", "status": str(failed), "message": "refused; wait; or not"},
     ]
     return {
         "apiVersion": "acme.wherry.io/v1",
         "kind": "ManagedCertificate",
         "metadata": {"name": "s", "namespace": "a"},
-        "status": {"conditions": conditions},
+        "status": {"conditions": conditions, "remedy": "wait; or not"},
     }
 
 
@@ -49,3 +49,9 @@ def record(ready, failed):
 def test_the_certificate_of_an_ingress(objects, said):
     found = check(INGRESS, WEB, CachedReader(MemoryReader(objects)))
     assert [(each.state, each.reason) for each in found] == said
+
+
+def test_the_remedy_is_a_field() -> None:
+    reader = CachedReader(MemoryReader([record(ready=True, failed=True)]))
+    (found,) = check(INGRESS, WEB, reader)
+    assert (found.cause.endswith(": refused"), found.helps) == (True, "wait; or not")

@@ -545,18 +545,27 @@ def token(days_left: float) -> bytes:
     ("data", "verdict"),
     [
         ({"tls_crt": certificate(-1)}, "broken CertificateExpired"),
-        ({"tls_crt": certificate(3)}, "hint CertificateExpiring"),
+        ({"tls_crt": certificate(3)}, "broken CertificateExpiring"),
+        ({"ca_crt": certificate(3)}, "hint CertificateExpiring"),
         ({"tls_crt": certificate(29)}, "fine Ready"),
         ({"ca_crt": certificate(-1) + certificate(60)}, "fine Ready"),
         ({"tls_crt": b"-----BEGIN CERTIFICATE-----\nAA\n-----END CERTIFICATE-----"}, "fine Ready"),
         ({"token": token(-1)}, "hint TokenExpired"),
         ({"token": token(1)}, "fine Ready"),
     ],
-    ids=range(7),
+    ids=range(8),
 )
 def test_what_runs_out(data: dict[str, bytes], verdict: str) -> None:
     answer = why(POD, "app", mounting({"secret": {"secretName": "s"}}), secret("s", **data))
     assert f"{answer.state} {answer.reason}" == verdict
+
+
+def test_a_certificate_of_an_ingress_near_its_end_is_what_alerts_send() -> None:
+    web = ingress("db", tls=[{"secretName": "s"}])
+    found = survey(o.reader(web, secret("s", tls_crt=certificate(3))), "").problems
+    assert ("broken", "CertificateExpiring") in [
+        (it.answer.state, it.answer.reason) for it in found
+    ]
 
 
 ADDRESS = {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.80"}]}}}

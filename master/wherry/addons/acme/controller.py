@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.addons.acme import issuer, lego
+from wherry.addons.acme import cert_manager, issuer, lego
 from wherry.addons.acme.decide import (
     ISSUER_NAME,
     SERVER,
@@ -49,7 +49,6 @@ from wherry.api.objects.acme import (
     MANAGED_CERTIFICATE,
     CertificateStatus,
 )
-from wherry.api.products import CERT_MANAGER
 from wherry.api.yaml_text import decode
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
@@ -80,20 +79,12 @@ _WARN_AGAIN_S: Final = 1800.0
 _SAVE_ATTEMPTS: Final = 60
 
 
-class _Deployment(Meta, frozen=True, kw_only=True):
-    is_cert_manager: bool = False
-
-
-def _deployment(raw: bytes) -> _Deployment:
-    runs = CERT_MANAGER.runs_in(msgspec.json.decode(raw)["spec"]["template"])
-    return _Deployment(metadata=msgspec.json.decode(raw, type=Meta).metadata, is_cert_manager=runs)
-
-
 class Controller:
     """Orders and renews the TLS certificates that Ingresses and Gateways ask for.
 
     The first order for a host waits `settle_s` seconds, so that every node's HAProxy has received
-    the host's HTTP-01 challenge rule.
+    the host's HTTP-01 challenge rule. It does not try to reach the host itself, because that fails
+    behind many home routers.
     """
 
     name = NAME
@@ -128,7 +119,8 @@ class Controller:
         self._issuers = watch(CLUSTER_ISSUER, issuer.ClusterIssuer)
         self._certificates = watch(SECRET, Secret, fields=f"type={_TLS}")
         self._credentials = watch(SECRET, Secret, namespace=issuer.NAMESPACE)
-        self._deployments = watch(kinds.DEPLOYMENT, _Deployment, decode=_deployment)
+        self._deployments = watch(kinds.DEPLOYMENT, Meta, decode=cert_manager.read_deployment)
+        self._bindings = watch(kinds.CLUSTER_ROLE_BINDING, Meta, decode=cert_manager.read_binding)
         self._entrance = watch(
             kinds.SERVICE, Service, namespace=_SYSTEM, fields="metadata.name=wherry-ingress"
         )
@@ -186,12 +178,12 @@ class Controller:
             if stand_back or env.now >= next_order_s(old[key].last_order):
                 actions.append(Delete(MANAGED_CERTIFICATE, meta.namespace, meta.name, meta.uid))
             else:
-                unused = {"conditions": None, "notAfter": None, "renewalTime": None}
+                unused = {"conditions": None, "notAfter": None, "renewalTime": None, "remedy": None}
                 actions += _status(key, unused, records[key])
         return Result(actions, 1.0 if due else _PERIOD_S, _PAUSE_S, independent=True)
 
-    def _stands_back(self) -> bool:
-        return any(each.is_cert_manager for each in self._deployments.values())
+    def _stands_back(self) -> str:
+        return cert_manager.installed(self._deployments.values(), self._bindings.values())
 
     async def _is_synced(self) -> bool:
         """Tell whether all informers have synced, ignoring kinds that the cluster lacks.
@@ -199,6 +191,7 @@ class Controller:
         Gateway API may be missing. The ClusterIssuer CRD is installed here if needed.
         """
         await self._deployments.synced.wait()
+        await self._bindings.synced.wait()
         if self._stands_back():
             self._defined = False  # its removal may take the definition along
         elif not self._defined:
@@ -233,7 +226,7 @@ class Controller:
         for each in self._issuers.values():
             name = each.metadata.name
             try:
-                found[name] = lego.missing() or await self._read_issuer(each, secrets)
+                found[name] = lego.unusable() or await self._read_issuer(each, secrets)
             except (ValueError, StatusError) as error:
                 found[name] = str(error)
         return found
@@ -299,9 +292,10 @@ class Controller:
         actual, since = secret.data.get(CHALLENGES_KEY, b""), self._answered_since
         answered = (tuple(line.split()) for line in actual.decode(errors="replace").splitlines())
         self._answered_since = {each: since.get(each, self._clock.monotonic()) for each in answered}
-        if actual == text:
+        data = {CHALLENGES_KEY: text, cert_manager.STANDS_BACK: self._stands_back().encode()}
+        if all(secret.data.get(key, b"") == value for key, value in data.items()):
             return []
-        body = _body(SECRET, CHALLENGES, await self._owned(), data={CHALLENGES_KEY: text})
+        body = _body(SECRET, CHALLENGES, await self._owned(), data=data)
         return [Apply(SECRET, _SYSTEM, CHALLENGES, body)]
 
     async def _owned(self) -> Json:

@@ -95,18 +95,20 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
     if leaf and not leaf.hosts.issuperset(wish.hosts):
         leaf = None
 
-    def status(reason: str, message: str = "", *, failed: bool = False) -> Json:
+    def status(reason: str, cause: str = "", remedy: str = "") -> Json:
         valid = leaf is not None and now_s < leaf.not_after_s
         state = "the Secret has no certificate for its hosts"
         if leaf:
             verb = "is valid until" if valid else "has expired at"
             state = f"the certificate {verb} {format_time(leaf.not_after_s)}"
-        conditions = [("Ready", valid, state), ("Failed", failed, message)]
+        message = f"{cause}; {remedy}" if remedy else cause
+        conditions = [("Ready", valid, state), ("Failed", bool(cause), message)]
         return {
             "issuer": wish.issuer,
             "hosts": wish.hosts,
             "notAfter": format_time(leaf.not_after_s) if leaf else None,
             "renewalTime": format_time(leaf.renewal_s) if leaf else None,
+            "remedy": remedy or None,
             "conditions": [
                 {
                     "type": name,
@@ -123,7 +125,7 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
 
     order, last = _order(key, wish, old, world), old.last_order
     if not isinstance(order, Order):
-        return Decision(status(*order, failed=True))
+        return Decision(status(*order))
     if key in world.running:
         return Decision(status("Ordering"), order)
     if _is_current(leaf, secret, order, now_s):
@@ -131,39 +133,49 @@ def decide(key: str, wish: Wish, old: CertificateStatus, world: World) -> Decisi
     if last.digest == order.digest and now_s < next_order_s(last):
         namespace, name = key.split("/")
         cause = last.error or "the certificate was ordered a short time ago"
-        message = (
-            f"{cause}; the next order is at {format_time(next_order_s(last))}, or at once after "
+        remedy = (
+            f"the next order is at {format_time(next_order_s(last))}, or at once after "
             f"'kubectl -n {namespace} delete managedcertificate {name}'"
         )
-        return Decision(
-            status("OrderFailed" if last.error else "BackOff", message, failed=True), order
-        )
+        return Decision(status("OrderFailed" if last.error else "BackOff", cause, remedy), order)
     return Decision(status("Pending"), order, due=True)
 
 
-def _order(key: str, wish: Wish, old: CertificateStatus, world: World) -> Order | tuple[str, str]:
-    """Return the ACME order for a certificate, or (reason, message) if none can be made."""
-    issuer = world.issuers.get(wish.issuer, "it does not exist; create it")
+def _order(
+    key: str, wish: Wish, old: CertificateStatus, world: World
+) -> Order | tuple[str, str, str]:
+    """Return the ACME order for a certificate, or (reason, cause, remedy) if none can be made."""
+    issuer = world.issuers.get(wish.issuer, "it does not exist")
     if isinstance(issuer, str):
-        return "IssuerNotReady", f"ClusterIssuer {wish.issuer} cannot be used: {issuer}"
+        remedy = "" if wish.issuer in world.issuers else "create it"
+        return "IssuerNotReady", f"ClusterIssuer {wish.issuer} cannot be used: {issuer}", remedy
     namespace = key.partition("/")[0]
     # A Secret keeps the hosts it has, or any namespace could stop the renewals of another.
     new = [] if namespace in issuer.trusted else [h for h in wish.hosts if h not in old.issued_for]
     for host in new:
         if other := rival(namespace, host, world.served):
-            return "HostOfOtherNamespace", (
-                f"namespace {other} also serves {host}; remove the host there, or list {namespace} "
-                f"in the annotation {TRUSTED} of ClusterIssuer {wish.issuer}"
+            return (
+                "HostOfOtherNamespace",
+                f"namespace {other} also serves {host}",
+                (
+                    f"remove the host there, or list {namespace} "
+                    f"in the annotation {TRUSTED} of ClusterIssuer {wish.issuer}"
+                ),
             )
     if (solver := issuer.solver(wish.hosts, wish.labels)) is None:
-        return "NoSolver", (
-            f"no solver of ClusterIssuer {wish.issuer} is for all of {', '.join(wish.hosts)}; "
-            "add one (a wildcard needs dns01), or give the hosts separate Secrets"
+        return (
+            "NoSolver",
+            f"no solver of ClusterIssuer {wish.issuer} is for all of {', '.join(wish.hosts)}",
+            ("add one (a wildcard needs dns01), or give the hosts separate Secrets"),
         )
     if not solver.provider and not world.entrance:
-        return "NoIngress", (
-            "HTTP-01 needs an address of Service kube-system/wherry-ingress; start the masters "
-            "with --enable ingress, and see 'wherry why -n kube-system service/wherry-ingress'"
+        return (
+            "NoIngress",
+            "HTTP-01 needs an address of Service kube-system/wherry-ingress",
+            (
+                "start the masters "
+                "with --enable ingress, and see 'wherry why -n kube-system service/wherry-ingress'"
+            ),
         )
     return Order(wish, issuer, solver)
 

@@ -8,7 +8,10 @@ import asyncio
 import os
 import re
 import shutil
+import subprocess
 from collections.abc import Iterator
+from functools import lru_cache
+from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -28,11 +31,27 @@ class OrderError(WherryError):
     """An ACME order has failed; the message is meant for the certificate's owner."""
 
 
-def missing() -> str:
-    """Return advice to install `lego` if it is not on this master's PATH, else ""."""
-    if shutil.which("lego"):
-        return ""
-    return f"{os.uname().nodename} has no program lego; 'apt install lego' on every master"
+def unusable() -> str:
+    """Return why this master's `lego` cannot be used, and what helps; "" if it can."""
+    host = os.uname().nodename
+    if not (program := shutil.which("lego")):
+        return f"{host} has no program lego; install lego 4 on every master: apt install lego"
+    try:
+        if _is_version_4(program, Path(program).stat().st_mtime_ns):
+            return ""
+    except (OSError, subprocess.SubprocessError) as error:
+        return f"{program} does not run on {host}: {error}"
+    return (
+        f"{program} on {host} is not lego 4, which the add-on needs (lego 5 has other flags); put "
+        "lego 4 first on the PATH of every master, from apt or from lego's releases"
+    )
+
+
+@lru_cache(maxsize=1)
+def _is_version_4(program: str, _changed_ns: int) -> bool:
+    """Tell the version by its global flags, since Debian's build calls itself "dev"."""
+    done = subprocess.run([program, "--help"], capture_output=True, timeout=20, check=True)  # noqa: S603
+    return all(flag in done.stdout for flag in (b"--server", b"--filename"))
 
 
 async def obtain(order: Order) -> dict[str, bytes]:

@@ -3,11 +3,12 @@
 import asyncio
 from random import Random
 
-from wherry.addons.acme import lego
+from wherry.addons.acme import cert_manager, lego
 from wherry.addons.acme.controller import Controller
-from wherry.addons.acme.decide import problem
+from wherry.addons.acme.decide import Secret, problem
 from wherry.api.clock import Clock
-from wherry.api.objects.acme import MANAGED_CERTIFICATE, ManagedCertificate
+from wherry.api.kinds import SECRET
+from wherry.api.objects.acme import CHALLENGES, MANAGED_CERTIFICATE, ManagedCertificate
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.process.addon import Master
@@ -18,8 +19,14 @@ async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
     """Report certificate problems, and run the ACME controller while leader, until cancelled."""
     remove_leftovers("lego")
     records = Informer(api, MANAGED_CERTIFICATE, ManagedCertificate, rng=rng)
-    master.health.add_problem("lego", lego.missing)
+    named = f"metadata.name={CHALLENGES}"
+    secret = Informer(api, SECRET, Secret, namespace="kube-system", fields=named, rng=rng)
+    master.health.add_problem(
+        "cert-manager", lambda: cert_manager.problem(next(iter(secret.values()), Secret()).data)
+    )
+    master.health.add_problem("lego", lego.unusable)
     master.health.add_problem("https", lambda: problem(records.items, clock.now()))
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(records.run())
+        tasks.create_task(secret.run())
         await master.elect(lambda: Controller(api, clock, rng).run())

@@ -94,8 +94,8 @@ def _of_secret(secret: Json, now: float) -> Iterator[Answer]:
         for leaf in chain[:1] if key == "tls.crt" or len(chain) == 1 else ():
             begin, end = leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
             has = f"has a certificate in {key} that"
+            state: State = BROKEN if key == "tls.crt" else HINT
             if end < now:
-                state: State = BROKEN if key == "tls.crt" else HINT
                 yield Answer(
                     about,
                     state,
@@ -106,7 +106,7 @@ def _of_secret(secret: Json, now: float) -> Iterator[Answer]:
             elif end - now < min(_SOON_S, (end - begin) / 6):  # renewals begin with a third left
                 yield Answer(
                     about,
-                    HINT,
+                    state,
                     "CertificateExpiring",
                     f"{has} runs out at {format_time(end)}",
                     _RENEW,

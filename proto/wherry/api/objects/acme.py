@@ -42,6 +42,7 @@ class CertificateStatus(View, frozen=True, kw_only=True):
     conditions: list[Condition] = []
     last_order: LastOrder = LastOrder()
     issued_for: list[str] = []
+    remedy: str | None = None
 
 
 class ManagedCertificate(View, frozen=True, kw_only=True):

@@ -89,8 +89,10 @@ def test_from_a_refused_order_to_a_certificate_and_to_the_real_cert_manager(tmp_
         image = "--image=quay.io/jetstack/cert-manager-controller:v1.19.0"
         theirs("create", "deployment", "cert-manager", image)
         until(lambda: not kubectl("get", "mcrt", "-oname"), "the add-on to stand back")
+        until(lambda: "Deployment cert-manager/cert-manager runs" in status(), "the warning")
         theirs("delete", "deployment", "cert-manager")
         reaches("Issued")
+        until(lambda: "runs cert-manager" not in status(), "the end of the warning")
         assert authority.orders == 3
 
         write_manifests(up.directory / "manifests", ())

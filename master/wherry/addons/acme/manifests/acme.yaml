@@ -34,6 +34,7 @@ spec:
                 notAfter: {type: string, format: date-time}
                 renewalTime: {type: string, format: date-time}
                 issuedFor: {type: array, items: {type: string}, description: The hosts of the last order that has succeeded.}
+                remedy: {type: string, description: What helps against the condition Failed; its message ends with this.}
                 lastOrder:
                   type: object
                   properties:
@@ -61,6 +62,7 @@ rules:
   - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, patch]}
   - {apiGroups: [""], resources: [services], verbs: [list, watch]}
   - {apiGroups: [apps], resources: [deployments], verbs: [list, watch]}
+  - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterrolebindings], verbs: [list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gateways, httproutes], verbs: [list, watch]}
   - {apiGroups: [cert-manager.io], resources: [clusterissuers], verbs: [list, watch]}

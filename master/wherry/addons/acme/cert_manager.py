@@ -1,0 +1,69 @@
+"""Finds the cert-manager for which the add-on stands back. Pure.
+
+Anybody who may create a Deployment can name cert-manager's image. So a Deployment counts only in a
+namespace of the administrators, or if one of cert-manager's cluster roles is bound to its
+ServiceAccount, without which it could issue nothing.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+import msgspec
+
+from wherry.addons.acme.issuer import NAMESPACE
+from wherry.api.objects import Meta
+from wherry.api.products import CERT_MANAGER
+
+STANDS_BACK: Final = "stands-back-for"
+"""The key in the Secret of the challenges that tells all masters of that Deployment."""
+
+
+class Accounts(Meta, frozen=True, kw_only=True):
+    """An object, with the ServiceAccounts (`namespace/name`) that it gives to cert-manager."""
+
+    names: frozenset[str] = frozenset()
+
+
+def read_deployment(raw: bytes) -> Accounts:
+    """Decode a Deployment; it has an account if it runs cert-manager's controller."""
+    meta = msgspec.json.decode(raw, type=Meta).metadata
+    template = msgspec.json.decode(raw)["spec"]["template"]
+    if not CERT_MANAGER.runs_in(template):
+        return Accounts(metadata=meta)
+    name = template["spec"].get("serviceAccountName") or "default"
+    return Accounts(metadata=meta, names=frozenset({f"{meta.namespace}/{name}"}))
+
+
+def read_binding(raw: bytes) -> Accounts:
+    """Decode a ClusterRoleBinding; it has its accounts if its role is cert-manager's."""
+    binding = msgspec.json.decode(raw)
+    role = binding.get("roleRef", {}).get("name", "")
+    theirs = role.endswith("controller-clusterissuers")
+    names = frozenset(
+        f"{each.get('namespace')}/{each['name']}"
+        for each in binding.get("subjects") or ()
+        if theirs and each["kind"] == "ServiceAccount"
+    )
+    return Accounts(metadata=msgspec.json.decode(raw, type=Meta).metadata, names=names)
+
+
+def installed(deployments: Iterable[Accounts], bindings: Iterable[Accounts]) -> str:
+    """Return `namespace/name` of the cert-manager that an administrator has installed, or ""."""
+    bound = {name for each in bindings for name in each.names}
+    found = (
+        each.metadata.key
+        for each in deployments
+        if each.names
+        and (each.metadata.namespace in (NAMESPACE, "kube-system") or each.names & bound)
+    )
+    return min(found, default="")
+
+
+def problem(data: Mapping[str, bytes]) -> str | None:
+    """Return a line for `wherry status` if the challenges' Secret says that the add-on stands back."""
+    if name := data.get(STANDS_BACK, b"").decode(errors="replace"):
+        return (
+            f"the add-on orders and renews no certificate, because Deployment {name} runs "
+            "cert-manager; remove one of the two"
+        )
+    return None
