@@ -13,6 +13,7 @@ from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.cli.access import load
+from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.machine.recovery.file import Recovery, parse_location, shown
 from wherry.machine.recovery.master import newest_archive, snapshots
@@ -22,6 +23,10 @@ from wherry.process.flags import FILE
 from wherry.system.text import read_text
 
 _S3_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
+_VERIFIES: Final = "each claim's backup is downloaded and verified about monthly; if downloads cost money, give --no-verify"
+_DOES_NOT_VERIFY: Final = (
+    "no backup is verified; --verify downloads and checks each claim's about monthly"
+)
 _COUNT: Final = click.IntRange(min=0)
 
 
@@ -45,6 +50,11 @@ def command() -> None:
 @click.option("--keep-weekly", type=_COUNT, help="Weeks with a backup.  [default: 4]")
 @click.option("--keep-monthly", type=_COUNT, help="Months with a backup.  [default: 6]")
 @click.option(
+    "--verify/--no-verify",
+    default=None,
+    help="Download and check each claim's backup about monthly.  [default: yes for a new location]",
+)
+@click.option(
     "--kubeconfig", type=FILE, help="As kubectl's.  [default: kubectl's, or this master's]"
 )
 @click.option(
@@ -56,6 +66,7 @@ def setup(
     cacert: Path | None,
     ssh_key: Path | None,
     known_hosts: Path | None,
+    verify: bool | None,
     kubeconfig: Path | None,
     context: str,
     **schedule: str | int | None,
@@ -76,12 +87,21 @@ def setup(
     if location.startswith("s3:"):
         access |= {name: value for name in _S3_VARIABLES if (value := os.environ.get(name))}
     given = {k.replace("_", "-"): str(v) for k, v in schedule.items() if v not in (None, "")}
+    if verify is not None:
+        given["verify"] = str(verify).lower()
 
     async def run() -> None:
         async with RestApi(load(kubeconfig, context)) as api:
-            await set_up(api, location, file, access, given)
+            done = await set_up(api, location, file, access, given)
             click.echo(f"backups go to {shown(location)}")
             click.echo(f"{file} opens all of them: keep it safe, away from the cluster's machines")
+            click.echo(_VERIFIES if done.verifies else _DOES_NOT_VERIFY)
+            if done.unsaved:
+                click.echo(
+                    f"warning: this location has no backup of {len(done.unsaved)} claim(s) that had "
+                    f"one, such as {done.unsaved[0]}: run 'wherry volume backup --all'",
+                    err=True,
+                )
             try:
                 await api.list(backup.BACKUP_TASK, limit=1)
             except NotFoundError:
@@ -103,11 +123,11 @@ def check(file: Path) -> None:
     """
     recovery = read_config(file, Recovery)
     archive = asyncio.run(newest_archive(recovery))
-    click.echo(f"{format_time(archive.at)}   the masters' archive")
-    newest = {
-        run.uid: run.record for run in runs(asyncio.run(snapshots(recovery.volumes))) if run.record
-    }
-    for record in newest.values():
-        click.echo(
-            f"{format_time(record.at)}   claim {record.tag('namespace')}/{record.tag('claim')}"
-        )
+    now = SystemClock().now()
+    found = runs(asyncio.run(snapshots(recovery.volumes)), now)
+    rows = [(archive.at, archive.is_future(now), "the masters' archive")]
+    for run in {run.uid: run for run in found if run.record}.values():
+        what = f"claim {run.tag('namespace')}/{run.tag('claim')}"
+        rows.append((run.at, run.future, what if run.files else f"{what} (a dump, no files)"))
+    for at, future, what in rows:
+        click.echo(f"{format_time(at)}   {what}{'; this date is in the future' if future else ''}")

@@ -19,7 +19,7 @@ _BINDING: Final = "wherry:backup"
 
 
 def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
-    """Yield findings on a claim's backups: none is recent, or one can replace a lost node.
+    """Yield findings on a claim's backups: what is wrong, or that one can replace a lost node.
 
     Nothing is yielded while the backup add-on is off.
     """
@@ -28,17 +28,28 @@ def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer
     if meta.annotations.get(backup.UID) != meta.uid or not _is_on(reader):
         return
     about, named = Ref.of(kind, meta), f"{meta.name} -n {meta.namespace}"
-    if why := backup.concern(claim, reader.now):
-        helps = (
-            f"mend what is named, and try again: wherry volume backup {named}. 'wherry status' on a "
-            "master tells whether the add-on runs and has a location"
+    for each in backup.findings(claim, reader.now):
+        helps = each.remedy
+        if each.reason == "NoRecentBackup":
+            helps += (
+                ". 'wherry status' on a master tells whether the add-on runs and has a location"
+            )
+        yield Answer(
+            about,
+            HINT if each.reason == "LiveDatabaseCopy" else BROKEN,
+            each.reason,
+            each.cause,
+            helps,
         )
-        yield Answer(about, BROKEN, "NoRecentBackup", why, helps)
     volume = reader.one(PERSISTENT_VOLUME, Meta, claim.spec.volume_name) if claim.bound else None
     home = local_path.owner(volume.metadata.annotations) if volume else ""
     if home and backup.LAST in meta.annotations and not _is_ready(reader.one(NODE, Node, home)):
         cause = f"has a backup of {backup.last_text(meta.annotations)}"
         helps = f"if node {home} is lost for good: wherry volume restore {named}"
+        if backup.has_only_dumps(meta):
+            helps += f" --empty, and load the dump that 'wherry volume dump {named} FOLDER' fetches"
+        elif backup.SET in meta.annotations:
+            helps += " --whole-set"
         yield Answer(about, HINT, "BackupAvailable", cause, helps)
 
 

@@ -41,7 +41,7 @@ def test_files_go_in_move_with_their_pod_and_come_out_the_same(volume, tmp_path)
     assert pod["spec"]["nodeName"] == "node-2"
     assert f"its old directory stays: {old} on node-1\npod {pod['metadata']['name']} is" in said
     assert volume.kubectl.json("pvc", "data")["metadata"]["uid"] == uid
-    assert re.search(r"\ndata +node-2 +1\.\d MiB +app-\S+ +none\n", volume("list"))
+    assert re.search(r"\ndata +node-2 +1\.\d MiB +app-\S+ +none +- +- +-\n", volume("list"))
 
     assert "pods may write during the copy" in volume("export", "data", tmp_path / "out")
     copied = described(tmp_path / "out")

@@ -84,6 +84,7 @@ def test_s3_and_a_second_run(cluster, wherry, tmp_path):
         location = f"s3:http://{address}/backups"
         said = wherry("setup", f"{location}/", file, "--time=01:30", **LOGIN)
         assert "nothing is saved until the masters have --enable backup" in said
+        assert "if downloads cost money, give --no-verify" in said
         assert both_exist(tmp_path / "s3")
         assert file.stat().st_mode & 0o777 == 0o600
         first, volumes, masters = file.read_text(), *(secret(cluster, name) for name in NAMES)
@@ -156,3 +157,19 @@ def test_the_file_of_another_cluster_is_kept(cluster, wherry, tmp_path):
     (tmp_path / "file").write_text(text := yaml.safe_dump(other))
     assert "wherry install --restore FILE" in wherry("setup", tmp_path, "file", code=2)
     assert ((tmp_path / "file").read_text(), secret(cluster, NAMES[0])) == (text, {})
+
+
+@pytest.mark.release
+def test_a_location_of_an_earlier_release_is_verified_only_when_asked(cluster, wherry, tmp_path):
+    wherry("setup", tmp_path, "file")
+    kept = cluster.ask(f"{SECRETS}/{NAMES[0]}")[1]
+    del kept["data"]["verify"]
+    assert cluster.ask(f"{SECRETS}/{NAMES[0]}", method="PUT", body=kept)[0] == 200
+    assert "no backup is verified" in wherry("setup", tmp_path, "file", "--time=01:00")
+    for flag, value in (
+        ("--verify", b"true"),
+        ("--keep-daily=2", b"true"),
+        ("--no-verify", b"false"),
+    ):
+        wherry("setup", tmp_path, "file", flag)
+        assert secret(cluster, NAMES[0])["verify"] == value

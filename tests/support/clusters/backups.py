@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import secrets
 import subprocess
 import sys
@@ -58,13 +59,17 @@ class Backups:
     def set_up(cls, lab: Lab, directory: Path) -> "Backups":
         """Name `directory/share` as the location."""
         (directory / "share").mkdir()
-        path = f"PATH={restic.program().parent}:{os.environ['PATH']}"
-        files = (directory / "share", directory / "recovery.yaml")
-        done = call(
-            ["env", path, WHERRY, "recovery", "setup", *files, "--kubeconfig", lab.kubeconfig]
-        )
+        made = cls(lab, directory, Kubectl(debian_build(), lab.kubeconfig, "kube-system"))
+        made.recovery("setup", directory / "share", directory / "recovery.yaml", "--no-verify")
+        return made
+
+    def recovery(self, *arguments: str | Path, **variables: str) -> str:
+        """Run `wherry recovery`; it must succeed. Return all that it prints."""
+        path = f"{restic.program().parent}:{os.environ['PATH']}"
+        environment = {"PATH": path, "KUBECONFIG": self.lab.kubeconfig, **variables}
+        done = call([WHERRY, "recovery", *arguments], env=environment)
         assert done.returncode == 0, done.stderr
-        return cls(lab, directory, Kubectl(debian_build(), lab.kubeconfig, "kube-system"))
+        return done.stdout + done.stderr
 
     def namespace(self, name: str = "") -> "Backups":
         """Create a namespace."""
@@ -82,6 +87,23 @@ class Backups:
         done = call(self.command("volume", *arguments))
         assert done.returncode == 0, f"{arguments}:\n{done.stdout}\n{done.stderr}"
         return done.stdout
+
+    def warns(self, *arguments: str | Path) -> str:
+        """Run `wherry volume`; it must succeed. Return its warnings."""
+        done = call(self.command("volume", *arguments))
+        assert done.returncode == 0, f"{arguments}:\n{done.stdout}\n{done.stderr}"
+        return "\n".join(line for line in done.stderr.splitlines() if line.startswith("warning"))
+
+    def why(self, claim: str = "data") -> str:
+        """What `wherry why` says about a claim, in one line."""
+        return " ".join(call(self.command("why", f"pvc/{claim}")).stdout.split())
+
+    def remedy(self, said: str, start: str) -> None:
+        """Run the command that begins with `start` in a message."""
+        found = re.search(rf"{start}[^'(]*?(?=\.( |$)|'| \(|$)", said.strip())
+        assert found, said
+        program, *words = found[0].split()
+        (self.kubectl if program == "kubectl" else self)(*words[program == "wherry" :])
 
     def fails(self, *arguments: str | Path) -> str:
         """Run `wherry volume`; it must fail."""
@@ -108,9 +130,13 @@ class Backups:
         claim: dict[str, str] | None = None,
         pod: dict[str, str] | None = None,
         script: str = "",
+        second: str = "",
         **spec: str,
     ) -> None:
-        """Run the Deployment `app` on the claim `data`, with these annotations, at first on `node`."""
+        """Run the Deployment `app` on the claim `data`, with these annotations, at first on `node`.
+
+        `second` names another claim of the pod, which it mounts at /second.
+        """
         term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
         wish = {
             "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": term}]
@@ -130,6 +156,19 @@ class Backups:
             },
         }
         size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        if second:
+            container["volumeMounts"].append({"name": second, "mountPath": "/second"})
+            source = {"name": second, "persistentVolumeClaim": {"claimName": second}}
+            template["spec"]["volumes"].append(source)
+            meta = {"name": second, "annotations": claim or {}}
+            self.apply(
+                {
+                    "apiVersion": "v1",
+                    "kind": "PersistentVolumeClaim",
+                    "metadata": meta,
+                    "spec": size,
+                }
+            )
         self.apply(
             {
                 "apiVersion": "v1",
@@ -164,7 +203,7 @@ class Backups:
         """The claim `data`."""
         return self.kubectl.json("pvc", "data")
 
-    def path(self) -> Path:
+    def path(self, claim: str = "data") -> Path:
         """The directory of the claim's local-path volume."""
-        volume = self.kubectl.json("pv", self.claim()["spec"]["volumeName"])
+        volume = self.kubectl.json("pv", self.kubectl.json("pvc", claim)["spec"]["volumeName"])
         return Path(volume["spec"]["local"]["path"])

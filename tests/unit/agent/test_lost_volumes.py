@@ -9,6 +9,7 @@ import pytest
 
 from support.agent.node_storage import node_storage
 from support.objects.agent import pod
+from wherry.agent.storage.lost import Disks
 from wherry.agent.storage.projection import MountError
 from wherry.api import kinds, local_path
 from wherry.api.objects.storage import PROVISIONED_BY
@@ -114,3 +115,36 @@ def test_a_checkpoint_from_before_the_first_backup_is_not_believed(tmp_path: Pat
         node.mount(master=False)
     with pytest.raises(MountError, match="has a backup"):
         node.mount()
+
+
+def test_a_disk_that_is_not_mounted_is_no_new_disk(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.saved()
+    (tmp_path / "storage").mkdir()
+    (tmp_path / "volume-disks").write_text(f"/elsewhere\0{tmp_path}/storage")
+    with pytest.raises(MountError, match=f"mount the disk at {tmp_path}/storage"):
+        node.mount()
+    assert not node.asks
+
+
+def test_disks_are_known_from_earlier_mounts_and_from_fstab(tmp_path: Path) -> None:
+    fstab, disk = tmp_path / "fstab", tmp_path / "my disk"
+    disks = Disks(tmp_path / "known", fstab)
+    disks.remember(Path("/proc/sys/volume"))
+    assert "/proc" in (tmp_path / "known").read_text()
+    (tmp_path / "link").symlink_to(disk / "storage")
+    line = f"UUID=1 {tmp_path}/my\\040disk/ ext4 nofail 0 2\r\nproc /proc proc defaults\n"
+    for text, absent in ((f"#{line}", None), (line, disk)):
+        fstab.write_text(text)
+        assert disks.absent(tmp_path / "link/pv") == absent
+    assert disks.absent(Path("/proc/volume")) is None
+
+
+def test_a_claim_with_only_dumps_is_guarded_and_reported(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.saved()
+    node.annotate(kinds.PERSISTENT_VOLUME_CLAIM, "db", backup.INCLUDE, "false")
+    node.path.mkdir(parents=True)
+    with pytest.raises(MountError, match=r"wherry volume dump db -n ns.*--empty"):
+        node.mount()
+    assert node.asks

@@ -11,6 +11,11 @@ could not read some files, so a run without a record is incomplete. A claim whos
 for the copy has two snapshots of its files in a run. The first, made while they ran, only shortens
 the stop.
 
+The claims of a set are copied in one stop. Their runs have the same id, and each snapshot names the
+other claims by tags `with=NAME`. No record is written before the files of all are saved.
+
+A time in the future comes from a wrong clock. Such a run counts as older than all others.
+
 `restic forget --keep-daily` would count incomplete runs, and split a run; so retention is here.
 """
 
@@ -18,14 +23,16 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
 from wherry.api.times import format_time, parse_time
-from wherry.api.volumes.backup import Listed
+from wherry.api.volumes.backup import Listed, number_of
 
 KEEP_ALL_S: Final = 2 * 86_400.0
+_SKEW_S: Final = 600.0
+"""How far another machine's clock may be ahead before its times count as the future."""
 
 
 class Snapshot(msgspec.Struct, frozen=True):
@@ -35,6 +42,7 @@ class Snapshot(msgspec.Struct, frozen=True):
     time: str
     paths: list[str] = []
     tags: list[str] = []
+    hostname: str = ""
 
     def tag(self, name: str) -> str:
         """Return the value of the tag `name=VALUE`, "" if there is none."""
@@ -45,13 +53,23 @@ class Snapshot(msgspec.Struct, frozen=True):
         """When the snapshot was begun, in epoch seconds."""
         return parse_time(self.time)
 
+    @property
+    def below(self) -> str:
+        """Where restic must put the snapshot to give a directory `data`; one of files holds that."""
+        return "data" if self.tag("kind") == "dump" else ""
+
+    def is_future(self, now: float) -> bool:
+        """Tell whether only a wrong clock can have given the snapshot's time."""
+        return self.at > now + _SKEW_S
+
 
 @dataclass(frozen=True, slots=True)
 class Run:
     """The restic snapshots of one backup of one PersistentVolumeClaim.
 
     `record` holds the claim's manifest, and is None if the backup is incomplete. `at` (epoch
-    seconds) is the record's time, which comes from a master's clock.
+    seconds) is the record's time, which comes from a master's clock; if that is in the future, it
+    is the time of the files, which comes from a node's.
     """
 
     files: Snapshot | None
@@ -59,6 +77,17 @@ class Run:
     record: Snapshot | None
     uid: str
     at: float
+    future: bool = False
+
+    def tag(self, name: str) -> str:
+        """Return the value of a tag of the run, such as its `claim`."""
+        return next((each.tag(name) for each in (self.record, *self.data) if each), "")
+
+    @property
+    def others(self) -> list[str]:
+        """The names of the claims that were copied in the same stop."""
+        tags = self.files.tags if self.files else ()
+        return [tag.removeprefix("with=") for tag in tags if tag.startswith("with=")]
 
     @property
     def data(self) -> tuple[Snapshot, ...]:
@@ -75,7 +104,15 @@ class Retention:
     monthly: int = 6
 
 
-def runs(snapshots: Iterable[Snapshot]) -> list[Run]:
+_Dated = TypeVar("_Dated", bound=Run | Snapshot)
+
+
+def by_time(snapshots: Iterable[Snapshot], now: float) -> list[Snapshot]:
+    """Sort snapshots, the oldest first; those from the future come before all others."""
+    return sorted(snapshots, key=lambda each: (not each.is_future(now), each.at))
+
+
+def runs(snapshots: Iterable[Snapshot], now: float) -> list[Run]:
     """Group restic snapshots into backup runs by their tags, the oldest run first.
 
     Snapshots without a `run` tag, which a user has added, are left out.
@@ -90,56 +127,67 @@ def runs(snapshots: Iterable[Snapshot]) -> list[Run]:
         files = max(copies, key=lambda each: each.tag("copy") == "stopped", default=None)
         dumps = tuple(each for each in group if each.tag("kind") == "dump")
         record = next((each for each in group if each.tag("kind") == "record"), None)
-        found.append(Run(files, dumps, record, uid, (record or group[0]).at))
-    return sorted(found, key=lambda run: run.at)
+        dated = by_time(group, now)[-1] if record and record.is_future(now) else record or group[0]
+        found.append(Run(files, dumps, record, uid, dated.at, dated.is_future(now)))
+    return sorted(found, key=lambda run: (not run.future, run.at))
 
 
-def listed(snapshots: Iterable[Snapshot]) -> list[Listed]:
+def listed(snapshots: Iterable[Snapshot], now: float) -> list[Listed]:
     """Return the restorable snapshots as entries for a BackupTask's status, oldest first."""
-    return [
-        Listed(
-            id=each.id[:8],
-            time=format_time(run.at),
-            claim=each.tag("claim"),
-            uid=run.uid,
-            dump=each is not run.files,
-            content=each.tag("copy") or "".join(each.paths).lstrip("/"),
-            complete=run.record is not None,
-        )
-        for run in runs(snapshots)
-        for each in run.data
-    ]
+    found = []
+    for run in runs(snapshots, now):
+        for each in run.data:
+            dump = each is not run.files
+            dumped = run.tag("dump-bytes") if len(run.dumps) == 1 else ""
+            entry = Listed(
+                id=each.id[:8],
+                time=format_time(run.at),
+                claim=each.tag("claim"),
+                uid=run.uid,
+                dump=dump,
+                content=each.tag("copy") or "".join(each.paths).lstrip("/"),
+                complete=run.record is not None,
+                files=1 if dump else number_of(run.tag("files")),
+                bytes=number_of(dumped if dump else run.tag("bytes")),
+                future=run.future,
+            )
+            found.append(entry)
+    return found
 
 
 def expired(snapshots: Sequence[Snapshot], retention: Retention, now: float) -> list[str]:
     """Return the ids of the restic snapshots that `retention` no longer keeps.
 
     Only days with a run count, so a claim that is no longer saved keeps its backups. Complete runs
-    with files are counted apart from all others, and none of those can push one out. An incomplete
-    run goes as soon as a complete one is newer.
+    with files are counted apart from all others and from those of the future, and none of those can
+    push one out. An incomplete run goes as soon as a complete one is newer. A set stays as a whole.
     """
-    groups, complete_at = defaultdict(list), {}
-    for run in reversed(runs(snapshots)):
+    found, groups, complete = runs(snapshots, now), defaultdict(list), set()
+    for run in reversed(found):
         if run.record is not None:
-            complete_at[run.uid] = run.at
-        elif run.uid in complete_at:
+            complete.add(run.uid)
+        elif run.uid in complete:
             continue
-        groups[run.uid, run.record is None, run.files is None].append(run)
-    kept = {
-        each.id
-        for group in groups.values()
-        for run in _kept(group, retention, now)
-        for each in (*run.data, run.record)
-        if each is not None
-    }
-    return [each.id for each in snapshots if each.tag("run") and each.id not in kept]
+        groups[run.uid, run.record is None, run.files is None, run.future].append(run)
+    kept = [run for group in groups.values() for run in _kept(group, retention, now)]
+    sets = {run.tag("run") for run in kept if run.others}
+    kept += [run for run in found if run.others and run.tag("run") in sets]
+    ids = {each.id for run in kept for each in (*run.data, run.record) if each is not None}
+    return [each.id for each in snapshots if each.tag("run") and each.id not in ids]
 
 
-def _kept(newest_first: Sequence[Run], retention: Retention, now: float) -> list[Run]:
-    kept = [newest_first[0], *(run for run in newest_first if now - run.at < KEEP_ALL_S)]
+def expired_archives(snapshots: Sequence[Snapshot], retention: Retention, now: float) -> list[str]:
+    """Return the ids of the masters' archives that `retention` no longer keeps."""
+    ours = [each for each in snapshots if each.hostname == "wherry" and not each.is_future(now)]
+    kept = {each.id for each in _kept(by_time(ours, now)[::-1], retention, now)}
+    return [each.id for each in ours if each.id not in kept]
+
+
+def _kept(newest_first: Sequence[_Dated], retention: Retention, now: float) -> list[_Dated]:
+    kept = [*newest_first[:1], *(run for run in newest_first if now - run.at < KEEP_ALL_S)]
     periods = {"%F": retention.daily, "%G-%V": retention.weekly, "%Y-%m": retention.monthly}
     for period, count in periods.items():
-        last_of: dict[str, Run] = {}
+        last_of: dict[str, _Dated] = {}
         for run in newest_first:
             last_of.setdefault(datetime.fromtimestamp(run.at, UTC).strftime(period), run)
         kept += list(last_of.values())[:count]

@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Literal
 
-from wherry.addons.backup.catalogue import KEEP_ALL_S, Retention, expired
+from wherry.addons.backup.catalogue import Retention, expired, expired_archives
 from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.schedule import DAY_S, last_of, retry_s
 from wherry.addons.backup.views import World
 from wherry.api.times import format_time
-from wherry.api.volumes.backup import RECENT_S, time_of
+from wherry.api.volumes.backup import RECENT_S, number_of, time_of
 from wherry.process.addon import Master
 
 Job = Literal["archive", "prune", "check"]
@@ -20,7 +20,7 @@ JOBS: Final[dict[Job, str]] = {
 }
 """The controller's jobs, each with the message for its failure."""
 BLOCKS: Final[dict[str, tuple[str, ...]]] = {
-    "prune": ("Backup", "Restore"),
+    "prune": ("Backup", "Restore", "Verify"),
     "check": ("Backup",),
 }
 """The tasks that wait for a job: restic wants the repository for itself, and prune rewrites it."""
@@ -52,8 +52,7 @@ def recorded(
     job: Job, state: Mapping[str, str], failure: str, begun: float, now: float
 ) -> dict[str, str]:
     """Return `state` with the outcome of a job, and with its back-off after a `failure`."""
-    before = state.get(f"{job}-failures", "")
-    count = (int(before) if before.isdecimal() else 0) + 1 if failure else 0
+    count = (number_of(state.get(f"{job}-failures")) or 0) + 1 if failure else 0
     retry = format_time(now + retry_s(count)) if failure else ""
     notes = {f"{job}-problem": failure, f"{job}-failures": str(count), f"{job}-retry": retry}
     return {**state, **notes} | ({} if failure else {job: format_time(begun)})
@@ -65,6 +64,8 @@ def problem(job: Job, state: Mapping[str, str], now: float) -> str:
         return f"{JOBS[job]}: {failure}"
     if job == "archive" and job in state and now - time_of(state[job]) > RECENT_S:
         return f"the masters have had no backup since {state[job]}: see their logs/addon-backup.log"
+    if job == "prune" and job in state and now - time_of(state[job]) > 7 * DAY_S:
+        return f"{JOBS[job]} since {state[job]}, because tasks always run: see 'kubectl get backuptasks -A'"
     return ""
 
 
@@ -87,20 +88,12 @@ async def save_archive(restic: Restic, master: Master) -> None:
 
 async def prune(volumes: Restic, masters: Restic, retention: Retention, now: float) -> None:
     """Remove expired snapshots from both restic repositories, and free their space."""
-    await volumes.run("unlock", deadline_s=LIST_S)
-    ids = expired(await volumes.snapshots(), retention, now)
-    for start in range(0, len(ids), _IDS_AT_ONCE):
-        await volumes.run("forget", *ids[start : start + _IDS_AT_ONCE], deadline_s=_JOB_S)
-    await volumes.run("prune", "--quiet", deadline_s=_JOB_S)
-    await masters.run("unlock", deadline_s=LIST_S)
-    await masters.run(
-        *("forget", "--quiet", "--prune", "--host=wherry", "--group-by=host"),
-        f"--keep-within={KEEP_ALL_S // 3600:.0f}h",
-        f"--keep-daily={retention.daily}",
-        f"--keep-weekly={retention.weekly}",
-        f"--keep-monthly={retention.monthly}",
-        deadline_s=_JOB_S,
-    )
+    for restic, choose in ((volumes, expired), (masters, expired_archives)):
+        await restic.run("unlock", deadline_s=LIST_S)
+        ids = choose(await restic.snapshots(), retention, now)
+        for start in range(0, len(ids), _IDS_AT_ONCE):
+            await restic.run("forget", *ids[start : start + _IDS_AT_ONCE], deadline_s=_JOB_S)
+        await restic.run("prune", "--quiet", deadline_s=_JOB_S)
 
 
 async def check(volumes: Restic, masters: Restic, now: float) -> None:

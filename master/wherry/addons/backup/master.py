@@ -15,25 +15,25 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.addons.backup import jobs, schedule
+from wherry.addons.backup import jobs, places, schedule
 from wherry.addons.backup.catalogue import listed
 from wherry.addons.backup.pods import Pods
 from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import save
-from wherry.addons.backup.views import COMMAND, Data, TaskError, World, users_of
+from wherry.addons.backup.verify import verify
+from wherry.addons.backup.views import COMMAND, NO_API, Data, TaskError, World, users_of
 from wherry.addons.backup.work import Work
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import (
     AlreadyExistsError,
-    ServiceUnavailableError,
-    TimeoutStatusError,
-    UnavailableError,
+    ForbiddenError,
     WherryError,
 )
 from wherry.api.objects import Node, Pod
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
+from wherry.api.rehearsal import MARKER
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import (
@@ -55,6 +55,7 @@ from wherry.control.framework import (
     Run,
     Source,
 )
+from wherry.control.guarded import patch_status
 from wherry.control.manager import run_controllers
 from wherry.process.addon import Master
 
@@ -62,7 +63,8 @@ log = logging.getLogger(__name__)
 _PERIOD_S: Final = 10.0
 _PAUSE_S: Final = 0.2
 _MAX_LISTED: Final = 2000
-_NO_API: Final = (UnavailableError, ServiceUnavailableError, TimeoutStatusError)
+_MAX_WARNINGS: Final = 100
+_REHEARSAL: Final = "this cluster is a rehearsal, and saves nothing"
 _NO_REPOSITORY: Final = "there is no backup location: run 'wherry recovery setup LOCATION FILE' (see 'wherry docs recovery')"
 
 
@@ -71,7 +73,8 @@ async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
     report = Report(api, clock, rng, master)
     master.health.add_problem("backup-location", report.location_problem)
     master.health.add_problem("backup-claims", report.claims_problem)
-    for job in jobs.JOBS:
+    master.health.add_problem("backup-databases", report.databases_problem)
+    for job in () if report.rehearses else jobs.JOBS:
         master.health.add_problem(f"backup-{job}", partial(report.job_problem, job))
     async with asyncio.TaskGroup() as group:
         group.create_task(report.claims.run())
@@ -95,6 +98,8 @@ class Report:
             n: _named(api, rng, kinds.SECRET, n) for n in (VOLUMES_SECRET, MASTERS_SECRET)
         }
         self.state = _named(api, rng, kinds.CONFIG_MAP, backup.STATE)
+        self.rehearses = (master.directory / MARKER).exists()
+        """Whether this cluster is a copy of a living one, whose location it must not change."""
         self.pods: Mapping[str, Pod] = {}
         """The leader's cache of pods."""
 
@@ -111,6 +116,8 @@ class Report:
 
     def location_problem(self) -> str | None:
         """Say why the backup location's settings prevent all backups; None if they are usable."""
+        if self.rehearses:
+            return f"{_REHEARSAL}; 'wherry uninstall --purge' ends it"
         try:
             if self.secrets[VOLUMES_SECRET].synced.is_set():
                 self.settings()
@@ -119,18 +126,30 @@ class Report:
         return None
 
     def claims_problem(self) -> str | None:
-        """Return a line for `wherry status` on claims without a recent backup, or None.
+        """Return a line for `wherry status` on the claims' findings that `wherry why` calls broken.
 
         It also names pods that have `k8up.io/backupcommand` but no claim to attach the dump to.
         """
-        now, claims = self._clock.now(), sorted(self.claims.items.items())
-        said = [f"claim {key} {why}" for key, one in claims if (why := backup.concern(one, now))]
+        said = self._findings(databases=False)
         said += [
             f"pod {pod.metadata.key} has {COMMAND} and no claim, so the command is not run"
             for pod in self.pods.values()
             if COMMAND in pod.metadata.annotations and pod.active and not pod.claim_keys
         ]
         return ". ".join(said) or None
+
+    def databases_problem(self) -> str | None:
+        """Return a line for `wherry status` on databases that are copied while they run, or None."""
+        return ". ".join(self._findings(databases=True)) or None
+
+    def _findings(self, *, databases: bool) -> list[str]:
+        return [
+            f"claim {key} {each.cause}"
+            + ("" if each.reason == "NoRecentBackup" else f"; {each.remedy}")
+            for key, claim in sorted(self.claims.items.items())
+            for each in backup.findings(claim, self._clock.now())
+            if (each.reason == "LiveDatabaseCopy") == databases
+        ]
 
     def job_problem(self, job: jobs.Job) -> str | None:
         """Return a line for `wherry status` if the backup `job` failed or is overdue, or None."""
@@ -204,29 +223,44 @@ class Controller:
         actions: list[Action] = [Cancel(uid) for uid in env.running - {job, *unfinished}]
         if "Restore" in blocked and any(t.spec.action == "Restore" for t in unfinished.values()):
             actions.append(Cancel(job))
-        for task in schedule.startable(world, env.running, blocked):
-            actions.append(Run(task.metadata.uid, partial(self._do, task)))
+        for task, why in places.assign(world, env.running, blocked):
+            if not why:
+                actions.append(Run(task.metadata.uid, partial(self._do, task)))
+            elif why != task.status.message:
+                actions.append(patch_status(BACKUP_TASK, task.metadata, {"message": why}))
         actions += (
             *self._pods.sweep(),
             *schedule.upkeep(world, now),
             *schedule.refills(world, now),
         )
-        with contextlib.suppress(TaskError):  # `location_problem` tells
-            night = self._report.settings().night(now)
-            nightly = list(schedule.nightly(world, night, now))
-            copying = [t for t in unfinished.values() if t.spec.action != "List"]
-            busy = bool(nightly or copying or self._pods.ours())
-            due = [] if job else jobs.due(world, _data(self._state), night, now, busy=busy)
-            actions += (*nightly, *(Run(each, partial(self._job, each)) for each in due[:1]))
+        if not self._report.rehearses:
+            with contextlib.suppress(TaskError):  # `location_problem` tells
+                actions += self._scheduled(world, now, job_runs=bool(job))
         return Result(actions, 1 if unfinished else _PERIOD_S, _PAUSE_S, independent=True)
+
+    def _scheduled(self, world: World, now: float, *, job_runs: bool) -> list[Action]:
+        """Return the night's work, in its order: backups, the jobs, and last a verification."""
+        settings = self._report.settings()
+        night = settings.night(now)
+        actions: list[Action] = [*schedule.nightly(world, night, now)]
+        copying = any(not t.ended and t.spec.action != "List" for t in world.tasks.values())
+        busy = bool(actions or copying or self._pods.ours())
+        if job_runs:
+            return actions
+        if due := jobs.due(world, _data(self._state), night, now, busy=busy):
+            actions.append(Run(due[0], partial(self._job, due[0])))
+        elif settings.verify and not busy:
+            actions += schedule.verifications(world, night, now)
+        return actions
 
     async def _do(self, task: BackupTask) -> Result:
         """Run a BackupTask, and return its final status. Without an API server it begins again."""
         meta, status = task.metadata, {"phase": "Failed"}
         after: list[Action] = []
+        warnings: list[str] = []
         try:
-            status = {"phase": "Succeeded", **await self._try(task, after)}
-        except _NO_API:
+            status = {"phase": "Succeeded", **await self._try(task, after, warnings)}
+        except NO_API:
             raise
         except WherryError as error:
             status["message"] = str(error)
@@ -234,11 +268,14 @@ class Controller:
             log.exception("task %s", meta.key)
             status["message"] = f"internal error: {error!r}"
         log.info("task %s: %s: %s", meta.key, status["phase"], status["message"])
-        body = {"status": status | {"finished": format_time(self._clock.now())}}
+        ending = {"finished": format_time(self._clock.now()), "warnings": warnings[:_MAX_WARNINGS]}
+        body = {"status": {**status, **ending}}
         after.append(Patch(BACKUP_TASK, meta.namespace, meta.name, body, "status", meta.uid))
-        return Result(after, again_s=0, independent=True)
+        return Result(after, again_s=0)
 
-    async def _try(self, task: BackupTask, after: list[Action]) -> dict[str, Any]:
+    async def _try(
+        self, task: BackupTask, after: list[Action], warnings: list[str]
+    ) -> dict[str, Any]:
         work = Work(
             api=self._api,
             rest=self._master.rest,
@@ -247,34 +284,46 @@ class Controller:
             pods=self._pods,
             world=self._world,
             task=task,
+            warnings=warnings,
             id=f"{task.metadata.uid[:8]}{self._rng.getrandbits(16):04x}",
         )
         claim = task.spec.claim
         if task.spec.action == "List":
-            found = listed(await work.snapshots(*([f"claim={claim}"] if claim else [])))
+            found = listed(
+                await work.snapshots(*([f"claim={claim}"] if claim else [])), self._clock.now()
+            )
             return {"message": "", "snapshots": msgspec.to_builtins(found[-_MAX_LISTED:])}
         if task.spec.action == "Restore":
             return {"message": await restore(work)}
+        if task.spec.action == "Verify":
+            return {"message": await verify(work)}
+        if self._report.rehearses:
+            raise TaskError(_REHEARSAL)
         return {"message": await (save(work) if claim else self._save_all(work, after))}
 
     async def _save_all(self, work: Work, after: list[Action]) -> str:
         if work.namespace != NAMESPACE:
             raise TaskError(f"only a task in {NAMESPACE} saves everything: name a claim")
-        keys, failed = [], []
-        for claim in self._world().to_save():
+        keys, failed, world = [], [], self._world()
+        claims = world.to_save()
+        for claim in world.one_of_each_set(claims):
             meta = claim.metadata
             name = f"all-{work.id[:8]}-{meta.uid[:8]}"
             body = backup.task_body("Backup", meta.name) | {"metadata": {"name": name}}
-            with contextlib.suppress(AlreadyExistsError):
-                await self._api.create(BACKUP_TASK, orjson.dumps(body), meta.namespace)
-            keys.append((meta.namespace, name))
+            try:
+                with contextlib.suppress(AlreadyExistsError):
+                    await self._api.create(BACKUP_TASK, orjson.dumps(body), meta.namespace)
+                keys.append((meta.namespace, name))
+            except ForbiddenError as error:  # such as a quota
+                failed.append(f"claim {meta.key}: {error}")
         for number, (namespace, name) in enumerate(keys, 1):
-            await work.tell(f"waiting for claim {number} of {len(keys)}")
+            await work.tell(f"waiting for task {number} of {len(keys)}")
             while True:
                 raw = await self._api.get(BACKUP_TASK, name, namespace)
                 if (task := msgspec.json.decode(raw, type=BackupTask)).ended:
                     break
                 await asyncio.sleep(1)
+            work.warnings += task.status.warnings
             if task.status.phase == "Failed":
                 failed.append(f"claim {namespace}/{task.spec.claim}: {task.status.message}")
         await work.tell("saving the masters' archive")
@@ -284,7 +333,7 @@ class Controller:
             failed.append(f"{jobs.JOBS['archive']}: {failure}")
         if failed:
             raise TaskError(". ".join(failed))
-        return f"saved {len(keys)} claim(s) and the masters' archive"
+        return f"saved {len(claims)} claim(s) and the masters' archive"
 
     async def _job(self, job: jobs.Job) -> Result:
         return Result([(await self._run_job(job))[1]], again_s=0)

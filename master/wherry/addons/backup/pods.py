@@ -1,4 +1,4 @@
-"""Runs the pods that back up or restore a volume's directory, from `manifests/pod.yaml`.
+"""Runs the pods that back up or restore a volume's directory, with the script `copy.sh`.
 
 A pod lives as long as a call of `run` waits for it. `sweep` deletes all others, so that those of a
 dead leader or of a cancelled task end in the same way as those that are done.
@@ -8,8 +8,10 @@ import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from importlib.resources import files
+from typing import Any, Final, Literal
 
+import msgspec
 import orjson
 
 from wherry.addons.backup.restic import FILES, Restic, brief, options
@@ -18,15 +20,16 @@ from wherry.api.clock import Clock
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import EVENT, POD, POD_TEMPLATE
 from wherry.api.objects import Node, Pod
-from wherry.api.volumes.backup import NAMESPACE, VOLUMES_SECRET
+from wherry.api.volumes.backup import NAMESPACE, POD_LABEL, VOLUMES_SECRET
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.control.framework import Delete
 
-LABEL: Final = "backup.wherry.io/claim"
-"""On the pods: the uid of their claim."""
 UNREADABLE: Final = 3
 """restic's exit code when it has saved a snapshot without some files."""
+DAMAGED: Final = 4
+"""The script's exit code when it has restored only some of the files."""
+_SCRIPT: Final = (files(__package__) / "copy.sh").read_text()
 _START_S: Final = 600.0
 _POLL_S: Final = 0.1
 _LOOK_S: Final = 3.0
@@ -43,12 +46,47 @@ class Step:
     variables: Mapping[str, str]
 
 
+class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """What the script has found and done.
+
+    Attributes:
+        state: The volume had no file; it had files, so nothing was restored; or the snapshot was
+            only read, since the disk had no room for it.
+        oldest, now: The time of the volume's oldest file, and the node's, in epoch seconds.
+        damaged: Some of the `damaged_files` that could not be restored.
+        attributes: The extended attributes that could not be written on `attribute_files` files.
+    """
+
+    state: Literal["", "empty", "present", "read"] = ""
+    error: str = ""
+    files: int = 0
+    bytes: int = 0
+    oldest: int = 0
+    now: int = 0
+    database: str = ""
+    damaged: tuple[str, ...] = ()
+    damaged_files: int = 0
+    attributes: tuple[str, ...] = ()
+    attribute_files: int = 0
+    attribute_example: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a backup pod ended: the exit code, and the script's result or the end of its log."""
+    """How a backup pod ended: the exit code, the end of its errors, and the script's report."""
 
     code: int
     said: str
+    report: Report = Report()  # noqa: RUF009 - it is frozen
+
+
+def parse_outcome(code: int, message: str) -> Outcome:
+    """Parse a container's termination message; without a report, the step has failed."""
+    try:
+        report = msgspec.json.decode(message, type=Report)
+    except msgspec.MsgspecError:
+        return Outcome(code or 1, brief(message) or "the pod has left no report")
+    return Outcome(code, brief(report.error), report)
 
 
 def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -> dict[str, Any]:
@@ -57,10 +95,12 @@ def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -
     The volume's user can replace a directory by a link while the pod works in it. So the step that
     moves files gets nothing of the repository, and only the step that saves may write to a share.
     """
-    spec, saving = template["spec"], step.variables["STEP"] == "save"
-    if step.variables["STEP"] == "swap":
+    spec, what = template["spec"], step.variables["STEP"]
+    saving, reading = what == "save", what in ("save", "look")
+    if what in ("swap", "look"):
         restic = Restic({})
     (container,) = spec["containers"]
+    container["command"] = ["sh", "-c", _SCRIPT, "copy"]
     container["args"] = options(restic.repository, restic.data, lambda n: f"{_FILES_AT}/{n}")
     container["env"] = [{"name": key, "value": value} for key, value in step.variables.items()] + [
         {"name": key, "valueFrom": {"secretKeyRef": {"name": VOLUMES_SECRET, "key": key}}}
@@ -72,8 +112,8 @@ def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -
         spec["volumes"].append({"name": volume, **source})
         container["volumeMounts"].append({"name": volume, "mountPath": path, "readOnly": read_only})
 
-    data = {"path": step.path, "type": "Directory" if saving else "DirectoryOrCreate"}
-    mount("data", "/data", {"hostPath": data}, read_only=saving)
+    data = {"path": step.path, "type": "Directory" if reading else "DirectoryOrCreate"}
+    mount("data", "/data", {"hostPath": data}, read_only=reading)
     if items := [{"key": key, "path": key} for key in FILES if key in restic.data]:
         secret = {"secretName": VOLUMES_SECRET, "items": items, "defaultMode": 0o400}
         mount("files", _FILES_AT, {"secret": secret})
@@ -83,7 +123,7 @@ def render(template: Mapping[str, Any], name: str, step: Step, restic: Restic) -
         container["args"].append("--repo=/repository")
     host = hashlib.sha256(f"{step.claim_uid} {step.node}".encode()).hexdigest()[:12]
     return {
-        "metadata": {"name": name, "labels": {LABEL: step.claim_uid}},
+        "metadata": {"name": name, "labels": {POD_LABEL: step.claim_uid}},
         "spec": spec | {"nodeName": step.node, "hostname": f"wherry-{host}"},
     }
 
@@ -104,7 +144,9 @@ class Pods:
 
     def _all(self) -> list[Pod]:
         metas = ((pod, pod.metadata) for pod in self._pods.values())
-        return [pod for pod, meta in metas if LABEL in meta.labels and meta.namespace == NAMESPACE]
+        return [
+            pod for pod, meta in metas if POD_LABEL in meta.labels and meta.namespace == NAMESPACE
+        ]
 
     def sweep(self) -> Iterator[Delete]:
         """Delete the backup pods that no task waits for; on a dead node, without a grace period."""
@@ -121,7 +163,7 @@ class Pods:
         Raises:
             TaskError: the pod does not start, or is lost.
         """
-        while any(pod.metadata.labels[LABEL] == step.claim_uid for pod in self.ours()):
+        while any(pod.metadata.labels[POD_LABEL] == step.claim_uid for pod in self.ours()):
             await meanwhile()
             await asyncio.sleep(1)
         self._check_node(step.node)
@@ -161,7 +203,7 @@ class Pods:
         ended = next((each.state.terminated for each in pod.status.container_statuses), None)
         if not ended:
             raise TaskError(f"the copy on node {step.node} has not run: {pod.status.message}")
-        return Outcome(ended.get("exitCode", 0), brief(ended.get("message", "")))
+        return parse_outcome(ended.get("exitCode", 0), ended.get("message", ""))
 
     async def _warning(self, pod: Pod) -> str:
         fields = f"involvedObject.uid={pod.metadata.uid},type=Warning"

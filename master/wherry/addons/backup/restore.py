@@ -1,4 +1,4 @@
-"""Restores one PersistentVolumeClaim. It deletes nothing, and may be interrupted anywhere.
+"""Restores a claim, or its whole set. It deletes nothing, and may be interrupted anywhere.
 
     volume                            the files go                     what was there
     local-path                        to a new directory, and then     stays in its directory
@@ -7,18 +7,21 @@
     `local`, hostPath                 into the volume, by renames      goes to `.wherry-restore/`
 
 The agent starts no pod on a volume that is missing, empty or half restored (`wherry.api.volumes.backup`), so
-`ifMissing` stops no pod.
+`ifMissing` stops no pod. Of a set, all files are fetched before the first volume changes.
 """
 
 import asyncio
 import contextlib
+from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import PurePosixPath
 from typing import Final
 
 import orjson
 
-from wherry.addons.backup.catalogue import Run, Snapshot, runs
+from wherry.addons.backup.catalogue import Run, Snapshot
+from wherry.addons.backup.pods import DAMAGED, Report
 from wherry.addons.backup.save import RECORD, manifest
 from wherry.addons.backup.views import TaskError, World, is_ready, uncovered
 from wherry.addons.backup.work import Work
@@ -57,61 +60,181 @@ def choose_node(world: World, volume: PersistentVolume | None, asked: str) -> st
     )
 
 
+def damage_text(report: Report) -> str:
+    """Name the files that a restore could not get."""
+    more = report.damaged_files - len(report.damaged)
+    names = ", ".join(report.damaged) + (f" and {more} more" if more else "")
+    return f"{report.damaged_files} file(s) cannot be read from the backup: {names}"
+
+
 async def restore(work: Work) -> str:
-    """Restore the PVC of a BackupTask, and return the task's final status message."""
+    """Restore the claim of a BackupTask, and return the task's final status message."""
     spec = work.task.spec
     await work.tell("reading the repository")
-    claim = None
-    with contextlib.suppress(NotFoundError):
-        claim = await read_claim(work.api, work.namespace, spec.claim)
-        await work.release_earlier(claim.metadata)
-    if claim is not None and claim.metadata.deleting:
-        raise TaskError(f"claim {spec.claim} is being deleted: restore it when it is gone")
+    claim = await _read(work, spec.claim)
+    if spec.empty:
+        return await _start_empty(work, claim)
     run, snapshot = await _choose(work, claim)
+    wanted = [(spec.claim, claim, run, snapshot)]
+    for name, other in (await _others(work, claim, run, snapshot)).items():
+        if other.files and ((found := await _read(work, name)) or not spec.if_missing):
+            wanted.append((name, found, other, other.files))
     async with contextlib.AsyncExitStack() as stack:
-        if claim is None or not claim.bound:
-            node = choose_node(work.world(), None, spec.node)
-            if claim is None:
-                await _create(work, run)
-            await stack.enter_async_context(work.holding("a restore"))
-            claim = await _bind(work, node)
-        volume = _decode(await work.api.get(PERSISTENT_VOLUME, claim.spec.volume_name))
-        if not volume.names(claim.metadata) or uncovered(volume):
-            raise TaskError(f"volume {volume.metadata.name} is no directory of this claim")
-        node = choose_node(work.world(), volume, spec.node)
-        await work.annotate(PERSISTENT_VOLUME, volume.metadata, {backup.SAVED: claim.metadata.uid})
-        copy = _Copy(work, claim.metadata, volume, node, snapshot)
-        movable = local_path.owner(volume.metadata.annotations)
-        kept = await (copy.switching() if movable else copy.in_place())
-    asked = backup.MISSING + volume.metadata.name
-    if (found := work.world().nodes.get(node)) and asked in found.metadata.annotations:
-        await work.annotate(NODE, found.metadata, {asked: None})
-    if kept is None:
-        return f"claim {spec.claim} has its files on node {node}"
-    done = f"restored the backup of {format_time(run.at)} into claim {spec.claim} on node {node}"
-    return f"{done}; what it replaced stays in {kept}" if kept else done
+        copies: list[_Copy] = []
+        # A claim that has to be made follows the others to their node.
+        for name, one, its_run, source in sorted(wanted, key=lambda each: each[1] is None):
+            asked = copies[0].node if copies else spec.node
+            copies.append(await _prepare(work, stack, name, one, its_run, source, asked))
+        await _perform(work, copies)
+    for copy in copies:
+        await _answer_node(work, copy.volume)
+    if run.future:
+        work.warnings.append("that backup's date is in the future: check this cluster's clocks")
+    return "; ".join(copy.told(format_time(run.at)) for copy in copies)
+
+
+async def _read(work: Work, name: str) -> PersistentVolumeClaim | None:
+    try:
+        claim = await read_claim(work.api, work.namespace, name)
+    except NotFoundError:
+        return None
+    await work.release_earlier(claim.metadata)
+    if claim.metadata.deleting:
+        raise TaskError(f"claim {name} is being deleted: restore it when it is gone")
+    return claim
 
 
 async def _choose(work: Work, claim: PersistentVolumeClaim | None) -> tuple[Run, Snapshot]:
     """Return the backup run and the snapshot to restore, or raise `TaskError`.
 
     Without `spec.snapshot` it is the newest complete backup with the claim's uid, or with its name
-    if the claim has been deleted.
+    if the claim has been deleted. A volume that was restored since its last backup, and has to be
+    filled, gets the same snapshot again.
     """
-    spec = work.task.spec
+    spec, volume = work.task.spec, work.world().volume(claim) if claim else None
+    again = volume.metadata.annotations.get(backup.RESTORED) if volume and spec.if_missing else ""
+    if chosen := spec.snapshot or again:
+        for run in await work.runs():
+            for each in run.data:
+                if each.id.startswith(chosen):
+                    return run, each
     tag = f"uid={claim.metadata.uid}" if claim else f"claim={spec.claim}"
-    for run in reversed(runs(await (work.snapshots() if spec.snapshot else work.snapshots(tag)))):
-        if not spec.snapshot and run.record and run.files:
+    for run in () if spec.snapshot else await work.runs(tag):
+        if run.record and run.files:
             return run, run.files
-        for each in run.data if spec.snapshot else ():
-            if each.id.startswith(spec.snapshot):
-                return run, each
     what = f"no snapshot {spec.snapshot}" if spec.snapshot else "no complete backup of the claim"
     raise TaskError(f"there is {what}: see 'wherry volume backups -n {work.namespace}'")
 
 
-async def _create(work: Work, run: Run) -> None:
-    name = work.task.spec.claim
+async def _others(
+    work: Work, claim: PersistentVolumeClaim | None, run: Run, snapshot: Snapshot
+) -> dict[str, Run]:
+    """Return by claim the runs to restore together with `run`; warn if they are not asked for."""
+    spec = work.task.spec
+    own = snapshot is run.files and run.tag("claim") == spec.claim
+    names, now = run.others if own else [], work.world().companions(claim) if claim else []
+    if not spec.whole_set:
+        if names or now:
+            work.warnings.append(
+                f"claim {spec.claim} forms a set with {', '.join(names or now)}, and only it was "
+                "restored: a database may not start on them. --whole-set restores all to one moment"
+            )
+        return {}
+    if now and not names and not spec.if_missing:
+        raise TaskError(
+            f"that backup was not made together with {', '.join(now)}: restore each alone"
+        )
+    found = {r.tag("claim"): r for r in await work.runs(f"run={run.tag('run')}")} if names else {}
+    for name in names:
+        files = found[name].files if name in found else None
+        if files is None or files.tag("copy") != "stopped":
+            raise TaskError(
+                f"that backup has no stopped copy of claim {name}: choose another by --at"
+            )
+    return {name: found[name] for name in names}
+
+
+async def _prepare(
+    work: Work,
+    stack: contextlib.AsyncExitStack,
+    name: str,
+    claim: PersistentVolumeClaim | None,
+    run: Run,
+    source: Snapshot,
+    asked: str,
+) -> "_Copy":
+    """See that a claim exists and has a volume; a new one stays held until `stack` ends."""
+    is_new = claim is None or not claim.bound
+    if claim is None or is_new:
+        node = choose_node(work.world(), None, asked)
+        if claim is None:
+            await _create(work, name, run)
+        await stack.enter_async_context(work.holding([name], "a restore"))
+        claim = await _bind(work, name, node)
+    volume = _decode(await work.api.get(PERSISTENT_VOLUME, claim.spec.volume_name))
+    if not volume.names(claim.metadata) or uncovered(volume):
+        raise TaskError(f"volume {volume.metadata.name} is no directory of claim {name}")
+    node = choose_node(work.world(), volume, asked)
+    if volume.metadata.annotations.get(backup.SAVED) != claim.metadata.uid:
+        notes = {backup.SAVED: claim.metadata.uid, backup.RESTORED: source.id}
+        await work.annotate(PERSISTENT_VOLUME, volume.metadata, notes)
+    return _Copy(work, claim.metadata, volume, node, source, is_new)
+
+
+async def _perform(work: Work, copies: Sequence["_Copy"]) -> None:
+    moving = [each for each in copies if each.new_path]
+    in_place = [] if work.task.spec.if_missing else [each for each in copies if not each.home]
+    async with work.holding([each.claim.name for each in (*moving, *in_place)], "a restore"):
+        for each in moving:  # if this process dies, the others follow the first
+            hold, first = work.holds[each.claim.name], moving[0].volume.metadata.name
+            await work.patiently(partial(hold.prepare, each.node, each.new_path, first))
+        if in_place:
+            left = all(work.world().node(each.volume) != each.node for each in in_place)
+            await work.stop_pods(written_off=left)
+        for each in copies:
+            await each.fetch()
+        if moving:
+            await work.stop_pods(written_off=True)
+        for each in copies:
+            await each.place()
+
+
+async def _answer_node(work: Work, volume: PersistentVolume) -> None:
+    asked = backup.MISSING + volume.metadata.name
+    for node in list(work.world().nodes.values()):
+        if asked in node.metadata.annotations:
+            await work.annotate(NODE, node.metadata, {asked: None})
+
+
+async def _start_empty(work: Work, claim: PersistentVolumeClaim | None) -> str:
+    """Give a claim that has only dumps a new directory, in which its database can start again."""
+    volume = work.world().volume(claim) if claim else None
+    if not (
+        claim
+        and volume
+        and backup.has_only_dumps(claim.metadata)
+        and local_path.owner(volume.metadata.annotations)
+    ):
+        raise TaskError(
+            "--empty is for a local-path claim that has only dumps; any other starts without its "
+            f"files by the annotation {backup.ALLOW_EMPTY}=true"
+        )
+    meta, node = claim.metadata, choose_node(work.world(), volume, work.task.spec.node)
+    copy = _Copy(work, meta, volume, node, None)
+    await work.annotate(
+        PERSISTENT_VOLUME_CLAIM, meta, {backup.EMPTIED: format_time(work.clock.now())}
+    )
+    async with work.holding([meta.name], "a restore"):
+        await _perform(work, [copy])
+        await work.annotate(PERSISTENT_VOLUME, volume.metadata, {backup.SAVED: None})
+    named = f"{meta.name} -n {meta.namespace}"
+    return (
+        f"claim {meta.name} has an empty directory on node {node}. Load the dump that 'wherry volume "
+        f"dump {named} FOLDER' fetches, and then run: kubectl annotate pvc {named} {backup.EMPTIED}-"
+    )
+
+
+async def _create(work: Work, name: str, run: Run) -> None:
     if run.record is None:
         raise TaskError(f"that backup is incomplete and has no manifest: create claim {name} first")
     body = manifest(orjson.loads(await work.restic.run("dump", "--no-lock", run.record.id, RECORD)))
@@ -121,8 +244,8 @@ async def _create(work: Work, run: Run) -> None:
     await work.api.create(PERSISTENT_VOLUME_CLAIM, orjson.dumps(body), work.namespace)
 
 
-async def _bind(work: Work, node: str) -> PersistentVolumeClaim:
-    name, until = work.task.spec.claim, work.clock.monotonic() + _BIND_S
+async def _bind(work: Work, name: str, node: str) -> PersistentVolumeClaim:
+    until = work.clock.monotonic() + _BIND_S
     await provision(work.api, work.namespace, name, node)
     while not (claim := await read_claim(work.api, work.namespace, name)).bound:
         if work.clock.monotonic() > until:
@@ -132,82 +255,102 @@ async def _bind(work: Work, node: str) -> PersistentVolumeClaim:
     return claim
 
 
+@dataclass
 class _Copy:
-    """Copies a snapshot's files into a claim's volume.
+    """Copies a snapshot's files into a claim's volume: first `fetch`, then `place`.
 
-    `switching` and `in_place` return where the replaced files are kept: "" if there were none, None
-    if nothing changed.
+    Attributes:
+        source: None for an empty directory.
+        is_new: The claim had no volume before.
+        kept: Where the replaced files stay; "" if there were none, None if nothing has changed.
     """
 
-    def __init__(
-        self, work: Work, claim: ObjectMeta, volume: PersistentVolume, node: str, source: Snapshot
-    ) -> None:
-        self._work = work
-        self._claim = claim
-        self._volume = volume
-        self._node = node
-        self._source = source
+    work: Work
+    claim: ObjectMeta
+    volume: PersistentVolume
+    node: str
+    source: Snapshot | None
+    is_new: bool = False
+    kept: str | None = ""
 
-    async def switching(self) -> str | None:
-        work, meta, old = self._work, self._volume.metadata, local_path.path_of(self._volume)
-        home = local_path.owner(meta.annotations)
-        if work.is_of_this_task(old.rpartition(".")[2]):
-            return ""  # an earlier try has switched it
-        if work.task.spec.if_missing and home == self._node:
-            return None if await self._fill(old) == "present" else ""
-        notes = work.world().nodes[self._node].metadata.annotations
-        path = local_path.directory(notes, meta.name, work.id)
-        was_new = work.holds
-        async with work.holding("a restore") as hold:
-            await work.patiently(partial(hold.prepare, self._node, path))
-            await self._fill(path)
-            await work.stop_pods(hold, written_off=True)
-            await hold.switch()
-        return "" if was_new else f"{old} on node {home}"
+    def __post_init__(self) -> None:
+        work, meta, spec = self.work, self.volume.metadata, self.volume.spec
+        self.path = source.path if (source := spec.local or spec.host_path) else ""
+        self.home = local_path.owner(meta.annotations)
+        """The node of a local-path volume; "" for any other."""
+        self._switched = bool(self.home) and work.is_of_this_task(self.path.rpartition(".")[2])
+        self.new_path = ""
+        """The directory that a local-path volume is switched to, if any."""
+        stays = work.task.spec.if_missing and self.home == self.node
+        if self.home and not (self._switched or stays):
+            notes = work.world().nodes[self.node].metadata.annotations
+            self.new_path = local_path.directory(notes, meta.name, work.id)
 
-    async def _fill(self, path: str) -> str:
-        directory = PurePosixPath(path)
-        return await self._step(str(directory.parent), "fill", directory.name)
-
-    async def in_place(self) -> str | None:
-        work, source = self._work, self._volume.spec.local or self._volume.spec.host_path
-        path, name = source.path if source else "", f"before-{work.id}"
-        if work.task.spec.if_missing:
-            said = await self._replace(path, name)
+    async def fetch(self) -> None:
+        if self.source is None or self._switched:  # by an earlier try
+            return
+        if self.home:
+            path = PurePosixPath(self.new_path or self.path)
+            hidden = f"{path.parent}/.{self.volume.metadata.name}"
+            report = await self._step(str(path.parent), "fill", path.name, f"{hidden}.restoring")
+            listing = f"{hidden}.damaged"
         else:
-            async with work.holding("a restore") as hold:
-                await work.stop_pods(
-                    hold, written_off=work.world().node(self._volume) != self._node
-                )
-                said = await self._replace(path, name)
-        await work.annotate(PERSISTENT_VOLUME, self._volume.metadata, {backup.USED_ON: self._node})
-        return {"present": None, "empty": ""}.get(said, f"{path}/{backup.WORK}/{name}")
+            inside = f"{self.path}/{backup.WORK}"
+            report = await self._step(self.path, "fetch", "", f"{inside}/fetched")
+            listing = f"{inside}/damaged"
+        self.kept = None if report.state == "present" else ""
+        self.work.warn_of_attributes(self.claim.name, report)
+        if report.damaged:
+            self.work.warnings.append(
+                f"claim {self.claim.name}: {damage_text(report)}. They are missing or have zeros in "
+                f"them; {listing} on node {self.node} lists all"
+            )
 
-    async def _replace(self, path: str, name: str) -> str:
-        """Restore into the directory `path` with two pods: one fetches, the other swaps.
+    async def place(self) -> None:
+        work, notes = self.work, {}
+        if self.new_path:
+            await work.holds[self.claim.name].switch()
+            self.kept = "" if self.is_new else f"{self.path} on node {self.home}"
+        elif not self.home:
+            notes[backup.USED_ON] = self.node
+            if self.kept is not None:
+                await work.renew()  # a pod of its own, so that it cannot outlive the hold
+                name = f"before-{work.id}"
+                report = await self._step(self.path, "swap", name)
+                self.kept = "" if report.state == "empty" else f"{self.path}/{backup.WORK}/{name}"
+        if self.source is not None and self.kept is not None:
+            notes[backup.RESTORED] = self.source.id
+        await work.annotate(PERSISTENT_VOLUME, self.volume.metadata, notes)
 
-        The hold on the claim is renewed in between, so a pod that outlives it cannot swap the
-        files. Return the last pod's result, such as "present" or "empty".
-        """
-        if await self._step(path, "fetch", name) == "present":
-            return "present"
-        await self._work.renew()
-        return await self._step(path, "swap", name)
+    def told(self, time: str) -> str:
+        if self.kept is None:
+            return f"claim {self.claim.name} has its files on node {self.node}"
+        done = f"restored the backup of {time} into claim {self.claim.name} on node {self.node}"
+        return f"{done}; what it replaced stays in {self.kept}" if self.kept else done
 
-    async def _step(self, path: str, step: str, name: str) -> str:
-        await self._work.tell(f"fetching the files to node {self._node}")
-        outcome = await self._work.copy(
-            self._claim,
-            self._node,
+    async def _step(self, path: str, step: str, name: str, staged: str = "") -> Report:
+        work, claim, source = self.work, self.claim, self.source or Snapshot("", "")
+        await work.tell(f"fetching the files of claim {claim.name} to node {self.node}")
+        outcome = await work.copy(
+            claim.uid,
+            self.node,
             path,
             STEP=step,
             NAME=name,
-            VOLUME=self._volume.metadata.name,
-            SNAPSHOT=self._source.id,
-            # A snapshot of files holds the directory `data`, with its owner and mode.
-            BELOW="data" if self._source.tag("kind") == "dump" else "",
-            IF_MISSING="yes" if self._work.task.spec.if_missing else "",
+            VOLUME=self.volume.metadata.name,
+            SNAPSHOT=source.id,
+            BELOW=source.below,
+            IF_MISSING="yes" if work.task.spec.if_missing else "",
+            ACCEPT="yes" if work.task.spec.accept_damage else "",
         )
+        if outcome.code == DAMAGED:
+            whole = " --whole-set" if work.task.spec.whole_set else ""
+            raise TaskError(
+                f"claim {claim.name} is unchanged, because {damage_text(outcome.report)} "
+                f"({outcome.said}). The other files stay in {staged} on node {self.node}, and are "
+                f"not fetched again. To use them: wherry volume restore {claim.name} -n "
+                f"{claim.namespace} --snapshot {source.id[:8]}{whole} --accept-damage"
+            )
         if outcome.code:
-            raise TaskError(f"the restore has failed on node {self._node}: {outcome.said}")
-        return outcome.said
+            raise TaskError(f"the restore has failed on node {self.node}: {outcome.said}")
+        return outcome.report

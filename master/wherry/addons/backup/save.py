@@ -1,15 +1,16 @@
-"""Backs up one PVC: dumps, then files, and last its manifest, which marks the run complete."""
+"""Backs up a claim and its set: dumps, then files, and last the records that make it complete."""
 
 import asyncio
 import re
 import shlex
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
 import orjson
 
-from wherry.addons.backup.pods import UNREADABLE
+from wherry.addons.backup.pods import UNREADABLE, Report
 from wherry.addons.backup.restic import LIST_S
 from wherry.addons.backup.views import COMMAND, TaskError, uncovered
 from wherry.addons.backup.work import Work
@@ -17,6 +18,7 @@ from wherry.api.errors import WherryError
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
+from wherry.api.quantity import format_size, whole
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.interactive.pod_streams import terminal
@@ -24,6 +26,8 @@ from wherry.client.rest import RestApi
 
 RECORD: Final = "claim.json"
 _DUMP_S: Final = 6 * 3600.0
+_DUMP_FACTOR: Final = 10
+"""A dump may be so many times larger than its claim's request, or than the volume's files."""
 _STOPPED_S: Final = 1800.0
 """The longest time for which a claim's pods are stopped, plus twice the time of the preceding
 copy."""
@@ -33,11 +37,10 @@ _OF_THE_BINDING: Final = re.compile(r"(pv|volume(\.beta)?)\.kubernetes\.io/|volu
 def manifest(claim: dict[str, Any]) -> dict[str, Any]:
     """Return a manifest that recreates a claim, without its binding and backup annotations."""
     meta, spec = claim["metadata"], claim["spec"]
-    notes = (backup.UID, backup.LAST, backup.COPY, backup.PROBLEM)
     annotations = {
         key: value
         for key, value in meta.get("annotations", {}).items()
-        if key not in notes and not _OF_THE_BINDING.match(key)
+        if key not in (backup.UID, *backup.NOTES) and not _OF_THE_BINDING.match(key)
     }
     fields = ("accessModes", "resources", "selector", "storageClassName", "volumeMode")
     return {
@@ -52,86 +55,203 @@ def manifest(claim: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-async def save(work: Work) -> str:
-    """Back up the PVC of a BackupTask, and return the task's final status message.
+@dataclass(kw_only=True)
+class _Part:
+    """One claim of a backup. `volume` is None if it is no directory of a node.
 
-    The outcome is also noted in the claim's annotations.
+    `copy` is "live", "stopped", or "dump" if its files are left out.
     """
-    raw = await work.api.get(PERSISTENT_VOLUME_CLAIM, work.task.spec.claim, work.namespace)
-    claim = msgspec.json.decode(raw, type=PersistentVolumeClaim)
-    meta, world = claim.metadata, work.world()
+
+    claim: PersistentVolumeClaim
+    volume: PersistentVolume | None
+    dumping: list[Pod]
+    record: bytes
+    tags: list[str]
+    copy: str
+    report: Report = Report()  # noqa: RUF009 - it is frozen
+    dump_bytes: int = 0
+
+    @property
+    def meta(self) -> ObjectMeta:
+        return self.claim.metadata
+
+    @property
+    def must_have_files(self) -> bool:
+        saved = self.volume and self.volume.metadata.annotations.get(backup.SAVED) == self.meta.uid
+        return bool(saved) and not backup.is_true(self.meta.annotations, backup.ALLOW_EMPTY)
+
+
+async def save(work: Work) -> str:
+    """Back up the claim of a BackupTask and its set, and return the task's final status message.
+
+    The outcome is also noted in the claims' annotations.
+    """
+    first = await _read(work, work.task.spec.claim)
+    parts = [first, *[await _read(work, name) for name in work.world().companions(first.claim)]]
+    for part in parts:
+        part.tags += [f"with={other.meta.name}" for other in parts if other is not part]
+    try:
+        await _run(work, parts)
+    except WherryError as error:
+        for part in parts:
+            await work.annotate(PERSISTENT_VOLUME_CLAIM, part.meta, {backup.PROBLEM: str(error)})
+        raise
+    saved = []
+    for part in parts:
+        await _note(work, part)
+        saved += [f"a dump of pod {pod.metadata.name}" for pod in part.dumping]
+        if part.copy != "dump":
+            count = f"{part.report.files} file(s), {format_size(part.report.bytes)}"
+            saved.append(f"the files of claim {part.meta.name} ({count})")
+    state = {"stopped": ", whose pods were stopped", "live": ", whose pods were not stopped"}
+    return f"saved {' and '.join(saved)}{state.get(first.copy, '')}"
+
+
+async def _read(work: Work, name: str) -> _Part:
+    raw = await work.api.get(PERSISTENT_VOLUME_CLAIM, name, work.namespace)
+    claim, world = msgspec.json.decode(raw, type=PersistentVolumeClaim), work.world()
+    meta, volume, dumping = claim.metadata, world.volume(claim), world.dumping(claim)
     await work.release_earlier(meta)
-    volume = world.volume(claim)
-    files, dumping = volume if world.has_files(claim) else None, world.dumping(claim)
-    if files is None and not dumping:
+    copy = "stopped" if backup.is_true(meta.annotations, backup.STOP) else "live"
+    if not (world.has_files(claim) or dumping):
         why = uncovered(volume) if volume else "it has no volume yet"
         raise TaskError(f"nothing to save: {why or f'the claim has {backup.INCLUDE}=false'}")
-    try:
-        copy = await _run(work, meta, files, dumping, orjson.dumps(manifest(orjson.loads(raw))))
-    except WherryError as error:
-        await work.annotate(PERSISTENT_VOLUME_CLAIM, meta, {backup.PROBLEM: str(error)})
-        raise
-    notes = {backup.UID: meta.uid, backup.LAST: format_time(work.clock.now()), backup.COPY: copy}
-    await work.annotate(PERSISTENT_VOLUME_CLAIM, meta, {**notes, backup.PROBLEM: None})
-    saved = [f"a dump of pod {pod.metadata.name}" for pod in dumping]
-    if files is not None:
-        state = "were stopped" if copy == "stopped" else "were not stopped"
-        saved.append(f"the files of claim {meta.name}, whose pods {state}")
-    return f"saved {' and '.join(saved)}"
+    return _Part(
+        claim=claim,
+        volume=volume if volume and not uncovered(volume) else None,
+        dumping=dumping,
+        record=orjson.dumps(manifest(orjson.loads(raw))),
+        tags=[*await work.namespace_tags(), f"claim={name}", f"uid={meta.uid}", f"run={work.id}"],
+        copy=copy if world.has_files(claim) else "dump",
+    )
 
 
-async def _run(
-    work: Work, claim: ObjectMeta, volume: PersistentVolume | None, pods: list[Pod], record: bytes
-) -> str:
-    """Save a PVC's dumps, files and manifest; return "live", "stopped" or "dump" (no files).
-
-    If a dump fails, the files are still saved before `TaskError` is raised.
-    """
+async def _run(work: Work, parts: Sequence[_Part]) -> None:
+    """Save the dumps, files and records. If a dump fails, the files are still saved."""
     await work.tell("opening the repository")
     await work.restic.run("unlock", deadline_s=LIST_S)
-    tags = [*await work.namespace_tags(), f"claim={claim.name}", f"uid={claim.uid}"]
-    tags.append(f"run={work.id}")
-    failures, copy = [], "dump"
-    for pod in pods:
-        await work.tell(f"saving a dump of pod {pod.metadata.name}")
-        try:
-            await _dump(work, claim, pod, tags)
-        except (WherryError, ValueError) as error:
-            failures.append(f"the dump of pod {pod.metadata.name} has failed: {error}")
-    if volume is not None:
-        copy = await _files(work, claim, volume, tags)
+    failures = [why for part in parts if part.dumping and (why := await _dumps(work, part))]
+    if parts[0].copy == "stopped":
+        await _copy_stopped(work, parts)
+    elif parts[0].copy == "live":
+        await _copy(work, parts[0], "live")
     if failures:
         raise TaskError(failures[0])
 
-    async def content() -> AsyncIterator[bytes]:
-        yield record
+    async def content(part: _Part) -> AsyncIterator[bytes]:
+        yield part.record
 
-    await _from_stdin(work, claim, RECORD, [*tags, "kind=record"], content())
-    return copy
+    for part in parts:
+        sizes = [f"dump-bytes={part.dump_bytes}"] if part.dumping else []
+        if part.copy != "dump":
+            sizes += [f"files={part.report.files}", f"bytes={part.report.bytes}"]
+        await _from_stdin(work, part, RECORD, ["kind=record", *sizes], content(part))
+
+
+async def _note(work: Work, part: _Part) -> None:
+    """Annotate a claim and its volume after a complete backup, and warn of what looks wrong."""
+    meta, report, only_dumps = part.meta, part.report, part.copy == "dump"
+    pods = work.world().users.get(meta.key, ())
+    in_use = any(pod.active for pod in pods)
+    exposed = part.copy == "live" and not any(COMMAND in pod.metadata.annotations for pod in pods)
+    database = report.database if exposed and in_use else ""
+    notes = {
+        backup.UID: meta.uid,
+        backup.LAST: format_time(work.clock.now()),
+        backup.COPY: part.copy,
+        backup.FILES: str(len(part.dumping) if only_dumps else report.files),
+        backup.BYTES: str(part.dump_bytes if only_dumps else report.bytes),
+        backup.DATABASE: database or None,
+        backup.PROBLEM: None,
+    }
+    if part.volume is not None:
+        of_volume: dict[str, str | None] = {backup.RESTORED: None}
+        if only_dumps and report.state != "empty":
+            of_volume |= {backup.SAVED: meta.uid, backup.SEEN: str(report.now)}
+        await work.annotate(PERSISTENT_VOLUME, part.volume.metadata, of_volume)
+    await work.annotate(PERSISTENT_VOLUME_CLAIM, meta, notes)
+    if database and (live := backup.live_copy(meta, database)):
+        work.warnings.append(f"claim {meta.key} {live.cause}: {live.remedy}")
+    if not only_dumps and report.state == "empty":
+        work.warnings.append(
+            f"claim {meta.key} holds no file, so its backup is empty: if its pod has data, "
+            "check the mountPath"
+        )
 
 
 async def _from_stdin(
-    work: Work, claim: ObjectMeta, name: str, tags: Sequence[str], content: AsyncIterator[bytes]
+    work: Work, part: _Part, name: str, tags: Sequence[str], content: AsyncIterator[bytes]
 ) -> None:
-    flags = (f"--host={claim.key}", f"--tag={','.join(tags)}", f"--stdin-filename={name}")
+    tag = ",".join([*part.tags, *tags])
+    flags = (f"--host={part.meta.key}", f"--tag={tag}", f"--stdin-filename={name}")
     await work.restic.run("backup", "--quiet", "--stdin", *flags, stdin=content, deadline_s=_DUMP_S)
 
 
-async def _dump(work: Work, claim: ObjectMeta, pod: Pod, tags: Sequence[str]) -> None:
+async def _dumps(work: Work, part: _Part) -> str:
+    """Save the dumps of a claim's pods; return why they make no complete backup, or ""."""
+    if part.volume is not None:
+        part.report = await _step(work, part, STEP="look")
+    failures = []
+    for pod in part.dumping:
+        await work.tell(f"saving a dump of pod {pod.metadata.name}")
+        try:
+            await _dump(work, part, pod)
+        except (WherryError, ValueError) as error:
+            failures.append(f"the dump of pod {pod.metadata.name} has failed: {error}")
+    emptied = backup.EMPTIED in backup.notes_of(part.meta)
+    if part.copy == "dump" and (emptied or (not failures and _began_anew(part))):
+        if not emptied:
+            notes = {backup.UID: part.meta.uid, backup.EMPTIED: format_time(work.clock.now())}
+            await work.annotate(PERSISTENT_VOLUME_CLAIM, part.meta, notes)
+        failures.append(
+            "the volume has lost its earlier files, so this dump is kept as incomplete; see "
+            f"'wherry why pvc/{part.meta.name} -n {part.meta.namespace}'"
+        )
+    return next(iter(failures), "")
+
+
+def _began_anew(part: _Part) -> bool:
+    """Tell whether the volume of a claim that has only dumps has lost the data of the last one.
+
+    The agent notices that when a pod starts, but not when a container restarts. A database server
+    never rewrites some of its files, so if all are newer than the last dump, it has initialised
+    itself. Other programs rewrite their only file, so their dump must also have shrunk by half.
+    """
+    report, notes = part.report, part.volume.metadata.annotations if part.volume else {}
+    if report.state == "empty":
+        return part.must_have_files
+    seen = backup.number_of(notes.get(backup.SEEN))
+    before = backup.number_of(part.meta.annotations.get(backup.BYTES)) or 0
+    is_server = report.database not in ("", "SQLite")
+    return seen is not None and report.oldest > seen and (is_server or part.dump_bytes < before / 2)
+
+
+async def _dump(work: Work, part: _Part, pod: Pod) -> None:
     meta = pod.metadata
     container = meta.annotations.get(f"{COMMAND}-container") or pod.spec.containers[0].name
     extension = re.sub(r"[^-.\w]", "", meta.annotations.get("k8up.io/file-extension", ""))[:32]
     command = shlex.split(meta.annotations[COMMAND])
+    limit = _DUMP_FACTOR * max(part.claim.requested_bytes, part.report.bytes)
+    if given := (await work.read_namespace()).annotations.get(backup.MAX_DUMP):
+        try:
+            limit = whole(given.strip())
+        except (ValueError, WherryError):
+            raise TaskError(f"the namespace's {backup.MAX_DUMP} is no size such as 20Gi") from None
 
     async def checked(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        size = 0
+        before = part.dump_bytes
         async for piece in pieces:
-            size += len(piece)
+            part.dump_bytes += len(piece)
+            if part.dump_bytes > limit:
+                raise TaskError(
+                    f"it is larger than {format_size(limit)}; an administrator sets the limit by: "
+                    f"kubectl annotate namespace {meta.namespace} {backup.MAX_DUMP}=SIZE --overwrite"
+                )
             yield piece
         if running.exit_code != 0:
             said = " ".join(running.errors.decode(errors="replace").split())[-400:]
             raise TaskError(running.failure or f"exit code {running.exit_code}: {said}")
-        if not size:
+        if part.dump_bytes == before:
             raise TaskError("the command has written nothing")
 
     async with (
@@ -139,55 +259,59 @@ async def _dump(work: Work, claim: ObjectMeta, pod: Pod, tags: Sequence[str]) ->
         terminal(rest, meta.namespace, meta.name, container, command, tty=False) as running,
     ):
         name = meta.name + extension
-        await _from_stdin(work, claim, name, [*tags, "kind=dump"], checked(running.output()))
+        await _from_stdin(work, part, name, ["kind=dump"], checked(running.output()))
 
 
-async def _files(
-    work: Work, claim: ObjectMeta, volume: PersistentVolume, tags: Sequence[str]
-) -> str:
-    """Back up a volume's directory; return "stopped" if its pods were stopped, else "live"."""
+async def _copy_stopped(work: Work, parts: Sequence[_Part]) -> None:
+    """Copy the claims of a set during one stop of their pods."""
+    # The first copy shows that image and repository work, and leaves little for the second.
+    begun = work.clock.monotonic()
+    for part in parts:
+        await _copy(work, part, "live", UNREADABLE)
+    limit_s = _STOPPED_S + 2 * (work.clock.monotonic() - begun)
+    try:
+        async with work.holding([p.meta.name for p in parts], "a backup"), asyncio.timeout(limit_s):
+            await work.stop_pods()
+            for part in parts:
+                await _copy(work, part, "stopped")
+            await work.renew()  # fails if a pod may have started meanwhile
+    except TimeoutError:
+        raise TaskError(f"the copy has not ended within {limit_s:.0f} s of the stop") from None
+
+
+async def _copy(work: Work, part: _Part, kind: str, *tolerated: int) -> None:
+    meta = part.meta
+    part.report = await _step(
+        work,
+        part,
+        *tolerated,
+        STEP="save",
+        HOST=meta.key,
+        TAGS=",".join([*part.tags, "kind=files", f"copy={kind}"]),
+        ALLOW_EMPTY="" if part.must_have_files else "yes",
+        LOOK="yes" if part.copy == "live" else "",
+    )
+    if part.volume is not None and part.report.state != "empty":
+        await work.annotate(PERSISTENT_VOLUME, part.volume.metadata, {backup.SAVED: meta.uid})
+    elif part.must_have_files:
+        raise TaskError(
+            f"the volume of claim {meta.name} is empty now, and was not saved over the earlier "
+            f"backups: run 'wherry volume restore {meta.name} -n {meta.namespace}', or annotate the "
+            f"claim with {backup.ALLOW_EMPTY}=true"
+        )
+
+
+async def _step(work: Work, part: _Part, *tolerated: int, **variables: str) -> Report:
+    """Run the script on a claim's directory; raise `TaskError` unless it ends well."""
+    volume = part.volume or PersistentVolume()
     source, node = volume.spec.local or volume.spec.host_path, work.world().node(volume)
     if source is None or not node:
         raise TaskError("no pod has run with its volume, so its node is not known")
-    has_backup = volume.metadata.annotations.get(backup.SAVED) == claim.uid
-    may_be_empty = backup.is_true(claim.annotations, backup.ALLOW_EMPTY) or not has_backup
-
-    async def copy(kind: str, *tolerated: int) -> None:
-        await work.tell(f"copying the files on node {node}")
-        outcome = await work.copy(
-            claim,
-            node,
-            source.path,
-            STEP="save",
-            HOST=claim.key,
-            TAGS=",".join([*tags, "kind=files", f"copy={kind}"]),
-            ALLOW_EMPTY="yes" if may_be_empty else "",
-        )
-        if outcome.code == UNREADABLE and UNREADABLE not in tolerated:
-            raise TaskError(f"the backup is incomplete: {outcome.said}")
-        if outcome.code not in (0, *tolerated):
-            raise TaskError(f"restic has ended with {outcome.code} on node {node}: {outcome.said}")
-        if outcome.said != "empty":
-            await work.annotate(PERSISTENT_VOLUME, volume.metadata, {backup.SAVED: claim.uid})
-        elif not may_be_empty:
-            raise TaskError(
-                "its volume is empty now, and was not saved over the earlier backups: run 'wherry "
-                f"volume restore {claim.name} -n {claim.namespace}', or annotate the claim with "
-                f"{backup.ALLOW_EMPTY}=true"
-            )
-
-    if not backup.is_true(claim.annotations, backup.STOP):
-        await copy("live")
-        return "live"
-    # The first copy shows that image and repository work, and leaves little for the second.
-    begun = work.clock.monotonic()
-    await copy("live", UNREADABLE)
-    limit_s = _STOPPED_S + 2 * (work.clock.monotonic() - begun)
-    try:
-        async with work.holding("a backup") as hold, asyncio.timeout(limit_s):
-            await work.stop_pods(hold)
-            await copy("stopped")
-            await hold.renew()  # fails if a pod may have started meanwhile
-    except TimeoutError:
-        raise TaskError(f"the copy has not ended within {limit_s:.0f} s of the stop") from None
-    return "stopped"
+    verb = "copying" if variables["STEP"] == "save" else "looking at"
+    await work.tell(f"{verb} the files of claim {part.meta.name} on node {node}")
+    outcome = await work.copy(part.meta.uid, node, source.path, **variables)
+    if outcome.code == UNREADABLE and UNREADABLE not in tolerated:
+        raise TaskError(f"the backup is incomplete: {outcome.said}")
+    if outcome.code not in (0, *tolerated):
+        raise TaskError(f"restic has ended with {outcome.code} on node {node}: {outcome.said}")
+    return outcome.report

@@ -1,27 +1,31 @@
-"""Decides which BackupTasks are created and started, and how claims are annotated. Pure.
+"""Decides which BackupTasks are created, and how claims are annotated. Pure.
 
-The nightly run is one task for each claim. Its name holds the claim's uid, the night and the number
+The nightly run is one task for each claim or set. Its name has the claim's uid, the night and the number
 of the try, so a new leader neither repeats a task nor forgets a back-off.
 """
 
+import math
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
 from wherry.addons.backup.catalogue import Retention
-from wherry.addons.backup.views import NOT_COVERED, TaskError, World, uncovered
+from wherry.addons.backup.views import TaskError, World, uncovered
 from wherry.api import Json, local_path
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import PersistentVolumeClaim
+from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.api.volumes.backup import BACKUP_TASK, BackupTask, task_body, time_of
-from wherry.control.framework import Create, Delete, Patch
+from wherry.api.volumes.backup import BACKUP_TASK, task_body, time_of
+from wherry.control.framework import Create, Delete, Emit, Patch
+from wherry.control.guarded import warning
 
 DAY_S: Final = 86_400
-AT_ONCE: Final = {"Backup": 2, "Restore": 4, "List": 2}
-"""Tasks that run at the same time, by action."""
+_VERIFY_DAYS: Final = 30
+_VERIFY_AGAIN_DAYS: Final = 7
+"""After a verification that has failed; each downloads the whole backup."""
 _FIRST_RETRY_S: Final = 60.0
 _LAST_RETRY_S: Final = 4 * 3600.0
 
@@ -30,11 +34,13 @@ _LAST_RETRY_S: Final = 4 * 3600.0
 class Settings:
     """The backup schedule and retention, from the lower-case keys of the volumes' Secret.
 
-    `time_s` is the start of the nightly backup, in seconds after midnight UTC.
+    `time_s` is the start of the nightly backup, in seconds after midnight UTC. `verify` says
+    whether backups are verified without being asked.
     """
 
     time_s: int = 3 * 3600
     retention: Retention = Retention()  # noqa: RUF009 - it is frozen
+    verify: bool = False
 
     def night(self, now: float) -> float:
         """Return when the latest nightly backup was due, in epoch seconds."""
@@ -47,19 +53,22 @@ def parse_settings(data: Mapping[str, bytes]) -> Settings:
     An invalid value raises `TaskError`, since guessing might delete backups.
     """
 
-    def read(key: str, default: str, pattern: str, expected: str) -> list[int]:
+    def read(key: str, default: str, pattern: str, expected: str) -> tuple[str, ...]:
         text = data.get(key, default.encode()).decode("utf-8-sig", "replace").strip()
         if (found := re.fullmatch(pattern, text)) is None:
             where = f"Secret {backup.NAMESPACE}/{backup.VOLUMES_SECRET}"
             raise TaskError(f"{key} in the {where} is {text[:20]!r}: it must be {expected}")
-        return [int(group) for group in found.groups()]
+        return found.groups()
 
     hour, minute = read("time", "03:00", "([01]?[0-9]|2[0-3]):([0-5][0-9])", "HH:MM, in UTC")
     kept = {
-        name: read(f"keep-{name}", str(getattr(Retention(), name)), "([0-9]{1,4})", "a number")[0]
+        name: int(
+            read(f"keep-{name}", str(getattr(Retention(), name)), "([0-9]{1,4})", "a number")[0]
+        )
         for name in ("daily", "weekly", "monthly")
     }
-    return Settings(hour * 3600 + minute * 60, Retention(**kept))
+    (verify,) = read("verify", "false", "(true|false)", "true or false")
+    return Settings(int(hour) * 3600 + int(minute) * 60, Retention(**kept), verify == "true")
 
 
 def retry_s(failures: int) -> float:
@@ -81,13 +90,37 @@ def _next_try(
 
 
 def nightly(world: World, night: float, now: float) -> Iterator[Create]:
-    """Yield a BackupTask for each claim that existed at `night` and has no backup since."""
-    for claim in world.to_save():
+    """Yield a BackupTask for each claim or set that existed at `night` and has no backup since."""
+
+    def is_due(meta: ObjectMeta) -> bool:
+        return (last_of(meta, now) or time_of(meta.creation_timestamp)) < night
+
+    for claim in world.one_of_each_set(each for each in world.to_save() if is_due(each.metadata)):
+        prefix = f"nightly-{claim.metadata.uid[:8]}-{int(night // DAY_S)}"
+        yield from _next_try(world, claim, prefix, task_body("Backup", claim.metadata.name), now)
+
+
+def verifications(world: World, night: float, now: float) -> Iterator[Create]:
+    """Yield the task that verifies the claim whose turn it is, if one is due.
+
+    A night takes only its share of the claims, so that the downloads spread over the month.
+    """
+    due, tonight = [], 0
+    claims = [each for each in world.to_save() if last_of(each.metadata, now)]
+    for claim in claims:
         meta = claim.metadata
-        last = last_of(meta, now) or time_of(meta.creation_timestamp)
-        if last < night:
-            prefix = f"nightly-{meta.uid[:8]}-{int(night // DAY_S)}"
-            yield from _next_try(world, claim, prefix, task_body("Backup", meta.name), now)
+        at = time_of(meta.annotations.get(backup.VERIFIED))
+        at = at if at <= now else 0.0
+        days = _VERIFY_AGAIN_DAYS if backup.VERIFY_PROBLEM in meta.annotations else _VERIFY_DAYS
+        name = f"verify-{meta.uid[:8]}-{int(night // DAY_S)}"
+        if f"{meta.namespace}/{name}" in world.tasks:
+            tonight += 1
+        elif at < night - (days - 1) * DAY_S and time_of(meta.creation_timestamp) < night:
+            due.append((at, meta.namespace, meta.name, name))
+    if due and tonight < math.ceil(len(claims) / _VERIFY_DAYS):
+        _, namespace, claim_name, name = min(due)
+        body = task_body("Verify", claim_name) | {"metadata": {"name": name}}
+        yield Create(BACKUP_TASK, namespace, body, exists_ok=True)
 
 
 def last_of(meta: ObjectMeta, now: float) -> float:
@@ -100,27 +133,50 @@ def last_of(meta: ObjectMeta, now: float) -> float:
     return last if ours and last <= now else 0.0
 
 
-def refills(world: World, now: float) -> Iterator[Create | Patch]:
-    """Yield a restore task for each local-path volume whose node reports its files missing.
+def refills(world: World, now: float) -> Iterator[Create | Patch | Emit]:
+    """Answer the nodes that report a volume's files lost: restore it, and warn its owner.
 
     Nodes report that by an annotation. One that does not call for a restore is removed.
     """
     for name, node in world.nodes.items():
-        for key, uid in node.metadata.annotations.items():
+        asked = node.metadata.annotations
+        for key, uid in asked.items():
             if not key.startswith(backup.MISSING):
                 continue
             volume = world.volumes.get(key.removeprefix(backup.MISSING))
-            notes = volume.metadata.annotations if volume else {}
             claim = world.claims.get(volume.claim_key) if volume else None
-            if (
-                claim is None
-                or (local_path.owner(notes), claim.metadata.uid) != (name, uid)
-                or backup.is_true(claim.metadata.annotations, backup.ALLOW_EMPTY)
+            if volume is None or claim is None or claim.metadata.uid != uid:
+                yield annotate(NODE, node.metadata, {key: None})
+                continue
+            meta = claim.metadata
+            if backup.has_only_dumps(meta):
+                if world.node(volume) == name:
+                    yield from _notice(meta, backup.EMPTIED, "VolumeEmptied", name, now)
+                yield annotate(NODE, node.metadata, {key: None})
+            elif local_path.owner(volume.metadata.annotations) != name or backup.is_true(
+                meta.annotations, backup.ALLOW_EMPTY
             ):
                 yield annotate(NODE, node.metadata, {key: None})
-            else:
-                body = task_body("Restore", claim.metadata.name, node=name, ifMissing=True)
+            elif _is_set_lost(world, claim, asked):
+                yield from _notice(meta, backup.REFILLED, "VolumeRefilled", name, now)
+                body = task_body("Restore", meta.name, node=name, ifMissing=True, wholeSet=True)
                 yield from _next_try(world, claim, f"refill-{uid[:8]}", body, now)
+
+
+def _is_set_lost(world: World, claim: PersistentVolumeClaim, asked: Mapping[str, str]) -> bool:
+    """Tell whether a claim's companions are lost too: old data does not fit a newer log."""
+    others = (world.claims[f"{claim.metadata.namespace}/{n}"] for n in world.companions(claim))
+    volumes = (volume.metadata for each in others if (volume := world.volume(each)))
+    return all(backup.MISSING + v.name in asked for v in volumes if backup.SAVED in v.annotations)
+
+
+def _notice(
+    claim: ObjectMeta, key: str, reason: str, node: str, now: float
+) -> Iterator[Patch | Emit]:
+    if key not in claim.annotations:
+        yield annotate(PERSISTENT_VOLUME_CLAIM, claim, {key: format_time(now)})
+        message = f"The volume's files are gone from node {node}; see 'wherry why pvc/{claim.name}'"
+        yield warning(PERSISTENT_VOLUME_CLAIM, claim, reason, message)
 
 
 def annotate(kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | None]) -> Patch:
@@ -138,15 +194,22 @@ def upkeep(world: World, now: float) -> Iterator[Patch | Delete]:
         meta, volume = claim.metadata, world.volume(claim)
         if volume is None:
             continue
-        problem = meta.annotations.get(backup.PROBLEM, "")
-        wanted = "" if backup.left_out(meta.annotations) else uncovered(volume)
-        is_saved = world.has_files(claim) or world.dumping(claim)
+        wanted = {
+            backup.UNCOVERED: "" if backup.left_out(meta.annotations) else uncovered(volume),
+            backup.SET: ",".join(world.companions(claim)),
+        }
+        if not (world.has_files(claim) or world.dumping(claim)):
+            wanted[backup.PROBLEM] = ""
+        changed = {k: v or None for k, v in wanted.items() if meta.annotations.get(k, "") != v}
         if meta.annotations.get(backup.UID) != meta.uid:
-            foreign = dict.fromkeys((backup.LAST, backup.COPY, backup.PROBLEM))
+            foreign = dict.fromkeys(backup.NOTES)
             patch = annotate(PERSISTENT_VOLUME_CLAIM, meta, foreign | {backup.UID: meta.uid})
             yield replace(patch, revision=meta.resource_version)
-        elif problem != wanted and (not is_saved or not problem or NOT_COVERED in problem):
-            yield annotate(PERSISTENT_VOLUME_CLAIM, meta, {backup.PROBLEM: wanted or None})
+        elif changed:
+            yield annotate(PERSISTENT_VOLUME_CLAIM, meta, changed)
+        if backup.EMPTIED in meta.annotations and backup.SEEN in volume.metadata.annotations:
+            # The owner knows that all files are new; that must not be found a second time.
+            yield annotate(PERSISTENT_VOLUME, volume.metadata, {backup.SEEN: None})
         notes, node = volume.metadata.annotations, world.node(volume)
         unpinned = not local_path.owner(notes) and not uncovered(volume)
         if unpinned and node and node != notes.get(backup.USED_ON):
@@ -156,31 +219,3 @@ def upkeep(world: World, now: float) -> Iterator[Patch | Delete]:
             yield Delete(
                 BACKUP_TASK, task.metadata.namespace, task.metadata.name, task.metadata.uid
             )
-
-
-def startable(world: World, running: Collection[str], blocked: Collection[str]) -> list[BackupTask]:
-    """Return the BackupTasks to start now, within the concurrency limit of each action.
-
-    `running` has the uids of the running tasks, and `blocked` the actions that may not start.
-
-    Of one claim's backups and restores one runs at a time, and a restore goes first. The task that
-    saves everything only waits for others, so it takes no place.
-    """
-
-    def order(task: BackupTask) -> tuple[bool, bool, str, str]:
-        meta = task.metadata
-        created = meta.creation_timestamp or ""
-        return meta.uid not in running, task.spec.action != "Restore", created, meta.name
-
-    room, busy, chosen = dict(AT_ONCE), set(), []
-    for task in sorted((each for each in world.tasks.values() if not each.ended), key=order):
-        action, runs = task.spec.action, task.metadata.uid in running
-        claim = (task.metadata.namespace, task.spec.claim, action == "List")
-        if claim in busy or not (runs or (room[action] > 0 and action not in blocked)):
-            continue
-        busy.add(claim)
-        if task.spec.claim or action == "List":
-            room[action] -= 1
-        if not runs:
-            chosen.append(task)
-    return chosen

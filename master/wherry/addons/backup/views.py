@@ -6,14 +6,20 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.api import local_path
-from wherry.api.errors import WherryError
+from wherry.api.errors import (
+    ServiceUnavailableError,
+    TimeoutStatusError,
+    UnavailableError,
+    WherryError,
+)
 from wherry.api.objects import Node, ObjectMeta, Pod, View
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BackupTask
 
 COMMAND: Final = "k8up.io/backupcommand"
-NOT_COVERED: Final = "its files are not covered"
+NO_API: Final = (UnavailableError, ServiceUnavailableError, TimeoutStatusError)
+"""The errors after which a task begins again, since no API server has answered."""
 _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 
 
@@ -50,7 +56,7 @@ def uncovered(volume: PersistentVolume) -> str:
     else:
         return ""
     return (
-        f"{NOT_COVERED}, because its volume is {what}; save them in another way, and annotate the "
+        f"its files are not covered, because its volume is {what}; save them in another way, and annotate the "
         f"claim with {backup.INCLUDE}=false"
     )
 
@@ -121,6 +127,39 @@ class World:
             ):
                 found[meta.controller.uid if meta.controller else meta.uid] = pod
         return list(found.values())
+
+    def companions(self, claim: PersistentVolumeClaim) -> list[str]:
+        """Return the names of the other claims that are copied in the same stop as `claim`.
+
+        A set is formed by the claims that ask for a stop and share a pod, also through a third.
+        While no pod names a claim, its annotation tells which those were.
+        """
+        namespace, unread = claim.metadata.namespace, [claim]
+        found: set[str] = set()
+        while unread:
+            meta = (one := unread.pop()).metadata
+            stops = backup.is_true(meta.annotations, backup.STOP) and self.has_files(one)
+            if meta.name in found or not stops or meta.deleting:
+                continue
+            found.add(meta.name)
+            pods = [pod for pod in self.users.get(meta.key, ()) if not pod.finished]
+            keys = [key for pod in pods for key in pod.claim_keys]
+            noted = backup.notes_of(meta).get(backup.SET, "").split(",")
+            keys = keys or [f"{namespace}/{name}" for name in noted]
+            unread += [self.claims[key] for key in keys if key in self.claims]
+        return sorted(found - {claim.metadata.name})
+
+    def one_of_each_set(
+        self, claims: Iterable[PersistentVolumeClaim]
+    ) -> list[PersistentVolumeClaim]:
+        """Return `claims` without those that the backup of an earlier one saves too."""
+        found: list[PersistentVolumeClaim] = []
+        covered: set[str] = set()
+        for claim in claims:
+            if claim.metadata.key not in covered:
+                found.append(claim)
+                covered.update(f"{claim.metadata.namespace}/{n}" for n in self.companions(claim))
+        return found
 
     def to_save(self) -> list[PersistentVolumeClaim]:
         """Return the PVCs that the nightly backup saves, which excludes ephemeral ones.

@@ -1,16 +1,16 @@
-"""What backup and restore share: the hold that keeps pods off a PVC, and the task's status."""
+"""What the tasks share: the holds that keep pods off claims, and the task's status."""
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
 import orjson
 
-from wherry.addons.backup.catalogue import Snapshot
-from wherry.addons.backup.pods import Outcome, Pods, Step
+from wherry.addons.backup.catalogue import Run, Snapshot, runs
+from wherry.addons.backup.pods import Outcome, Pods, Report, Step
 from wherry.addons.backup.restic import Restic
 from wherry.addons.backup.views import TaskError, World, is_ready
 from wherry.api.clock import Clock
@@ -36,6 +36,8 @@ class Work:
     Attributes:
         id: Starts like the task's uid; names the run, the hold, the pods and new directories.
         world: Returns the caches as they are now.
+        warnings: For the task's status.
+        holds: By claim, the holds that keep new pods from starting.
     """
 
     api: Api
@@ -46,18 +48,14 @@ class Work:
     world: Callable[[], World]
     task: BackupTask
     id: str
-    _hold: Hold | None = field(default=None, init=False)
+    warnings: list[str] = field(default_factory=list)
+    holds: dict[str, Hold] = field(default_factory=dict)
     _steps: int = field(default=0, init=False)
 
     @property
     def namespace(self) -> str:
         """The namespace of the task and its claim."""
         return self.task.metadata.namespace
-
-    @property
-    def holds(self) -> bool:
-        """Whether this attempt has the hold that keeps pods from starting on the PVC."""
-        return self._hold is not None
 
     def hold_annotation(self, reason: str) -> dict[str, str]:
         """Return the hold annotation for a new PVC, so that no pod starts on it too early."""
@@ -78,13 +76,17 @@ class Work:
         patch = orjson.dumps({"metadata": {"uid": meta.uid, "annotations": notes}})
         await self.api.patch(kind, meta.name, patch, meta.namespace)
 
+    async def read_namespace(self) -> ObjectMeta:
+        """Read the metadata of the task's Namespace from the API server."""
+        return _decode(await self.api.get(NAMESPACE, self.namespace)).metadata
+
     async def namespace_tags(self, *, reading: bool = False) -> list[str]:
         """Return the restic tags, name and uid, of the snapshots of the task's namespace.
 
         The uid hides the snapshots of an earlier namespace with the same name. It is left out when
         `reading` if the namespace is annotated to inherit those.
         """
-        meta = _decode(await self.api.get(NAMESPACE, self.namespace)).metadata
+        meta = await self.read_namespace()
         if reading and backup.is_true(meta.annotations, backup.INHERIT):
             return [f"namespace={meta.name}"]
         return [f"namespace={meta.name}", f"namespace-uid={meta.uid}"]
@@ -93,17 +95,30 @@ class Work:
         """List the restic snapshots with all `tags`, among those of the task's namespace only."""
         return await self.restic.snapshots(*await self.namespace_tags(reading=True), *tags)
 
-    async def copy(self, claim: ObjectMeta, node: str, path: str, **variables: str) -> Outcome:
+    async def runs(self, *tags: str) -> list[Run]:
+        """List the backup runs with all `tags` in the task's namespace, the newest first."""
+        return runs(await self.snapshots(*tags), self.clock.now())[::-1]
+
+    def warn_of_attributes(self, claim: str, report: Report) -> None:
+        """Name the extended attributes that a restore could not write."""
+        if report.attributes:
+            self.warnings.append(
+                f"claim {claim}: the extended attributes {', '.join(report.attributes)} of "
+                f"{report.attribute_files} file(s), such as {report.attribute_example}, cannot be "
+                "restored by a pod; stock restic as root restores them ('wherry docs volume-backups')"
+            )
+
+    async def copy(self, claim_uid: str, node: str, path: str, **variables: str) -> Outcome:
         """Run a backup pod on the directory `path` of `node`; `variables` go to its script."""
         self._steps += 1
-        step = Step(claim_uid=claim.uid, node=node, path=path, variables=variables)
+        step = Step(claim_uid=claim_uid, node=node, path=path, variables=variables)
         name = f"wherry-backup-{self.id}-{self._steps}"
         return await self.pods.run(name, step, self.restic, self.renew)
 
     async def renew(self) -> None:
-        """Renew the hold that keeps pods off the PVC, if this attempt has one."""
-        if self._hold is not None:
-            await self._hold.renew()
+        """Renew this attempt's holds; raise `HoldLostError` if a pod may have started."""
+        for hold in self.holds.values():
+            await hold.renew()
 
     async def release_earlier(self, claim: ObjectMeta) -> None:
         """Release a hold that an earlier attempt of this task left on `claim`.
@@ -114,23 +129,26 @@ class Work:
             await Hold(self.api, claim.namespace, claim.name, record.id, "").release()
 
     @contextlib.asynccontextmanager
-    async def holding(self, reason: str) -> AsyncIterator[Hold]:
-        """Keep new pods from starting on the task's PVC during the `async with` block.
+    async def holding(self, claims: Iterable[str], reason: str) -> AsyncIterator[None]:
+        """Keep new pods from starting on `claims` during the `async with` block.
 
-        A nested block shares the hold of the outer one.
+        A nested block shares the holds of the outer one.
         """
-        if self._hold is not None:
-            yield self._hold
-            return
-        hold = Hold(self.api, self.namespace, self.task.spec.claim, self.id, reason)
+        new = [
+            Hold(self.api, self.namespace, n, self.id, reason)
+            for n in claims
+            if n not in self.holds
+        ]
         try:
-            await self.patiently(hold.take)
-            self._hold = hold
-            yield hold
+            for hold in new:
+                await self.patiently(hold.take)
+                self.holds[hold.claim] = hold
+            yield
         finally:
-            self._hold = None
-            with contextlib.suppress(WherryError):  # then it expires
-                await hold.release()
+            for hold in new:
+                self.holds.pop(hold.claim, None)
+                with contextlib.suppress(WherryError):  # then it expires
+                    await hold.release()
 
     async def patiently(self, step: Callable[[], Any]) -> None:
         """Call `step`; retry on `HoldBusyError` long enough for an abandoned hold to expire."""
@@ -139,18 +157,20 @@ class Work:
             with contextlib.suppress(HoldBusyError):
                 await step()
                 return
+            await self.renew()
             await asyncio.sleep(2 * _POLL_S)
         await step()
 
-    async def stop_pods(self, hold: Hold, *, written_off: bool = False) -> None:
-        """Stop the pods that use the task's PVC, and wait until they have ended.
+    async def stop_pods(self, *, written_off: bool = False) -> None:
+        """Stop the pods that use the held claims, and wait until they have ended.
 
         With `written_off`, pods on nodes that are not Ready are force-deleted.
         They may still run, so this is only for files that are no longer the claim's afterwards.
         """
         await self.tell("stopping the claim's pods")
         until = self.clock.monotonic() + _STOP_S
-        while left := await hold.stop_pods():
+        while busy := [(h, n) for h in self.holds.values() if (n := await h.stop_pods())]:
+            hold, left = busy[0]
             pods = await pods_of(self.api, self.namespace, hold.claim)
             nodes = {pod.spec.node_name for pod in pods if pod.metadata.name in left}
             if nodes and not any(is_ready(self.world().nodes.get(name)) for name in nodes):

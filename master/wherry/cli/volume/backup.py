@@ -1,4 +1,4 @@
-"""`wherry volume backup`, `backups`, `restore` and `dump`; each runs a BackupTask to its end."""
+"""`wherry volume backup`, `backups`, `restore`, `verify` and `dump`; each runs a BackupTask."""
 
 import asyncio
 import contextlib
@@ -15,10 +15,12 @@ from wherry.api.errors import (
     ServiceUnavailableError,
     TimeoutStatusError,
     UnavailableError,
+    WherryError,
 )
 from wherry.api.history import parse_moment
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import Decoder, ObjectMeta
+from wherry.api.quantity import format_size
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BACKUP_TASK, Action, BackupTask, Listed
 from wherry.cli.volume.options import with_cluster
@@ -31,10 +33,7 @@ from wherry.process.text_table import format_columns
 
 _POLL_S: Final = 0.3
 _PATIENCE_S: Final = 20.0
-_WAITING: Final = (
-    "waiting for the add-on, which may be busy with other tasks or a prune, or be off; "
-    "see 'wherry status' on a master"
-)
+_WAITING: Final = "waiting for the add-on, which does not answer: see 'wherry status' on a master"
 _decode = Decoder(BackupTask)
 _at = click.option(
     "--at",
@@ -45,7 +44,7 @@ _at = click.option(
 
 
 async def run_task(
-    api: RestApi, namespace: str, action: Action, claim: str = "", **spec: str
+    api: RestApi, namespace: str, action: Action, claim: str = "", **spec: str | bool
 ) -> BackupTask:
     """Create a BackupTask, print its progress, and return it when it has succeeded."""
     body, clock = orjson.dumps(backup.task_body(action, claim, **spec)), SystemClock()
@@ -65,9 +64,16 @@ async def run_task(
             with contextlib.suppress(UnavailableError, ServiceUnavailableError, TimeoutStatusError):
                 task = _decode(await api.get(BACKUP_TASK, name, namespace))
     except asyncio.CancelledError:
-        cancel = f"kubectl delete backuptask {name} -n {namespace}"
-        click.echo(f"the task goes on; to cancel it: {cancel}", err=True)
+        if action == "List":
+            with contextlib.suppress(WherryError, TimeoutError):
+                await asyncio.wait_for(api.delete(BACKUP_TASK, name, namespace), _POLL_S * 10)
+            click.echo("nothing was changed", err=True)
+        else:
+            cancel = f"kubectl delete backuptask {name} -n {namespace}"
+            click.echo(f"the task goes on; to cancel it: {cancel}", err=True)
         raise
+    for warning in task.status.warnings:
+        click.echo(f"warning: {plain(warning)}", err=True)
     if task.status.phase == "Failed":
         raise ConfigError(plain(task.status.message))
     return task
@@ -77,6 +83,7 @@ def newest(found: Sequence[Listed], moment: float, *, dump: bool) -> list[Listed
     """Return the snapshots of the last complete backup run at or before `moment` (Unix time).
 
     With `dump`, consider only snapshots of dumps; otherwise only those of the volume's files.
+    `found` is in the order of a List task, which puts dates from the future first.
     """
     fit = [s for s in found if s.complete and s.dump == dump and backup.time_of(s.time) <= moment]
     return [each for each in fit if each.time == fit[-1].time]
@@ -89,8 +96,20 @@ def _choose(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--at") from error
     if chosen := newest(listing.status.snapshots, moment, dump=dump):
+        for each in listing.status.snapshots:
+            if each.future and each.complete and each.dump == dump and each not in chosen:
+                click.echo(
+                    f"warning: snapshot {each.id} is passed over, because its date {each.time} is in "
+                    "the future",
+                    err=True,
+                )
         return chosen
     what = "dump" if dump else "backup of its files"
+    if not (dump or at) and newest(listing.status.snapshots, moment, dump=True):
+        raise ConfigError(
+            f"claim {claim} has no complete {what}, only dumps: 'wherry volume dump {claim} -n "
+            f"{namespace} FOLDER' fetches one, and --empty gives its pod a new directory"
+        )
     raise ConfigError(
         f"claim {claim} has no complete {what}{' from before that time' if at else ''}: see "
         f"'wherry volume backups -n {namespace}', also if the namespace was made anew"
@@ -102,7 +121,7 @@ def _choose(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
 @click.option("--all", "everything", is_flag=True, help="Every claim, and the masters' archive.")
 @with_cluster
 async def save(api: RestApi, namespace: str, claim: str, everything: bool) -> None:
-    """Back up the PersistentVolumeClaim CLAIM now."""
+    """Back up the PersistentVolumeClaim CLAIM now, with the other claims of its set."""
     if bool(claim) == everything:
         raise click.UsageError("name a claim, or give --all")
     task = await run_task(api, backup.NAMESPACE if everything else namespace, "Backup", claim)
@@ -123,11 +142,16 @@ async def show(api: RestApi, namespace: str, claim: str) -> None:
             err=True,
         )
         return
-    rows = [("SNAPSHOT", "TIME", "CLAIM", "UID", "CONTENT", "STATE")]
+    rows = [("SNAPSHOT", "TIME", "CLAIM", "UID", "SIZE", "FILES", "CONTENT", "STATE")]
     for each in found:
         content = f"dump {each.content}" if each.dump else f"files, {each.content}"
         state = "complete" if each.complete else "incomplete"
-        rows.append((each.id, each.time, plain(each.claim), each.uid[:8], plain(content), state))
+        state += ", dated in the future" if each.future else ""
+        size = "-" if each.bytes is None else format_size(each.bytes)
+        counts = size, "-" if each.files is None else str(each.files)
+        rows.append(
+            (each.id, each.time, plain(each.claim), each.uid[:8], *counts, plain(content), state)
+        )
     click.echo("\n".join(format_columns(rows, gap=3)))
 
 
@@ -142,9 +166,30 @@ async def show(api: RestApi, namespace: str, claim: str) -> None:
     default="",
     help="The node for the volume.  [default: the claim's; another if that is not Ready]",
 )
+@click.option(
+    "--whole-set", is_flag=True, help="Also the claims that were copied in the same stop."
+)
+@click.option(
+    "--accept-damage",
+    is_flag=True,
+    help="Go on without the files that cannot be read from the backup.",
+)
+@click.option(
+    "--empty",
+    is_flag=True,
+    help="For a claim that has only dumps: a new, empty directory, to load a dump into.",
+)
 @with_cluster
 async def restore(
-    api: RestApi, namespace: str, claim: str, at: str, snapshot: str, node: str
+    api: RestApi,
+    namespace: str,
+    claim: str,
+    at: str,
+    snapshot: str,
+    node: str,
+    whole_set: bool,
+    accept_damage: bool,
+    empty: bool,
 ) -> None:
     """Restore the files of CLAIM from a backup, even if it was deleted or its node is gone.
 
@@ -154,10 +199,26 @@ async def restore(
         raise click.UsageError("name a claim")
     if at and snapshot:
         raise click.UsageError("give --at or --snapshot, not both")
-    if not snapshot:
+    if empty and (at or snapshot or whole_set or accept_damage):
+        raise click.UsageError("--empty restores no backup, and takes only --node")
+    if not (snapshot or empty):
         snapshot = _choose(await run_task(api, namespace, "List", claim), at, dump=False)[-1].id
-    task = await run_task(api, namespace, "Restore", claim, snapshot=snapshot, node=node)
+    flags = {"wholeSet": whole_set, "acceptDamage": accept_damage, "empty": empty}
+    task = await run_task(api, namespace, "Restore", claim, snapshot=snapshot, node=node, **flags)
     click.echo(plain(task.status.message))
+
+
+@click.command("verify")
+@click.argument("claim")
+@with_cluster
+async def verify(api: RestApi, namespace: str, claim: str) -> None:
+    """Restore the newest backup of CLAIM beside it, check it, and remove the copy.
+
+    This downloads the whole backup. The claim and its pods are not touched.
+    """
+    if not claim:
+        raise click.UsageError("name a claim")
+    click.echo(plain((await run_task(api, namespace, "Verify", claim)).status.message))
 
 
 @click.command("dump")
@@ -206,4 +267,4 @@ async def _scratch_claim(api: RestApi, owner: ObjectMeta) -> AsyncIterator[str]:
         await api.delete(PERSISTENT_VOLUME_CLAIM, made["metadata"]["name"], namespace)
 
 
-COMMANDS: Final = (save, show, restore, fetch)
+COMMANDS: Final = (save, show, restore, verify, fetch)

@@ -58,16 +58,25 @@ async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
             say(f"claim {meta.key} was not measured: {error}")
         users = [p.metadata.name for p in pods if meta.key in p.claim_keys and not p.finished]
         held = f" (held for {record.reason})" if (record := record_of(meta)) else ""
-        notes = dict(meta.annotations)
-        if notes.get(backup.UID) != meta.uid:  # a copied manifest
-            notes.pop(backup.LAST, None)
+        notes = backup.notes_of(meta)
         cells = [node or "-", used, (",".join(users) or "-") + held, backup.last_text(notes)]
+        cells += [*backup.size_texts(notes), backup.verified_text(notes)]
         return [meta.namespace, meta.name, *map(plain, cells)]
 
     claims = (msgspec.json.decode(raw, type=PersistentVolumeClaim) for raw in listed)
     async with asyncio.TaskGroup() as tasks:
         rows = [tasks.create_task(row(claim)) for claim in claims]
-    head = ["NAMESPACE", "CLAIM", "NODE", "USED", "PODS", "LAST BACKUP"]
+    head = [
+        "NAMESPACE",
+        "CLAIM",
+        "NODE",
+        "USED",
+        "PODS",
+        "LAST BACKUP",
+        "SIZE",
+        "FILES",
+        "VERIFIED",
+    ]
     return [each[1:] if namespace else each for each in (head, *(r.result() for r in rows))]
 
 

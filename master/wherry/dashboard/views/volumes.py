@@ -42,7 +42,7 @@ def _read(namespace: str, reader: CachedReader, *, backups: bool) -> Iterator[_V
             claim,
             ", ".join(sorted({pod.spec.node_name for pod in pods} - {""})),
             [pod.metadata.name for pod in pods],
-            backup.concern(claim, reader.now) if backups else "",
+            ". ".join(each.cause for each in backup.findings(claim, reader.now)) if backups else "",
         )
 
 
@@ -68,7 +68,17 @@ def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> Non
         state("storage", "No claims")
         return
     worst_first = sorted(volumes, key=lambda volume: not volume.concern)
-    head = ("Claim", "Namespace", "Status", "Pods", "Their node", "Last backup")
+    head = (
+        "Claim",
+        "Namespace",
+        "Status",
+        "Pods",
+        "Their node",
+        "Last backup",
+        "Size",
+        "Files",
+        "Verified",
+    )
     table(head, (_row(session, volume) for volume in worst_first[:MAX_ROWS]))
     if len(volumes) > MAX_ROWS:
         text(f"{len(volumes) - MAX_ROWS} more: choose a namespace.", "w-more w-muted")
@@ -80,6 +90,7 @@ def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> Non
 
 def _row(session: Session, volume: _Volume) -> Sequence[Cell]:
     claim, meta = volume.claim, volume.claim.metadata
+    notes = backup.notes_of(meta)
     pods = ", ".join(volume.pods[:_NAMED_PODS])
     if len(volume.pods) > _NAMED_PODS:
         pods += f" and {len(volume.pods) - _NAMED_PODS} more"
@@ -91,9 +102,9 @@ def _row(session: Session, volume: _Volume) -> Sequence[Cell]:
         partial(badge, claim.status.phase, "fine" if claim.bound else "waiting"),
         pods,
         volume.node,
-        partial(text, volume.concern, "w-broken")
-        if volume.concern
-        else backup.last_text(meta.annotations),
+        partial(text, volume.concern, "w-broken") if volume.concern else backup.last_text(notes),
+        *backup.size_texts(notes),
+        backup.verified_text(notes),
     )
 
 

@@ -4,6 +4,7 @@
     2  both repositories are opened, or made
     3  FILE.unfinished becomes FILE: an older FILE is replaced only by one that works
     4  the Secrets
+    5  claims and jobs forget the backups that this location does not have
 
 The passwords of a cluster never change. They come from its Secrets, or from the file of an earlier
 run, so a second run can change location, credentials and schedule, or replace a lost file.
@@ -11,12 +12,20 @@ run, so a second run can change location, credentials and schedule, or replace a
 
 import secrets
 from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
+import orjson
+
+from wherry.addons.backup.catalogue import runs
 from wherry.addons.backup.restic import FILES, Restic, ResticError
-from wherry.api.errors import ConfigError
+from wherry.api.errors import ConfigError, NotFoundError
+from wherry.api.kinds import CONFIG_MAP, PERSISTENT_VOLUME_CLAIM
+from wherry.api.objects import Decoder, Meta
 from wherry.api.volumes import backup
 from wherry.client.api import Api
+from wherry.client.clock import SystemClock
 from wherry.machine.recovery.file import PASSWORD, Recovery, access_of, format_recovery, shown
 from wherry.machine.recovery.secret import cluster_id, read_secret, write_secrets
 from wherry.process.config_file import read_config
@@ -25,9 +34,17 @@ from wherry.process.files import atomic_write, sync_directory
 _ANSWER_S = 60.0
 
 
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """Whether backups are verified, and the claims whose backups are not at the location."""
+
+    verifies: bool
+    unsaved: list[str]
+
+
 async def setup(
     api: Api, location: str, file: Path, access: Mapping[str, str], schedule: Mapping[str, str]
-) -> None:
+) -> Outcome:
     """Set up backups at `location`: restic repositories, the recovery `file` and the Secrets.
 
     Credentials that `access` lacks keep their old values, unless the location is new.
@@ -47,7 +64,33 @@ async def setup(
         sync_directory(file.parent)
     except OSError as error:
         raise ConfigError(f"cannot write {file}: {error.strerror}") from error
+    before = await read_secret(api, backup.VOLUMES_SECRET)
+    claims = [Decoder(Meta)(raw) for raw in (await api.list(PERSISTENT_VOLUME_CLAIM)).items]
+    found = runs(await Restic(recovery.volumes).snapshots(), SystemClock().now())
+    is_new = not found and before.get("RESTIC_REPOSITORY") != recovery.volumes["RESTIC_REPOSITORY"]
+    verify = before.get("verify", b"true" if is_new else b"").decode(errors="replace").strip()
+    if verify := schedule.get("verify", verify):
+        schedule = {**schedule, "verify": verify}
     await write_secrets(api, recovery, schedule)
+    if before and not await Restic(recovery.masters).snapshots():
+        with suppress(NotFoundError):
+            await api.delete(CONFIG_MAP, backup.STATE, backup.NAMESPACE)
+    saved = {run.uid for run in found if run.record}
+    return Outcome(
+        verify == "true", [c.metadata.key for c in claims if await _forget(api, c, saved)]
+    )
+
+
+async def _forget(api: Api, claim: Meta, saved: set[str]) -> bool:
+    """Remove a claim's notes of its last backup unless its uid is among `saved`; tell if it did."""
+    meta = claim.metadata
+    if backup.LAST not in backup.notes_of(meta) or meta.uid in saved:
+        return False
+    notes = dict.fromkeys(backup.OF_THE_LOCATION) | {backup.PROBLEM: "the location has changed"}
+    patch = orjson.dumps({"metadata": {"annotations": notes}})
+    with suppress(NotFoundError):
+        await api.patch(PERSISTENT_VOLUME_CLAIM, meta.name, patch, meta.namespace)
+    return True
 
 
 def _earlier(*files: Path) -> dict[Path, Recovery]:

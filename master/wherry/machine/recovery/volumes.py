@@ -67,14 +67,27 @@ async def restore_volumes(
             meta, volume = claim.metadata, world.volume(claim)
             if volume is None or world.node(volume) in spared:
                 continue
-            if volume.metadata.annotations.get(backup.SAVED) == meta.uid:
-                body = backup.task_body("Restore", meta.name, node=here, ifMissing=True)
+            if backup.has_only_dumps(meta) and backup.LAST in meta.annotations:
+                named = f"{meta.name} -n {meta.namespace}"
+                say(
+                    f"claim {key} has only dumps, and its pods wait: run 'wherry volume restore "
+                    f"{named} --empty', and load the dump that 'wherry volume dump {named} FOLDER' fetches"
+                )
+            elif volume.metadata.annotations.get(backup.SAVED) == meta.uid:
+                body = backup.task_body(
+                    "Restore", meta.name, node=here, ifMissing=True, wholeSet=True
+                )
                 made = await api.create(backup.BACKUP_TASK, orjson.dumps(body), meta.namespace)
                 tasks.append(_decode_task(made))
             else:
                 say(f"claim {key} has no backup with files")
         say(f"wait for the backups of {len(tasks)} claims")
         restored = [await _succeeds(api, task, say) for task in tasks]
+        for task in tasks:  # an agent may have asked first, but the owner has asked too
+            seen = orjson.dumps({"metadata": {"annotations": {backup.REFILLED: None}}})
+            await api.patch(
+                kinds.PERSISTENT_VOLUME_CLAIM, task.spec.claim, seen, task.metadata.namespace
+            )
     if not all(restored):
         raise ConfigError(
             f"the cluster runs, and {restored.count(False)} claims are not restored; their pods "
@@ -131,4 +144,6 @@ async def _succeeds(api: Api, task: backup.BackupTask, say: Callable[[str], None
             task = _decode_task(await api.get(backup.BACKUP_TASK, meta.name, meta.namespace))
         if task.status.message not in ("", said):
             say(f"{claim}: {(said := task.status.message)}")
+    for warning in task.status.warnings:
+        say(f"warning: {warning}")
     return task.status.phase == "Succeeded"

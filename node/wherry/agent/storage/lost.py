@@ -1,10 +1,16 @@
 """Keeps pods off a volume that has a backup and has lost its files (`wherry.api.volumes.backup`).
 
 A database that finds an empty directory initialises itself, and the next backup would save that.
+
+A missing local-path directory is refilled from its backup, unless its disk is only not mounted. The
+agent knows the disks from /etc/fstab, and from the mount points on which it has seen volumes.
 """
 
 import asyncio
+import contextlib
 import os
+import re
+import threading
 from pathlib import Path
 from typing import Final, Literal
 
@@ -14,6 +20,7 @@ import orjson
 from wherry.agent.storage.interface import Request
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.tree import is_mount
 from wherry.api import local_path
 from wherry.api.errors import WherryError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
@@ -21,48 +28,108 @@ from wherry.api.objects import Meta
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes import backup
 from wherry.client.api import Api
+from wherry.process.files import atomic_write
 
 _ANSWER_S: Final = 5.0
+_FSTAB: Final = Path("/etc/fstab")
 
 
-async def refuse_lost(api: Api, threads: VolumeThreads, request: Request) -> None:
+class Disks:
+    """The mount points that have held volumes, which are remembered in `file`. The methods block."""
+
+    def __init__(self, file: Path, fstab: Path = _FSTAB) -> None:
+        self._file, self._fstab = file, fstab
+        self._lock = threading.Lock()
+
+    def remember(self, path: Path) -> None:
+        """Note the mount point that holds `path`; a full or read-only disk is no error."""
+        point = next((each for each in _ancestors(path) if is_mount(each)), None)
+        with self._lock, contextlib.suppress(OSError):
+            if point is not None and str(point) not in (known := self._known()):
+                atomic_write(self._file, os.fsencode("\0".join([*known, str(point)])))
+
+    def absent(self, path: Path) -> Path | None:
+        """Return the mount point above `path` on which a disk belongs and none is mounted."""
+        expected = {*self._known(), *self._listed()}
+        return next((p for p in _ancestors(path) if str(p) in expected and not is_mount(p)), None)
+
+    def _known(self) -> list[str]:
+        with contextlib.suppress(FileNotFoundError):
+            return os.fsdecode(self._file.read_bytes()).split("\0")
+        return []
+
+    def _listed(self) -> list[str]:
+        with contextlib.suppress(OSError):
+            rows = map(str.split, os.fsdecode(self._fstab.read_bytes()).splitlines())
+            points = (row[1] for row in rows if len(row) > 2 and not row[0].startswith("#"))
+            plain = (re.sub(r"\\([0-7]{3})", lambda it: chr(int(it[1], 8)), p) for p in points)
+            return [os.path.realpath(each) for each in plain]
+        return []
+
+
+def _ancestors(path: Path) -> list[Path]:
+    """Return the real `path` and the directories above it except `/`, the deepest first."""
+    real = Path(os.path.realpath(path))
+    return [real, *real.parents][:-1]
+
+
+async def refuse_lost(api: Api, threads: VolumeThreads, disks: Disks, request: Request) -> None:
     """Raise `MountError` if a node-local volume has lost its files and has a backup.
 
-    If a local-path volume's directory is missing, also request a restore by a Node annotation.
+    If there is good reason to think the files gone, also tell the add-on by a Node annotation.
     """
     volume, node = request.persistent, request.pod.spec.node_name
     source = (volume.spec.local or volume.spec.host_path) if volume is not None else None
     if volume is None or source is None or (ref := volume.spec.claim_ref) is None:
         return
-    path = Path("/", source.path)
+    path, named = Path("/", source.path), f"{ref.name} -n {ref.namespace}"
+    await threads.call(path, disks.remember, path)
     if (state := await threads.call(path, _state, path)) == "filled":
         return
-    restore = f"wherry volume restore {ref.name} -n {ref.namespace}"
+    restore = f"wherry volume restore {named}"
     if state == "half restored":
         raise MountError(f"a restore of {path} has not come to its end; if none runs: {restore}")
-    new_disk = state == "missing" and local_path.owner(volume.metadata.annotations) == node
+    own = local_path.owner(volume.metadata.annotations) == node
+    gone = state == "missing" and own
     try:
         async with asyncio.timeout(_ANSWER_S):
             # The checkpoint is as old as the pod, and the first backup may be younger.
             raw = await api.get(PERSISTENT_VOLUME, volume.metadata.name)
         volume = msgspec.json.decode(raw, type=PersistentVolume)
     except (WherryError, TimeoutError) as error:
-        if new_disk:
+        if gone:
             raise MountError(
                 f"{path} is missing, and no master tells if it has a backup"
             ) from error
     if volume.metadata.annotations.get(backup.SAVED) != ref.uid:
         return
     raw = await api.get(PERSISTENT_VOLUME_CLAIM, ref.name, ref.namespace)
-    if backup.is_true(msgspec.json.decode(raw, type=Meta).metadata.annotations, backup.ALLOW_EMPTY):
-        return
-    if new_disk:
+    claim = msgspec.json.decode(raw, type=Meta).metadata
+    allowed = backup.is_true(claim.annotations, backup.ALLOW_EMPTY)
+    only_dumps, others = backup.has_only_dumps(claim), backup.notes_of(claim).get(backup.SET)
+    disk = await threads.call(path, disks.absent, path)
+    if (allowed or not disk) if only_dumps else (gone and not disk and not allowed):
         patch = {"metadata": {"annotations": {backup.MISSING + volume.metadata.name: ref.uid}}}
         await api.patch(NODE, node, orjson.dumps(patch))
-        restore = f"the add-on backup restores it (kubectl get backuptasks -n {ref.namespace})"
+    if allowed:
+        return
+    without = f"kubectl annotate pvc {named} {backup.ALLOW_EMPTY}=true"
+    tasks = f"(kubectl get backuptasks -n {ref.namespace})"
+    restore += " --whole-set" if others else ""
+    if only_dumps:
+        without = f"wherry volume restore {named} --empty" if own else without
+        restore = f"'wherry volume dump {named} FOLDER' fetches its dump"
+    elif gone and not disk and others:
+        restore = (
+            f"the add-on backup restores it if {others} is lost too {tasks}, or else: {restore}"
+        )
+    elif gone and not disk:
+        restore = f"the add-on backup restores it {tasks}"
+    if disk:
+        restore = f"mount the disk at {disk}. If that is lost for good: {restore}"
     raise MountError(
         f"{path} is {state}, and claim {ref.name} has a backup: {restore}. To start without the "
-        f"files: kubectl annotate pvc {ref.name} -n {ref.namespace} {backup.ALLOW_EMPTY}=true"
+        f"files: {without}"
     )
 
 

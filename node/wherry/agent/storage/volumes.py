@@ -30,7 +30,7 @@ from wherry.agent.storage.drivers.built_in import discard
 from wherry.agent.storage.drivers.projected import make_mount_point, written
 from wherry.agent.storage.env_file import read_env_file
 from wherry.agent.storage.interface import STATE, Mounted, Request, VolumeDriver, VolumeUsage
-from wherry.agent.storage.lost import refuse_lost
+from wherry.agent.storage.lost import Disks, refuse_lost
 from wherry.agent.storage.metrics import plugin_name, timed
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, VolumeFile
@@ -91,6 +91,7 @@ class Volumes:
         self._mounter = mounter
         self._api = api
         self._threads = threads
+        self._disks = Disks(root / "volume-disks")
         self._drivers = {_PLUGINS[field]: driver for field, driver in drivers.items()}
         self._ready: dict[str, dict[str, _Ready]] = {}
         self._asked: dict[str, dict[str, Request]] = {}
@@ -128,7 +129,7 @@ class Volumes:
             return
         try:
             request = await self._request(pod, volume)
-            await refuse_lost(self._api, self._threads, request)
+            await refuse_lost(self._api, self._threads, self._disks, request)
             self._reserve(request)
             driver = self._drivers[request.directory.parent.name]
             self._asked.setdefault(pod.metadata.uid, {})[volume.name] = request

@@ -7,17 +7,21 @@ An agent does not mount a volume that has a backup while its directory is missin
 for a missing local-path directory through its Node:
 
     agent:      annotation `missing.backup.wherry.io/VOLUME` on the Node; the pod waits
-    controller: restores the newest backup there, and removes the annotation
+    controller: notes `REFILLED` on the claim, restores the newest backup, removes the annotation
+
+For a claim that has only dumps, the controller notes `EMPTIED` instead, and restores nothing.
 
 See docs/adr/0148-volume-backups.md.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from typing import Any, Final, Literal
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta, View
 from wherry.api.objects.storage import PersistentVolumeClaim
+from wherry.api.quantity import format_size
 from wherry.api.times import format_time, parse_time
 
 BACKUP_TASK: Final = Kind("backup.wherry.io", "v1", "BackupTask", "backuptasks")
@@ -32,7 +36,7 @@ STATE: Final = "wherry-backup-state"
 INCLUDE: Final = "k8up.io/backup"
 """On a claim: "false" leaves its files out."""
 STOP: Final = "backup.wherry.io/stop"
-"""On a claim: "true" stops its pods for the copy."""
+"""On a claim: "true" stops its pods for the copy; "false" accepts a live copy of a database."""
 ALLOW_EMPTY: Final = "backup.wherry.io/allow-empty"
 """On a claim: "true" lets its volume be mounted and saved while it has no file."""
 UID: Final = "backup.wherry.io/uid"
@@ -41,19 +45,47 @@ those of another claim."""
 LAST: Final = "backup.wherry.io/last"
 COPY: Final = "backup.wherry.io/copy"
 PROBLEM: Final = "backup.wherry.io/problem"
+UNCOVERED: Final = "backup.wherry.io/uncovered"
+"""On a claim: why its files cannot be saved."""
+BYTES: Final = "backup.wherry.io/bytes"
+FILES: Final = "backup.wherry.io/files"
+"""On a claim: the number of files in its last backup, or else of dumps; `BYTES` has their size."""
+SET: Final = "backup.wherry.io/set"
+"""On a claim: the other claims that are copied in the same stop, with commas between them."""
+DATABASE: Final = "backup.wherry.io/database"
+"""On a claim: the database whose files its last backup has copied under a running pod."""
+VERIFIED: Final = "backup.wherry.io/verified"
+VERIFY_PROBLEM: Final = "backup.wherry.io/verify-problem"
+"""On a claim: why the verification at the time `VERIFIED` has failed."""
+REFILLED: Final = "backup.wherry.io/refilled"
+"""On a claim, until its owner removes it: when a restore that nobody asked for began."""
+EMPTIED: Final = "backup.wherry.io/emptied"
+"""On a claim that has only dumps, until its owner removes it: when its files were found lost."""
+OF_THE_LOCATION: Final = (LAST, COPY, BYTES, FILES, VERIFIED, VERIFY_PROBLEM)
+"""The annotations of a claim that describe what the backup location holds."""
+NOTES: Final = (*OF_THE_LOCATION, PROBLEM, UNCOVERED, SET, DATABASE, REFILLED, EMPTIED)
+"""The annotations that the controller writes on a claim, besides `UID`."""
 SAVED: Final = "backup.wherry.io/saved"
-"""On a volume: the uid of its claim, once a backup holds files of it."""
+"""On a volume: the uid of its claim, once a backup holds its files or a dump of them."""
+RESTORED: Final = "backup.wherry.io/restored"
+"""On a volume: the snapshot that it was restored from, until its next complete backup."""
+SEEN: Final = "backup.wherry.io/seen"
+"""On a volume that has only dumps: its node's time at the last one, in epoch seconds."""
 USED_ON: Final = "backup.wherry.io/node"
 """On a volume that several nodes could mount, as most of hostPath: where a pod last ran with it."""
 INHERIT: Final = "backup.wherry.io/inherit"
 """On a Namespace: "true" gives it the backups of earlier namespaces of its name."""
+MAX_DUMP: Final = "backup.wherry.io/max-dump-size"
+"""On a Namespace: a quantity that replaces the default limit of a dump's size."""
+POD_LABEL: Final = "backup.wherry.io/claim"
+"""On the pods that copy: the uid of their claim."""
 MISSING: Final = "missing.backup.wherry.io/"
 WORK: Final = ".wherry-restore"
 """In a `local` or hostPath volume: what a restore has fetched, and what it has replaced."""
 RECENT_S: Final = 36 * 3600.0
 """A backup counts as recent for this long: a day, plus time for a long run."""
 
-Action = Literal["Backup", "Restore", "List"]
+Action = Literal["Backup", "Restore", "List", "Verify"]
 Phase = Literal["", "Running", "Succeeded", "Failed"]
 
 
@@ -65,12 +97,16 @@ class TaskSpec(View, frozen=True, kw_only=True):
     snapshot: str = ""
     node: str = ""
     if_missing: bool = False
+    whole_set: bool = False
+    accept_damage: bool = False
+    empty: bool = False
 
 
 class Listed(View, frozen=True, kw_only=True):
     """A backup snapshot in a BackupTask's status: the files of a claim, or a dump.
 
-    `content` is `live`, `stopped` or a file name.
+    `content` is `live`, `stopped` or a file name. `files` and `bytes` are None if the backup does
+    not record them. `future` marks a time that only a wrong clock can have given.
     """
 
     id: str = ""
@@ -80,6 +116,9 @@ class Listed(View, frozen=True, kw_only=True):
     dump: bool = False
     content: str = ""
     complete: bool = False
+    files: int | None = None
+    bytes: int | None = None
+    future: bool = False
 
 
 class TaskStatus(View, frozen=True, kw_only=True):
@@ -87,12 +126,13 @@ class TaskStatus(View, frozen=True, kw_only=True):
 
     phase: Phase = ""
     message: str = ""
+    warnings: tuple[str, ...] = ()
     finished: str = ""
     snapshots: tuple[Listed, ...] = ()
 
 
 class BackupTask(View, frozen=True, kw_only=True):
-    """A request to the `backup` add-on to back up, restore or list volume snapshots."""
+    """A request to the `backup` add-on to back up, restore, verify or list snapshots."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: TaskSpec = TaskSpec()
@@ -145,18 +185,109 @@ def last_text(annotations: Mapping[str, str]) -> str:
     return "left out" if left_out(annotations) else "none"
 
 
+def notes_of(claim: ObjectMeta) -> Mapping[str, str]:
+    """Return a claim's annotations, without the `NOTES` that a copied manifest has brought."""
+    if claim.annotations.get(UID) == claim.uid:
+        return claim.annotations
+    return {key: value for key, value in claim.annotations.items() if key not in NOTES}
+
+
+def number_of(text: str | None) -> int | None:
+    """Parse the count in an annotation or a tag; None if it is missing or invalid."""
+    return int(text) if text and text.isdecimal() and len(text) < 20 else None
+
+
+def has_only_dumps(claim: ObjectMeta) -> bool:
+    """Tell whether a claim's backups hold dumps and no files."""
+    return notes_of(claim).get(COPY, "dump" if left_out(claim.annotations) else "") == "dump"
+
+
+def size_texts(annotations: Mapping[str, str]) -> tuple[str, str]:
+    """Return table cells for the size of a claim's last backup, and for its number of files."""
+    size, files = number_of(annotations.get(BYTES)), number_of(annotations.get(FILES))
+    return "-" if size is None else format_size(size), "-" if files is None else str(files)
+
+
+def verified_text(annotations: Mapping[str, str]) -> str:
+    """Return a table cell for a claim's last verification."""
+    if at := time_of(annotations.get(VERIFIED)):
+        return format_time(at) + (" (failed)" if annotations.get(VERIFY_PROBLEM) else "")
+    return "never" if LAST in annotations else "-"
+
+
 def concern(claim: PersistentVolumeClaim, now: float) -> str:
     """Return a warning if a claim's backup has failed or is overdue, else "".
 
     The result is meaningful only while the `backup` add-on is on.
     """
-    meta = claim.metadata
-    notes = meta.annotations if meta.annotations.get(UID) == meta.uid else {}
-    last, problem = time_of(notes.get(LAST)), notes.get(PROBLEM, "")
+    meta, notes = claim.metadata, notes_of(claim.metadata)
+    last, problem = time_of(notes.get(LAST)), notes.get(PROBLEM) or notes.get(UNCOVERED)
     if not claim.bound or meta.deleting or is_ephemeral(meta):
         return ""
-    fresh = now - (last or time_of(meta.creation_timestamp)) < RECENT_S
-    if not problem and (fresh or left_out(meta.annotations)):
+    fresh = -RECENT_S < now - (last or time_of(meta.creation_timestamp)) < RECENT_S
+    if not problem and (fresh or (left_out(notes) and notes.get(COPY) != "dump")):
         return ""
     since = f"has had no complete backup since {format_time(last)}" if last else "has no backup"
     return f"{since}: {problem}" if problem else since
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """What a claim's owner has to know about its backups; `cause` continues "claim NAME ..."."""
+
+    reason: Literal[
+        "NoRecentBackup",
+        "VerificationFailed",
+        "VolumeRefilled",
+        "VolumeEmptied",
+        "LiveDatabaseCopy",
+    ]
+    cause: str
+    remedy: str
+
+
+def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
+    """Yield what `wherry status`, `wherry why` and the dashboard say about a claim's backups."""
+    meta, notes = claim.metadata, notes_of(claim.metadata)
+    named = f"{meta.name} -n {meta.namespace}"
+    if meta.deleting:
+        return
+    if at := notes.get(EMPTIED):
+        yield Finding(
+            "VolumeEmptied",
+            f"has lost its files (found at {at}), so its new dumps do not count as backups",
+            f"load the dump that 'wherry volume dump {named} FOLDER' fetches, and then run: "
+            f"kubectl annotate pvc {named} {EMPTIED}-",
+        )
+    if why := concern(claim, now):
+        remedy = f"mend what is named, and try again: wherry volume backup {named}"
+        yield Finding("NoRecentBackup", why, remedy)
+    if at := notes.get(REFILLED):
+        yield Finding(
+            "VolumeRefilled",
+            f"had lost its directory at {at}, and gets its last backup instead: what was written "
+            "after that backup is not in it",
+            f"check the data, and then run: kubectl annotate pvc {named} {REFILLED}-",
+        )
+    if failure := notes.get(VERIFY_PROBLEM):
+        yield Finding(
+            "VerificationFailed",
+            f"has a backup that failed its verification at {notes.get(VERIFIED)}: {failure}",
+            "mend what is named ('wherry docs volume-backups' shows how to repair a repository), "
+            f"and try again: wherry volume verify {named}",
+        )
+    if (name := notes.get(DATABASE)) and (live := live_copy(meta, name)):
+        yield live
+
+
+def live_copy(claim: ObjectMeta, database: str) -> Finding | None:
+    """Return the finding on a database that is copied while it runs, unless the owner has chosen."""
+    refused = claim.annotations.get(STOP, "").strip().lower() in ("false", "f", "0")
+    if refused or is_true(claim.annotations, STOP) or left_out(claim.annotations):
+        return None
+    return Finding(
+        "LiveDatabaseCopy",
+        f"holds files of {database} and is copied while its pod runs, so its backups may not open",
+        f"kubectl annotate pvc {claim.name} -n {claim.namespace} {STOP}=true --overwrite (stops the "
+        "pod for each copy; =false accepts the risk)",
+    )

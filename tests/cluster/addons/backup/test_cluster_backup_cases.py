@@ -36,10 +36,6 @@ def volume(system: Backups) -> Iterator[Backups]:
     made.kubectl("delete", "namespace", made.kubectl.namespace, "--wait=false")
 
 
-def why(volume: Backups) -> str:
-    return " ".join(call(volume.command("why", "pvc/data")).stdout.split())
-
-
 def test_a_restore_keeps_what_it_replaces_and_goes_back_in_time(volume: Backups) -> None:
     volume.deploy("node-1")
     volume.shell(FILL)
@@ -50,7 +46,7 @@ def test_a_restore_keeps_what_it_replaces_and_goes_back_in_time(volume: Backups)
     volume("backup", "data")
     volume.shell("echo three > /data/third")
     _, first, _ = (line.split() for line in volume("backups").splitlines())
-    assert first[4:] == ["files,", "live", "complete"]
+    assert first[4:] == ["0", "KiB", "3", "files,", "live", "complete"]
     assert "from before that time" in volume.fails("restore", "data", "--at=1h")
     assert "those that are: node-1, node-2" in volume.fails("restore", "data", "--node=nope")
     old = volume.path()
@@ -71,6 +67,9 @@ def test_a_deleted_claim_comes_back_and_a_new_namespace_inherits_nothing(volume:
     kubectl("wait", "--for=delete", "pvc/data") if kubectl.printed("get", "pvc/data") else None
     volume("restore", "data")
     assert (volume.shell(SUMS), volume.claim()["metadata"]["labels"]) == (files, {"app": "app"})
+    shutil.rmtree(volume.path())  # before the new claim's first backup
+    kubectl("delete", "pods", "-lapp=app")
+    assert volume.shell(SUMS) == files
 
     snapshot = volume("backups").splitlines()[1].split()[0]
     other = volume.namespace()
@@ -94,17 +93,20 @@ def test_a_new_disk_is_filled_and_an_emptied_volume_is_not_saved(volume: Backups
     assert "type check failed" in volume.fails("backup", "data")
     kubectl("delete", "pods", "-lapp=app")
     assert volume.shell(SUMS) == files
+    assert "had lost its directory" in volume.why()
+    volume.remedy(volume.why(), "kubectl annotate")
+    assert "had lost its directory" not in volume.why()
 
     volume.shell("rm /data/* /data/.b; mkdir /data/only")
     assert "is empty now" in volume.fails("backup", "data")
     assert len(volume("backups").splitlines()) == 2
-    assert "has had no complete backup since" in why(volume)
+    assert "has had no complete backup since" in volume.why()
     kubectl("delete", "pods", "-lapp=app")
     until(lambda: "wherry volume restore data" in kubectl("get", "events"), "the refused mount")
     volume("restore", "data")
     assert volume.shell(SUMS) == files
     volume("backup", "data")
-    assert "no complete backup" not in why(volume)
+    assert "no complete backup" not in volume.why()
 
 
 def test_a_host_path_is_restored_in_place(volume: Backups, tmp_path: Path) -> None:
@@ -142,7 +144,7 @@ def test_dumps_are_saved_listed_and_fetched(volume: Backups, tmp_path: Path) -> 
     volume.shell("echo 'echo access denied >&2; exit 2' > /data/end")
     assert "exit code 2: access denied" in volume.fails("backup", "data")
     _, row = (line.split() for line in volume("backups", "data").splitlines())
-    assert row[4:] == ["dump", f"{name}.sql", "complete"]
+    assert row[4:] == ["4.8", "MiB", "1", "dump", f"{name}.sql", "complete"]
     assert "no complete backup of its files" in volume.fails("restore", "data")
     stock = ("dump", "latest", f"--host={volume.kubectl.namespace}/data", "--tag=kind=dump")
     assert volume.restic(*stock, f"/{name}.sql", "--target", tmp_path / "stock").returncode == 0
@@ -160,7 +162,7 @@ def test_a_run_that_cannot_read_a_file_is_incomplete(volume: Backups) -> None:
     )
     assert "the backup is incomplete" in volume.fails("backup", "data")
     assert volume("backups").split()[-1] == "incomplete"
-    assert "has no backup: the backup is incomplete" in why(volume)
+    assert "has no backup: the backup is incomplete" in volume.why()
     assert "no complete backup" in volume.fails("restore", "data")
 
 
@@ -178,7 +180,7 @@ def test_the_night_saves_a_new_claim_prunes_and_checks(system: Backups, volume: 
     volume.deploy("node-1", claim={"backup.wherry.io/stop": "true"})
     volume.shell(FILL)
     night = (datetime.now(UTC) + timedelta(minutes=1)).replace(second=0, microsecond=0)
-    patch = json.dumps({"stringData": {"time": f"{night:%H:%M}"}})
+    patch = json.dumps({"stringData": {"time": f"{night:%H:%M}", "verify": "true"}})
     system.kubectl("patch", "secret", "wherry-backup", "-p", patch)
     until(lambda: "backup.wherry.io/last" in volume.claim()["metadata"]["annotations"], "the night")
 
@@ -187,6 +189,10 @@ def test_the_night_saves_a_new_claim_prunes_and_checks(system: Backups, volume: 
 
     until(lambda: datetime.fromisoformat(state()["prune"]) >= night, "the prune")
     assert (state()["prune-problem"], state()["check-problem"]) == ("", "")
+    until(
+        lambda: "backup.wherry.io/verified" in volume.claim()["metadata"]["annotations"], "its turn"
+    )
+    assert "verification" not in volume.why()
     tag = f"--tag=namespace={volume.kubectl.namespace}"
     left = re.findall(r"kind=\w+|copy=\w+", volume.restic("snapshots", "--json", tag).stdout)
     assert sorted(left) == ["copy=stopped", "kind=files", "kind=record"]

@@ -1,6 +1,15 @@
 """Which runs are complete, and which of them retention keeps."""
 
-from wherry.addons.backup.catalogue import Retention, Snapshot, expired, listed
+from msgspec.structs import replace
+
+from wherry.addons.backup.catalogue import (
+    Retention,
+    Snapshot,
+    by_time,
+    expired,
+    expired_archives,
+    listed,
+)
 from wherry.api.times import format_time, parse_time
 from wherry.cli.volume.backup import newest
 
@@ -62,7 +71,7 @@ def test_the_copy_before_the_stop_goes_and_a_users_snapshot_stays() -> None:
 
 def test_a_restore_takes_the_last_complete_run_before_its_time() -> None:
     found = listed(
-        [*run(3, *COMPLETE), *run(2, "dump", "live", "stopped", "record"), *run(1, "live")]
+        [*run(3, *COMPLETE), *run(2, "dump", "live", "stopped", "record"), *run(1, "live")], NOW
     )
     assert [(each.content, each.complete) for each in found] == [
         *(("live", True), ("db.sql", True), ("stopped", True), ("live", False))
@@ -71,3 +80,44 @@ def test_a_restore_takes_the_last_complete_run_before_its_time() -> None:
     assert newest(found, NOW, dump=True) == [found[1]]
     assert newest(found, NOW - 2.5 * 86400, dump=False) == [found[0]]
     assert newest(found, NOW - 2.5 * 86400, dump=True) == []
+
+
+def test_a_date_in_the_future_wins_nothing() -> None:
+    ahead = [each for day in range(-400, -300) for each in run(day, *COMPLETE)]
+    found = listed([*run(1, *COMPLETE), *ahead], NOW)
+    assert [each.id for each in newest(found, float("inf"), dump=False)] == ["1-live"]
+    assert newest(listed(ahead, NOW), float("inf"), dump=False)[0].future, "it is all there is"
+    good = [run(day, *COMPLETE) for day in range(3, 10)]
+    assert set(kept(*good)) <= set(kept(*good, ahead))
+
+
+def test_a_record_from_the_future_takes_the_date_of_its_files() -> None:
+    files, record = run(2, *COMPLETE)
+    wrong = replace(record, time=format_time(NOW + 365 * 86400))
+    found = listed([*run(3, *COMPLETE), files, wrong, *run(1, *COMPLETE)], NOW)
+    assert [each.id for each in found] == ["3-live", "2-live", "1-live"]
+
+
+def test_an_archive_from_the_future_is_not_the_newest_and_pushes_none_out() -> None:
+    def archives(*days_ago: int) -> list[Snapshot]:
+        return [Snapshot(str(d), format_time(NOW - d * 86400), hostname="wherry") for d in days_ago]
+
+    assert by_time(archives(-365, 1, 2), NOW)[-1].id == "1"
+    gone = expired_archives(archives(*range(-20, 0), 3, 4, 5), Retention(2, 0, 0), NOW)
+    assert gone == ["5"]
+
+
+def test_a_set_whose_records_span_midnight_is_kept_as_a_whole() -> None:
+    def member(name: str, other: str, at: float, run_id: str) -> list[Snapshot]:
+        tags = [f"uid={name}", f"run={run_id}", f"with={other}"]
+        return [
+            Snapshot(f"{run_id}-{name}-{kind}", format_time(at), [], [*tags, f"kind={kind}"])
+            for kind in ("files", "record")
+        ]
+
+    midnight = NOW - 5.5 * 86400
+    ids = kept(
+        *(member("a", "b", midnight - 1, "1"), member("b", "a", midnight + 1, "1")),
+        *(member("a", "b", midnight + 60, "2"), member("b", "a", midnight + 62, "2")),
+    )
+    assert {"1-a-files", "1-b-files", "1-b-record"} <= set(ids)

@@ -29,13 +29,15 @@ def rendered(name: str, secret: dict[str, bytes]) -> dict:
     [
         ("save", {"data": True, "files": False, "share": False}),
         ("fetch", {"data": False, "files": False, "share": True}),
+        ("verify", {"data": False, "files": False, "share": True}),
         ("swap", {"data": False}),
+        ("look", {"data": True}),
     ],
 )
 def test_what_a_step_may_write(step: str, mounts: dict[str, bool]) -> None:
     (container,) = rendered(step, SECRET | {"RESTIC_REPOSITORY": b"/mnt/nas"})["containers"]
-    assert {m["name"]: m["readOnly"] for m in container["volumeMounts"][2:]} == mounts
-    assert (len(container["env"]) == 1) == (step == "swap")
+    assert {m["name"]: m["readOnly"] for m in container["volumeMounts"][3:]} == mounts
+    assert (len(container["env"]) == 1) == (step in ("swap", "look"))
 
 
 def test_the_container_that_reads_the_volume_cannot_read_the_password() -> None:
@@ -65,3 +67,8 @@ def test_a_message_has_no_login() -> None:
     assert (
         brief("at rest:https://me:pw@nas/v\n\nfailed\nfailed\n") == "at rest:https://nas/v; failed"
     )
+
+
+def test_a_pod_that_leaves_no_report_has_failed() -> None:
+    assert pods.parse_outcome(0, "").code == 1
+    assert pods.parse_outcome(137, "killed") == pods.Outcome(137, "killed")

@@ -1,14 +1,15 @@
 """Which tasks the controller makes and starts, and what it says about a claim."""
 
+import dataclasses
 from typing import Any
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from wherry.addons.backup import jobs, schedule
+from wherry.addons.backup import jobs, places, schedule
 from wherry.addons.backup.restore import choose_node
-from wherry.addons.backup.views import COMMAND, TaskError, World
+from wherry.addons.backup.views import COMMAND, TaskError, World, users_of
 from wherry.api import local_path
 from wherry.api.objects import Node, Pod
 from wherry.api.objects.storage import (
@@ -20,7 +21,7 @@ from wherry.api.objects.storage import (
 from wherry.api.times import format_time, parse_time
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BackupTask
-from wherry.control.framework import Create, Delete
+from wherry.control.framework import Create, Delete, Patch
 
 Json = dict[str, Any]
 NIGHT = parse_time("2026-12-27T03:00:00Z")
@@ -38,8 +39,10 @@ def node(name: str, ready: str = "True", notes: Json | None = None, **spec: Any)
     return msgspec.convert({"metadata": meta, "spec": spec, "status": status}, Node)
 
 
-def task(name: str, action: str = "Backup", claim: str = "db", **status: str) -> BackupTask:
-    meta = {"namespace": "ns", "name": name, "uid": name}
+def task(
+    name: str, action: str = "Backup", claim: str = "db", namespace: str = "ns", **status: str
+) -> BackupTask:
+    meta = {"namespace": namespace, "name": name, "uid": name}
     body = {"metadata": meta, "spec": {"action": action, "claim": claim}, "status": status}
     return msgspec.convert(body, BackupTask)
 
@@ -76,6 +79,10 @@ def world(
 
 def made(of: World, now: float = NIGHT) -> list[str]:
     return [each.body["metadata"]["name"] for each in schedule.nightly(of, NIGHT, now)]
+
+
+def startable(of: World, running: Any, blocked: Any) -> list[BackupTask]:
+    return [one for one, why in places.assign(of, running, blocked) if not why]
 
 
 def changes(of: World) -> Json:
@@ -122,7 +129,7 @@ def test_the_back_off_is_in_the_tasks() -> None:
 
 def test_what_starts() -> None:
     def started(*tasks: BackupTask, running: str = "", blocked: tuple[str, ...] = ()) -> str:
-        chosen = schedule.startable(world(None, None, *tasks), set(running), blocked)
+        chosen = startable(world(None, None, *tasks), set(running), blocked)
         return "".join(each.metadata.name for each in chosen)
 
     three = [task(name, claim=name) for name in "abc"]
@@ -142,26 +149,32 @@ def test_the_restores_of_a_claim_run_in_the_order_of_their_creation() -> None:
         return replace(made, metadata=replace(made.metadata, creation_timestamp=format_time(at)))
 
     of = world(None, None, restore("a", NIGHT + 1), restore("b", NIGHT))
-    assert [each.metadata.name for each in schedule.startable(of, (), ())] == ["b"]
+    assert [each.metadata.name for each in startable(of, (), ())] == ["b"]
 
 
 def test_only_a_volumes_own_node_gets_it_refilled() -> None:
     def answer(name: str, uid: str = "u") -> Any:
         asking = node(name, notes={backup.MISSING + "pv": uid})
-        (action,) = schedule.refills(world(None, None, asking), NIGHT)
+        *_, action = schedule.refills(world(None, None, asking), NIGHT)
         return action.body["spec"] if isinstance(action, Create) else action.body["metadata"]
 
-    assert answer("n1") == {"action": "Restore", "claim": "db", "node": "n1", "ifMissing": True}
+    assert answer("n1") == {
+        "action": "Restore",
+        "claim": "db",
+        "node": "n1",
+        "ifMissing": True,
+        "wholeSet": True,
+    }
     dropped = {"annotations": {backup.MISSING + "pv": None}}
     assert answer("n2") == answer("n1", "an earlier claim") == dropped
 
 
 def test_a_claim_that_is_not_covered_is_named_until_it_is_left_out() -> None:
     said = changes(world(None, CSI))
-    assert "of the CSI driver disks.example.com" in said[backup.PROBLEM]
+    assert "of the CSI driver disks.example.com" in said[backup.UNCOVERED]
     assert "not covered" in backup.concern(world(said, CSI, age_h=0).claims["ns/db"], NIGHT)
     assert changes(world(said, CSI)) == {}
-    assert changes(world(said | {backup.INCLUDE: "false"}, CSI)) == {backup.PROBLEM: None}
+    assert changes(world(said | {backup.INCLUDE: "false"}, CSI)) == {backup.UNCOVERED: None}
     assert changes(world({backup.PROBLEM: "restic has failed"})) == {}
 
 
@@ -223,3 +236,128 @@ def test_settings() -> None:
     for key, value in (("time", b"24:00"), ("keep-daily", b"-1"), ("keep-monthly", b"")):
         with pytest.raises(TaskError, match=f"{key} in the Secret"):
             schedule.parse_settings({key: value})
+
+
+def test_one_namespace_cannot_take_every_place_and_a_waiting_task_says_why() -> None:
+    def waiting(*tasks: BackupTask, running: str) -> dict[str, str]:
+        found = places.assign(world(None, None, *tasks), set(running), ())
+        return {one.metadata.name: why for one, why in found}
+
+    greedy = [task(name, claim=name, namespace="greedy") for name in "abcd"]
+    said = waiting(*greedy, task("x"), running="ab")
+    assert said["x"] == ""
+    assert "a namespace runs 2 Backup task(s) at a time" in said["c"]
+    second = [task(name, claim=name, namespace="second") for name in "efg"]
+    said = waiting(*greedy, *second, task("x"), running="ae")
+    assert [name for name, why in said.items() if not why] == ["x"], "before the older ones"
+    assert "the cluster runs 3 Backup tasks" in said["b"]
+
+
+def claims(*names: str, notes: Json, pods: tuple[str, ...] = (), **more: Any) -> World:
+    """Claims with local-path volumes on n1, which have backups; each of `pods` names some."""
+    of = world(notes)
+    claim, volume, found, volumes = of.claims["ns/db"], of.volumes["pv"], {}, {}
+    for name in names:
+        meta = replace(claim.metadata, name=name)
+        found[meta.key] = replace(claim, metadata=meta, spec=replace(claim.spec, volume_name=name))
+        its = {**volume.metadata.annotations, backup.SAVED: "u"}
+        spec = replace(volume.spec, claim_ref=replace(volume.spec.claim_ref, name=name))
+        meta = replace(volume.metadata, name=name, annotations=its)
+        volumes[name] = replace(volume, metadata=meta, spec=spec)
+    mounts = ([{"persistentVolumeClaim": {"claimName": name}} for name in one] for one in pods)
+    users = ({"metadata": {"namespace": "ns"}, "spec": {"volumes": each}} for each in mounts)
+    by_claim = users_of(msgspec.convert(each, Pod) for each in users)
+    return dataclasses.replace(of, claims=found, volumes=volumes, users=by_claim, **more)
+
+
+STOP = {backup.STOP: "true"}
+
+
+def test_the_claims_of_a_pod_that_ask_for_a_stop_are_one_task() -> None:
+    def nightly(of: World) -> str:
+        return "".join(each.body["spec"]["claim"] for each in schedule.nightly(of, NIGHT, NIGHT))
+
+    of = claims(*"abcd", notes=STOP, pods=("ab", "bc", "d"))
+    assert (of.companions(of.claims["ns/a"]), nightly(of)) == (["b", "c"], "ad")
+    assert nightly(claims(*"ab", notes={}, pods=("ab",))) == "ab"
+    assert changes(claims(*"ab", notes=STOP, pods=("ab",))) == {backup.SET: "a"}
+    assert nightly(claims(*"ab", notes=STOP | {backup.SET: "a,b"})) == "a", "between two pods"
+    both = {name: task(name, claim=name) for name in "ac"}
+    assert len(startable(dataclasses.replace(of, tasks=both), (), ())) == 1
+
+
+def refilled(of: World, *missing: str) -> tuple[list[str], list[str]]:
+    """Return the claims that get a restore, and the annotations that claims get."""
+    asking = node("n1", notes={backup.MISSING + name: "u" for name in missing})
+    actions = list(schedule.refills(dataclasses.replace(of, nodes={"n1": asking}), NIGHT))
+    patches = (each for each in actions if isinstance(each, Patch) and each.namespace)
+    return (
+        [each.body["spec"]["claim"] for each in actions if isinstance(each, Create)],
+        [key for each in patches for key in each.body["metadata"]["annotations"]],
+    )
+
+
+def test_a_refill_is_a_warning_and_never_takes_half_a_set_or_a_dump() -> None:
+    assert refilled(claims("a", notes={}), "a") == (["a"], [backup.REFILLED])
+    pair = claims(*"ab", notes=STOP, pods=("ab",))
+    assert refilled(pair, "a") == ([], [])
+    assert refilled(pair, "a", "b")[0] == ["a", "b"]
+    assert refilled(claims("a", notes={backup.COPY: "dump"}), "a") == ([], [backup.EMPTIED])
+
+
+@pytest.mark.parametrize(
+    ("notes", "reasons"),
+    [
+        ({}, []),
+        ({backup.REFILLED: "then"}, ["VolumeRefilled"]),
+        ({backup.EMPTIED: "then"}, ["VolumeEmptied"]),
+        ({backup.VERIFY_PROBLEM: "a flipped byte"}, ["VerificationFailed"]),
+        ({backup.DATABASE: "SQLite"}, ["LiveDatabaseCopy"]),
+        ({backup.DATABASE: "SQLite", backup.STOP: "true"}, []),
+        ({backup.DATABASE: "SQLite", backup.STOP: "False\r\n"}, []),
+        ({backup.DATABASE: "SQLite", backup.STOP: "yes"}, ["LiveDatabaseCopy"]),
+        (saved(-500), ["NoRecentBackup"]),
+        (saved(50) | {backup.INCLUDE: "false", backup.COPY: "dump"}, ["NoRecentBackup"]),
+    ],
+)
+def test_what_the_owner_is_told(notes: Json, reasons: list[str]) -> None:
+    claim = world(saved(1) | notes).claims["ns/db"]
+    assert [each.reason for each in backup.findings(claim, NIGHT)] == reasons
+
+
+def test_each_claim_is_verified_in_turn_about_monthly() -> None:
+    names = [f"c{number}" for number in range(45)]
+    of, turns = claims(*names, notes=saved(1)), {name: [] for name in names}
+    for key, claim in of.claims.items():
+        notes = {**claim.metadata.annotations, backup.UID: key}
+        of.claims[key] = replace(
+            claim, metadata=replace(claim.metadata, uid=key, annotations=notes)
+        )
+        volume = of.volumes[claim.metadata.name]
+        spec = replace(volume.spec, claim_ref=replace(volume.spec.claim_ref, uid=key))
+        of.volumes[claim.metadata.name] = replace(volume, spec=spec)
+    for day in range(90):
+        night, tasks = NIGHT + day * 24 * HOUR, {}
+        while due := [
+            *schedule.verifications(dataclasses.replace(of, tasks=tasks), night, night + HOUR)
+        ]:
+            name = due[0].body["spec"]["claim"]
+            tasks[f"ns/{due[0].body['metadata']['name']}"] = task(name)
+            of.claims[f"ns/{name}"].metadata.annotations[backup.VERIFIED] = format_time(
+                night + HOUR
+            )
+            turns[name].append(day)
+        assert len(tasks) <= 2
+    assert {(len(days), days[1] - days[0]) for days in turns.values()} == {(3, 30)}
+
+
+def test_an_existing_location_verifies_nothing() -> None:
+    assert not schedule.parse_settings({}).verify
+    assert schedule.parse_settings({"verify": b"true\r\n"}).verify
+
+
+def test_a_job_that_has_failed_waits_also_under_a_new_leader() -> None:
+    state = jobs.recorded("archive", {}, "no space", NIGHT, NIGHT)
+    state = jobs.recorded("archive", state, "no space", NIGHT, NIGHT)
+    assert jobs.due(world(), state, NIGHT, NIGHT + 239, busy=True) == []
+    assert jobs.due(world(), state, NIGHT, NIGHT + 240, busy=True) == ["archive"]

@@ -13,7 +13,7 @@ import pytest
 from support import virtual_loop
 from support.objects.claims import Json, claim, mounts, volume
 from wherry.addons.backup import save as saving
-from wherry.addons.backup.pods import UNREADABLE, Outcome, Step
+from wherry.addons.backup.pods import UNREADABLE, Outcome, Report, Step
 from wherry.addons.backup.restic import Restic
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import save
@@ -59,6 +59,7 @@ class Cluster:
         self.api = FakeApi(self.clock)
         self.repository = Repository()
         self.exit_code = 0
+        self.report = Report()
         self.steps: list[str] = []
 
     async def create(self, kind: Kind, obj: Json) -> Json:
@@ -102,7 +103,7 @@ class Cluster:
     async def run(self, _name: str, step: Step, *_: Any) -> Outcome:
         held, used = HOLD in self.notes(), bool(self.api.objects(POD))
         self.steps.append(step.variables["STEP"] + ", held" * held + ", in use" * used)
-        return Outcome(self.exit_code, "")
+        return Outcome(self.exit_code, "", self.report)
 
     async def work(self, action: Any, **spec: Any) -> Work:
         task = await self.create(backup.BACKUP_TASK, backup.task_body(action, "db", **spec))
@@ -239,6 +240,85 @@ def test_a_dump_that_is_empty_or_fails_is_no_backup_and_the_files_are_still_save
         with pytest.raises(TaskError, match=f"dump of pod p has failed: .*{problem}"):
             await save(await c.work("Backup"))
         assert ran == [("default", "p", "main", ["pg_dumpall", "--clean"])]
-        assert (c.steps, c.repository.saved) == (["save, in use"], [])
+        assert (c.steps, c.repository.saved) == (["look, in use", "save, in use"], [])
+
+    play(story)
+
+
+def dumping(monkeypatch: pytest.MonkeyPatch, output: list[bytes]) -> None:
+    async def pieces() -> AsyncIterator[bytes]:
+        for piece in output:
+            yield piece
+
+    command = SimpleNamespace(output=pieces, exit_code=0)
+    monkeypatch.setattr(saving, "terminal", lambda *_, **__: contextlib.nullcontext(command))
+
+
+@pytest.mark.parametrize(
+    ("then", "size", "is_lost"),
+    [
+        (Report(oldest=50, now=200, database="PostgreSQL"), 1, False),
+        (Report(oldest=150, now=200, database="PostgreSQL"), 100, True),
+        (Report(oldest=150, now=200, database="SQLite"), 90, False),
+        (Report(oldest=150, now=200), 10, True),
+        (Report(state="empty"), 100, True),
+    ],
+)
+def test_the_dump_of_a_database_that_began_anew_is_no_backup_until_its_owner_knows(
+    monkeypatch: pytest.MonkeyPatch, then: Report, size: int, is_lost: bool
+) -> None:
+    dumping(monkeypatch, output := [bytes(100)])
+
+    async def story(c: Cluster) -> None:
+        await c.application({COMMAND: "dump"})
+        await c.patch_claim(metadata={"annotations": {backup.INCLUDE: "false"}})
+        c.report = Report(oldest=50, now=100)
+        await save(await c.work("Backup"))
+        assert backup.SAVED in c.api.objects(PV)[0]["metadata"]["annotations"], "the agent's guard"
+        c.report, output[0] = then, bytes(size)
+        for _ in range(2):
+            with (
+                pytest.raises(TaskError, match="kept as incomplete")
+                if is_lost
+                else contextlib.nullcontext()
+            ):
+                await save(await c.work("Backup"))
+            c.report = Report(oldest=50, now=300)
+        records = [each for each in c.repository.saved if each.startswith(b"{")]
+        assert (len(records), backup.EMPTIED in c.notes()) == (1 if is_lost else 3, is_lost)
+
+    play(story)
+
+
+def test_a_dump_has_a_size_limit_that_only_an_administrator_sets(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    dumping(monkeypatch, [bytes(1 << 20)] * 11)
+
+    async def story(c: Cluster) -> None:
+        await c.application({COMMAND: "dump"})
+        await c.patch_claim(spec={"resources": {"requests": {"storage": "1Mi"}}})
+        with pytest.raises(TaskError, match=f"larger than 10.0 MiB.*{backup.MAX_DUMP}"):
+            await save(await c.work("Backup"))
+        for limit, problem in (("much", "is no size"), ("11Mi\n", "")):
+            notes = {"metadata": {"annotations": {backup.MAX_DUMP: limit}}}
+            await c.api.patch(NAMESPACE, "default", orjson.dumps(notes))
+            with pytest.raises(TaskError, match=problem) if problem else contextlib.nullcontext():
+                await save(await c.work("Backup"))
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("report", "warning"),
+    [(Report(database="MongoDB"), f"{backup.STOP}=true"), (Report(state="empty"), "mountPath")],
+)
+def test_a_backup_warns_of_a_live_database_and_of_no_files(report: Report, warning: str) -> None:
+    async def story(c: Cluster) -> None:
+        await c.application()
+        c.report, work = report, await c.work("Backup")
+        await save(work)
+        assert warning in work.warnings[0]
+        assert c.notes().get(backup.DATABASE, "") == report.database
 
     play(story)

@@ -27,11 +27,13 @@ spec:
               required: [action]
               x-kubernetes-validations:
                 - {rule: self == oldSelf, message: the spec cannot be changed; create another task}
-                - {rule: "self.action != 'Restore' || has(self.claim)", message: Restore needs a claim}
-                - rule: "self.action == 'Restore' || !(has(self.snapshot) || has(self.node) || has(self.ifMissing))"
-                  message: only Restore takes snapshot, node and ifMissing
+                - {rule: "!(self.action in ['Restore', 'Verify']) || has(self.claim)", message: Restore and Verify need a claim}
+                - rule: >-
+                    self.action == 'Restore' || !(has(self.snapshot) || has(self.node) || has(self.ifMissing)
+                    || has(self.wholeSet) || has(self.acceptDamage) || has(self.empty))
+                  message: only Restore takes snapshot, node, ifMissing, wholeSet, acceptDamage and empty
               properties:
-                action: {type: string, enum: [Backup, Restore, List]}
+                action: {type: string, enum: [Backup, Restore, List, Verify]}
                 claim:
                   description: A claim of this namespace. Backup without one, in kube-system, saves all claims and the masters.
                   type: string
@@ -48,10 +50,20 @@ spec:
                 ifMissing:
                   description: Change nothing if the volume has files on that node.
                   type: boolean
+                wholeSet:
+                  description: Also restore the claims that were copied in the same stop.
+                  type: boolean
+                acceptDamage:
+                  description: Use the backup even if some of its files cannot be restored.
+                  type: boolean
+                empty:
+                  description: Give a claim that has only dumps a new, empty directory.
+                  type: boolean
             status:
               type: object
               properties:
                 phase: {type: string, enum: [Running, Succeeded, Failed]}
                 message: {type: string}
+                warnings: {type: array, items: {type: string}}
                 finished: {type: string}
                 snapshots: {type: array, items: {type: object, x-kubernetes-preserve-unknown-fields: true}}

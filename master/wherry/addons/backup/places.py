@@ -1,0 +1,73 @@
+"""Decides which BackupTasks run now, and why the others wait. Pure.
+
+A task may run for hours, and is never interrupted for another. So one namespace cannot take the
+last place of an action, and a free place goes to the namespace that has the fewest.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from wherry.addons.backup.views import World
+from wherry.api.volumes.backup import BackupTask
+
+AT_ONCE: Final = {"Backup": 3, "Restore": 5, "List": 3, "Verify": 2}
+"""Tasks that run at the same time, by action; one namespace gets one place less."""
+
+
+def assign(
+    world: World, running: Collection[str], blocked: Collection[str]
+) -> Iterator[tuple[BackupTask, str]]:
+    """Yield each task that has not begun, with why it waits; "" means that it starts now.
+
+    `running` has the uids of the running tasks, and `blocked` the actions that may not start.
+
+    Of the backups and restores of one claim or set, one runs at a time, and a restore goes first.
+    The task that saves everything only waits for others, so it takes no place.
+    """
+    taken: Counter[tuple[str, str]] = Counter()
+    busy: set[tuple[str, str, str]] = set()
+    for task in _in_turn(world, running):
+        action, namespace = task.spec.action, task.metadata.namespace
+        needs, places, why = _claims(world, task), AT_ONCE[action], ""
+        takes_place = bool(task.spec.claim) or action == "List"
+        if task.metadata.uid not in running:
+            if action in blocked:
+                why = "for the prune or check of the repository"
+            elif needs & busy:
+                why = "for another task of the claim"
+            elif takes_place and taken[action, namespace] >= places - 1:
+                why = f"for a place: a namespace runs {places - 1} {action} task(s) at a time"
+            elif takes_place and taken[action, ""] >= places:
+                why = f"for a place: the cluster runs {places} {action} tasks at a time"
+            yield task, why and f"waiting {why}"
+        if not why:
+            busy |= needs
+            taken.update([(action, namespace), (action, "")] if takes_place else [])
+
+
+def _in_turn(world: World, running: Collection[str]) -> list[BackupTask]:
+    """Return the unfinished tasks: running ones, restores, and then each namespace's next in turn."""
+
+    def age(task: BackupTask) -> tuple[bool, bool, str, str]:
+        meta = task.metadata
+        created = meta.creation_timestamp or ""
+        return meta.uid not in running, task.spec.action != "Restore", created, meta.name
+
+    tasks = sorted((each for each in world.tasks.values() if not each.ended), key=age)
+    counts: Counter[tuple[str, str]] = Counter()
+    turn = {}
+    for task in tasks:
+        counts[queue := (task.spec.action, task.metadata.namespace)] += 1
+        turn[task.metadata.uid] = counts[queue]
+    return sorted(tasks, key=lambda task: (age(task)[:2], turn[task.metadata.uid]))
+
+
+def _claims(world: World, task: BackupTask) -> set[tuple[str, str, str]]:
+    """Return what a task needs for itself, as (namespace, claim, use)."""
+    namespace, names = task.metadata.namespace, [task.spec.claim]
+    if task.spec.action in ("List", "Verify"):
+        return {(namespace, task.spec.claim, task.spec.action)}
+    if claim := world.claims.get(f"{namespace}/{task.spec.claim}"):
+        names += world.companions(claim)
+    return {(namespace, name, "files") for name in names}
