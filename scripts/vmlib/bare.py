@@ -38,7 +38,7 @@ WORK: Final = "/run/work"
 
 _PACKAGES: Final = (
     "containerd runc containernetworking-plugins iptables nftables conntrack wireguard-tools "
-    "python3-venv python3-pip kubernetes-client etcd-client nfs-common restic pipx git"
+    "python3-venv python3-pip kubernetes-client etcd-client nfs-common restic lego pipx git"
 )
 _SERVER_S: Final = 120
 _FETCH: Final = f"""

@@ -5,6 +5,7 @@ wherry install --join 192.168.1.10 --token T     a node of that master's cluster
 wherry install --enable ingress                  again: upgrade, and change one setting
 wherry install --rollback                        back to the version before the last upgrade
 wherry install --restore recovery.yaml           the cluster of a backup location, with its volumes
+wherry install --restore FILE --rehearse         a copy of it, while the real one lives
 """
 
 import asyncio
@@ -19,12 +20,13 @@ from typing import NoReturn
 import click
 
 from wherry.api.errors import ConfigError
+from wherry.api.volumes import rehearsal
 from wherry.client.clock import SystemClock
 from wherry.machine import life_cycle
 from wherry.machine.backup import runtime_settings
 from wherry.machine.certificates.obtain import TIMEOUT_S
-from wherry.machine.install import checks, paths, steps, texts, upgrade
-from wherry.machine.install.commands import as_root, find
+from wherry.machine.install import checks, packages, paths, steps, texts, upgrade
+from wherry.machine.install.commands import as_root
 from wherry.machine.install.facts import Facts, Wanted
 from wherry.machine.install.observe import observe, observe_installed, read_record
 from wherry.machine.install.perform import Performer
@@ -39,6 +41,7 @@ from wherry.machine.recovery import master as recovered
 from wherry.machine.recovery.file import Recovery, parse_location, shown
 from wherry.machine.recovery.volumes import restore_volumes
 from wherry.machine.settings.flags import parse
+from wherry.machine.settings.last_start import last_settings
 from wherry.machine.settings.values import NOT_KEPT, Values, as_list
 from wherry.process.config_file import read_config
 from wherry.system.text import read_text
@@ -61,6 +64,11 @@ from wherry.system.text import read_text
     "recovery_file",
     type=click.Path(dir_okay=False, path_type=Path),
     help="Make this empty machine the cluster of a recovery file, with its volumes.",
+)
+@click.option(
+    "--rehearse",
+    is_flag=True,
+    help="With --restore: beside the living cluster. Saves nothing, and starts pods only when asked.",
 )
 @click.option(
     "--keep-nodes",
@@ -117,6 +125,7 @@ def command(
     token: str | None,
     token_file: Path | None,
     recovery_file: Path | None,
+    rehearse: bool,
     keep_nodes: bool,
     force: bool,
     registry_mirror: str | None,
@@ -142,7 +151,13 @@ def command(
     if refused := [flag for flag in NOT_KEPT if flag in given]:
         raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
     token = _token(server, token, token_file)
-    recovery = _recovery(recovery_file, server, has_flags=keep_nodes or force)
+    recovery = _recovery(recovery_file, server, has_flags=keep_nodes or force or rehearse)
+    if rehearse and (
+        keep_nodes or force or daily_backup or given.keys() & {"enable", "api-address"}
+    ):
+        raise click.UsageError(
+            "--rehearse takes none of --keep-nodes, --force, --daily-backup, --enable and --api-address"
+        )
     given = given if recovery is None else _for_recovery(given)
     if registry_mirror:
         texts.mirror(registry_mirror)
@@ -159,7 +174,9 @@ def command(
     with as_root("install"):
         said: set[str] = set()
         wanted, facts = examine(given, joining=server is not None)
-        fetches = recovery is not None and recovered.needs_store(recovery, wanted.data_dir)
+        fetches = recovery is not None and recovered.needs_store(
+            recovery, wanted.data_dir, rehearse=rehearse
+        )
         _check(wanted, facts, ignore_check, said)
         performer = Performer(Record(data_dir=str(wanted.data_dir)), click.echo, clock, timeout_s)
         if recovery is not None and dry_run:
@@ -167,7 +184,9 @@ def command(
         elif recovery is not None:
             if fetches:
                 performer.perform(recovered.restic_steps(wanted, facts))
-                recovered.restore_master(recovery, wanted, facts, given, click.echo, force=force)
+                recovered.restore_master(
+                    recovery, wanted, facts, given, click.echo, force=force, rehearse=rehearse
+                )
             performer.perform(runtime_settings.put_back(wanted.data_dir))
             wanted, facts = examine(given, joining=False)
             _check(wanted, facts, ignore_check, said)
@@ -188,11 +207,16 @@ def command(
             return
         performer.perform(planned)
         if recovery is not None:
+            if not performer.pulls_images:
+                raise ConfigError(
+                    "the cluster runs, and no claim is restored, because this machine cannot pull "
+                    "images: run this command again with --registry-mirror HOST:PORT"
+                )
             asyncio.run(
                 restore_volumes(recovery, wanted.data_dir, click.echo, keep_nodes=keep_nodes)
             )
             life_cycle.end(wanted.data_dir, Stage.RECOVERING)
-    click.echo("\n".join(_greeting(wanted)))
+    click.echo("\n".join(_greeting(wanted, facts)))
 
 
 def _directory(text: str) -> str:
@@ -223,7 +247,7 @@ def _roll_back() -> NoReturn:
 def _recovery(file: Path | None, server: str | None, *, has_flags: bool) -> Recovery | None:
     if file is None:
         if has_flags:
-            raise click.UsageError("--keep-nodes and --force need --restore FILE")
+            raise click.UsageError("--rehearse, --keep-nodes and --force need --restore FILE")
         return None
     if server is not None:
         raise click.UsageError("--restore makes the first master, and the others --join it")
@@ -276,7 +300,7 @@ def _join(directory: Path, token: str, server: str, given: Values, timeout_s: fl
     )
 
 
-def _greeting(wanted: Wanted) -> Iterator[str]:
+def _greeting(wanted: Wanted, facts: Facts) -> Iterator[str]:
     if not wanted.master:
         yield "this node is ready; on a master: kubectl get nodes"
         return
@@ -284,7 +308,12 @@ def _greeting(wanted: Wanted) -> Iterator[str]:
     kubeconfig = shlex.quote(str(wanted.data_dir / "admin.kubeconfig"))
     yield f"the cluster is ready at https://{wanted.address}:{port}"
     yield f"use it: sudo kubectl --kubeconfig {kubeconfig} get nodes"
-    yield f"add a node: sudo wherry install --join {wanted.address}:{port} --token TOKEN"
-    yield f"TOKEN is in {wanted.data_dir / 'join.token'}"
-    if not find("kubectl"):
-        yield "kubectl is not installed: see https://kubernetes.io/docs/tasks/tools/"
+    if (wanted.data_dir / rehearsal.MARKER).exists():
+        node = f"node {last_settings(wanted.data_dir).name} {rehearsal.NAMESPACES}=NAMESPACE,..."
+        yield "this is a rehearsal: it saves nothing, and your pods wait until you ask for them"
+        yield f"start some: sudo kubectl --kubeconfig {kubeconfig} annotate --overwrite {node}"
+        yield "end it: sudo wherry uninstall --purge"
+    else:
+        yield f"add a node: sudo wherry install --join {wanted.address}:{port} --token TOKEN"
+        yield f"TOKEN is in {wanted.data_dir / 'join.token'}"
+    yield from packages.by_hand(facts.lacks(wanted), facts.system, facts.manager)

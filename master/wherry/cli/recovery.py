@@ -12,7 +12,7 @@ from wherry.addons.backup.catalogue import runs
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.machine.recovery.file import Recovery, parse_location, shown
@@ -54,12 +54,7 @@ def command() -> None:
     default=None,
     help="Download and check each claim's backup about monthly.  [default: yes for a new location]",
 )
-@click.option(
-    "--kubeconfig", type=FILE, help="As kubectl's.  [default: kubectl's, or this master's]"
-)
-@click.option(
-    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-)
+@cluster_options
 def setup(
     location: str,
     file: Path,

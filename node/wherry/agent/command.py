@@ -67,6 +67,9 @@ class Flags:
         "10.96.0.10",
     )
     cluster_domain: Annotated[str, "The domain in the search list of pods."] = "cluster.local"
+    rehearsal: Annotated[
+        bool, "Start only the pods of the namespaces in the Node's wherry.io/rehearse."
+    ] = False
     proxy_state_dir: Annotated[
         Path | None,
         "The proxy's --state-dir. With it, a new pod starts only when its NetworkPolicies hold.",
@@ -176,6 +179,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             tls=context,
             host=flags.address or ANY_ADDRESS,
             resolv_conf=flags.resolv_conf,
+            rehearsal=flags.rehearsal,
             proxy_state_dir=flags.proxy_state_dir,
             storage=flags.storage,
             registries=flags.registries,

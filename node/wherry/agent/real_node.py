@@ -23,6 +23,7 @@ from wherry.agent.node.static.mirror import MirrorPods, WithoutMirrors
 from wherry.agent.node.static.pods import StaticPods
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.plugins.policy_gate import PolicyGate
+from wherry.agent.plugins.rehearsal import RehearsalGate
 from wherry.agent.plugins.sidecar import Masters, Sidecars
 from wherry.agent.pod.checkpoint import DiskCheckpoint
 from wherry.agent.pod.configure import PodSettings
@@ -90,6 +91,7 @@ class NodeConfig:
     tls: ssl.SSLContext | None = None
     resolv_conf: Path | None = None
     proxy_state_dir: Path | None = None
+    rehearsal: bool = False
     pod_manifest_path: Path | None = None
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     registries: RegistryFlags = field(default_factory=RegistryFlags)
@@ -245,6 +247,12 @@ class NodeAgent:
         manifests = config.pod_manifest_path or config.root / "pod-manifests"
         self._static = StaticPods(manifests, self.agent, mirrors)
         self._shutdown = GracefulShutdown(config.shutdown, self.agent, Logind())
+        if config.rehearsal:
+
+            def notes() -> dict[str, str]:
+                return node.metadata.annotations if (node := self._nodes.get(identity.name)) else {}
+
+            self.agent.plugins.insert(0, RehearsalGate(identity.name, notes))
         self.agent.plugins.append(self._shutdown)
         self.agent.plugins.append(self.storage)
         self._dra = self.storage.plugin_handlers["DRAPlugin"] = Drivers(api, identity.name)

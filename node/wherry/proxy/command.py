@@ -106,6 +106,9 @@ class Flags:
         "/var/lib/wherry/proxy"
     )
     resync: Annotated[float, click.FloatRange(min=1), "Seconds between repairs."] = 30.0
+    rehearsal: Annotated[
+        bool, "Announce no load balancer's address, and link no other cluster."
+    ] = False
     cleanup: Annotated[
         bool,
         "Remove the proxy's rules and routes from this host, and exit.",
@@ -147,12 +150,13 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 tasks.create_task(proxy.run(), name="proxy")
                 if process.health_port == _HEALTH_PORT:
                     tasks.create_task(_serve_status(runtime.health), name="status")
-                tasks.create_task(announce(config.node, state, proxy, clock), name="balancer")
                 policies = enforce_policies(policy, state, api, runtime.health, clock, runtime.rng)
                 tasks.create_task(policies, name="policy")
-                node, pods = config.node, config.cluster_cidrs[0]
-                links = follow_switch(proxy.services, node, pods, state, api, clock, runtime.rng)
-                tasks.create_task(links, name="links")
+                if not flags.rehearsal:
+                    node, pods, rng = config.node, config.cluster_cidrs[0], runtime.rng
+                    tasks.create_task(announce(node, state, proxy, clock), name="balancer")
+                    links = follow_switch(proxy.services, node, pods, state, api, clock, rng)
+                    tasks.create_task(links, name="links")
                 await proxy.synced.wait()  # until then the rules of another mode serve
                 await remove_other_modes(host, mode)
         finally:

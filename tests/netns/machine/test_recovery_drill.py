@@ -7,32 +7,41 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
-from typing import Any
 
 import pytest
 import yaml
 
+from lablib.images import restic
 from lablib.images.applications import APPLICATIONS
-from lablib.shell import in_netns, run
 from lablib.waiting import until
 from support import ROOT
-from support.clients.manual import Step, steps
-from support.clients.stack import path_with_compose, write
+from support.clients.manual import Step
+from support.clients.stack import write
 from support.clusters import helm
+from support.systems.drill import (
+    BACKUP,
+    CHECK,
+    NODE,
+    REHEARSE,
+    RESTORE,
+    SETUP,
+    SPARE,
+    STOCK,
+    Owner,
+    recovery_file_for,
+    two_machines,
+    typed,
+)
 from support.systems.system import INSTALLER, S3, Site, System, site
 from vmlib import cluster
-from vmlib.layout import MASTER, REGISTRY, nodes
+from vmlib.layout import MASTER, OUTSIDE
+from vmlib.programs import Programs
 
 pytestmark = [
     pytest.mark.release,
     pytest.mark.needs("debootstrap", "docker-registry", "skopeo"),
 ]
 
-NODE, SPARE = nodes(2)
-ADMIN = "/var/lib/wherry/admin.kubeconfig"
-ENABLE, EXPORT, SETUP, BACKUP, RESTORE, CHECK, *STOCK = steps(
-    (ROOT / "docs/recovery.md").read_text()
-)
 PSQL = ("psql", "-h", "postgres", "-U", "postgres", "-qAt", "-c")
 WRITER = """
 apiVersion: apps/v1
@@ -63,11 +72,6 @@ services:
     volumes: [uploads:/uploads]
 volumes: {uploads: {}}
 """
-LISTING = "cd /uploads; find . | sort | while read -r f; do stat -c '%N %u:%g %a %h' \"$f\"; done"
-PASSING = re.compile(
-    r"(componentstatuses|events|leases|pods|endpoints|endpointslices|backuptasks|nodes)(\.|$)"
-)
-"""Kinds whose objects tell what runs at the moment."""
 MOVES = re.compile(r"(PersistentVolume|SubnetLease) /|ConfigMap kube-system/wherry-")
 """Objects that name a machine, or the time of the last backup."""
 
@@ -80,92 +84,11 @@ def here() -> Iterator[Site]:
         yield made
 
 
-class Owner:
-    """The owner's laptop, which reaches the cluster by the kubeconfig of its last master."""
-
-    def __init__(self, here: Site) -> None:
-        self._layout = here.layout
-
-    def use(self, master: System) -> None:
-        self._layout.kubeconfig.touch(0o600)
-        self._layout.kubeconfig.write_text(master.run("cat", ADMIN))
-
-    def run(self, *command: str | Path, stdin: str | None = None) -> str:
-        env = {"PATH": path_with_compose(), "KUBECONFIG": str(self._layout.kubeconfig)}
-        line = in_netns(self._layout.netns, list(map(str, command)))
-        return run(line, stdin=stdin, env=env | {"HOME": str(self._layout.data)}, timeout_s=600)
-
-    def kubectl(self, *arguments: str | Path, stdin: str | None = None) -> str:
-        return self.run(helm.program("kubectl"), *arguments, stdin=stdin)
-
-    def wait(self, *arguments: str) -> str:
-        """Repeat kubectl until it prints something."""
-        what = f"kubectl {' '.join(arguments)}"
-        return until(lambda: self.kubectl(*arguments), what, timeout_s=300, interval_s=2)
-
-    def in_photos(self, script: str) -> str:
-        return self.wait("exec", "-n", "photos", "deployment/web", "--", "sh", "-c", script)
-
-    def files(self) -> str:
-        return self.in_photos(f"{LISTING}; find . -type f | sort | xargs -n1 sha256sum")
-
-    def committed(self) -> set[str]:
-        return set(self.wait("logs", "deployment/writer").split())
-
-    def objects(self) -> dict[str, Any]:
-        names = self.kubectl("api-resources", "--verbs=list", "-oname").split()
-        lasting = ",".join(name for name in names if not PASSING.match(name))
-        return {
-            f"{each['kind']} {meta.get('namespace', '')}/{meta['name']}": {
-                **{key: value for key, value in each.items() if key not in ("metadata", "status")},
-                **{key: meta.get(key) for key in ("uid", "labels")},
-            }
-            for each in json.loads(self.kubectl("get", "-A", "-ojson", lasting))["items"]
-            for meta in [each["metadata"]]
-        }
-
-
-def typed(system: System, step: Step) -> str:
-    """Run a command of the page as root, and compare what it prints."""
-    command = re.sub(r"^(sudo (-E )?)?wherry", INSTALLER, step.command)
-    command = command.replace("https://s3.example.com", S3)
-    script = f"exec 2>&1; cd /root; {EXPORT.command if '-E' in step.command else ':'}; {command}"
-    done = system.attempt("bash", "-c", script, timeout_s=900)
-    print(f"{system.guest.name}$ {step.command}\n{done.stdout}")
-    assert done.returncode == 0
-
-    def plain(text: str) -> str:
-        text = text.replace(S3, "https://s3.example.com")
-        return re.sub(r"\d{4}-\S+Z|\b[0-9a-f]{8}\b|\d+ keys", "VARIES", text)
-
-    assert Step(command, tuple(map(plain, step.lines))).fits(plain(done.stdout))
-    return done.stdout
-
-
-def joined(here: Site, master: System) -> System:
-    node, token = here.boot(NODE), master.run("cat", "/var/lib/wherry/join.token").strip()
-    node.install("--join", str(master.guest.address), "--token", token)
-    return node
-
-
-def two_machines(here: Site, owner: Owner, flags: str = "") -> tuple[System, System]:
-    master = here.boot(MASTER)
-    typed(master, Step(f"{ENABLE.command} --registry-mirror {REGISTRY} {flags}", ENABLE.lines))
-    node = joined(here, master)
-    owner.use(master)
-    cluster.wait_for_nodes(here.layout, [MASTER.name, NODE.name], timeout_s=300)
-    return master, node
-
-
 def deploy_photos(owner: Owner, tmp_path: Path, *, not_on: str) -> None:
     owner.kubectl("cordon", not_on)
     write(tmp_path, {"compose.yaml": PHOTOS})
     owner.run("wherry", "stack", "deploy", "-c", tmp_path / "compose.yaml", "photos")
     owner.kubectl("uncordon", not_on)
-
-
-def recovery_file_for(spare: System, text: str) -> None:
-    spare.run("sh", "-c", "cat > /root/recovery.yaml", stdin=text)
 
 
 def test_one_command_brings_back_every_object_file_and_row(here: Site, tmp_path: Path) -> None:
@@ -287,3 +210,108 @@ def test_a_node_that_lives_keeps_its_newer_files(here: Site, tmp_path: Path) -> 
     assert owner.in_photos("cat /uploads/file") == "newer\n"
     typed(master, BACKUP)
     assert "needs an empty machine" in refused(master)
+
+
+LIVING = """
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: wherry-load-balancer, namespace: kube-system}
+data: {addresses: 192.168.56.201-192.168.56.205}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: front, namespace: photos}
+spec: {type: LoadBalancer, selector: SELECTOR, ports: [{port: 8000}]}
+"""
+COUNTERS = """
+table netdev watch {
+  chain in {
+    type filter hook ingress device PORT priority 0;
+    ip daddr { LIVING } counter
+    arp daddr ip { LIVING } counter
+    arp saddr ip { LIVING } counter
+  }
+}
+"""
+
+
+def test_a_rehearsal_changes_nothing_and_reaches_nobody(here: Site, tmp_path: Path) -> None:
+    """The location is a REST server that only /etc/hosts names."""
+    owner, folder = Owner(here), here.layout.data / "rest"
+    folder.mkdir()
+    serve = ["serve", "restic", "--config=", f"--addr={OUTSIDE}:9001", str(folder)]
+    Programs(here.layout).start("rest", [str(restic.program("rclone")), *serve])
+    shared = "--api-address=192.168.56.200 --enable=acme,alerts,helm"
+    master, node = two_machines(here, owner, shared)
+    spare = here.boot(SPARE)
+    for system in (master, node, spare):
+        system.run("sh", "-c", f"echo {OUTSIDE} nas >> /etc/hosts")
+    assert master.run("sh", "-c", "command -v lego")
+    assert "helm is not installed: the add-on helm needs Helm 4" in master.install()
+    deploy_photos(owner, tmp_path, not_on=MASTER.name)
+    selector = owner.kubectl(
+        "get", "-nphotos", "deploy/web", "-ojsonpath={.spec.selector.matchLabels}"
+    )
+    owner.kubectl("apply", "-f-", stdin=LIVING.replace("SELECTOR", selector))
+    address = owner.wait(
+        "get", "-nphotos", "svc/front", "-ojsonpath={.status.loadBalancer.ingress[0].ip}"
+    )
+    assert address == "192.168.56.201"
+    owner.in_photos("echo saved | tee /uploads/file")
+    master.run(
+        "wherry",
+        "recovery",
+        "setup",
+        "rest:http://nas:9001/backups",
+        "/root/recovery.yaml",
+        "--no-verify",
+    )
+    typed(master, BACKUP)
+    owner.in_photos("echo newer | tee /uploads/file")
+    owner.wait("get", "-nkube-system", "cm/wherry-backup-state", "-ojsonpath={.data.check}")
+    until(
+        lambda: not [*folder.glob("backups/*/locks/*")],
+        "the end of the living cluster's jobs",
+        timeout_s=300,
+    )
+
+    def location() -> dict[Path, str]:
+        files = (each for each in folder.rglob("*") if each.is_file())
+        return {each: hashlib.sha256(each.read_bytes()).hexdigest() for each in files}
+
+    def living() -> str:
+        return owner.kubectl("get", "nodes,pods,pv", "-A", "-ojsonpath={.items[*].metadata.uid}")
+
+    addresses = f"{MASTER.address}, {NODE.address}, 192.168.56.200, {address}"
+    rules = COUNTERS.replace("LIVING", addresses).replace("PORT", f"port{SPARE.number}")
+    owner.run("nft", "-f-", stdin=rules)
+    saved, before = location(), living()
+    recovery_file_for(spare, master.run("cat", "/root/recovery.yaml"))
+    assert "takes none of" in refused(spare, "--rehearse", "--enable=alerts")
+    said = typed(spare, REHEARSE)
+
+    events = ("get", "events", "-nphotos", "--field-selector=reason=Rehearsal", "-oname")
+    until(lambda: spare.kubectl(*events), "the pod that waits", timeout_s=300, interval_s=2)
+    assert "Running" not in spare.kubectl("get", "pods", "-A")
+    start = re.search(r"start some: sudo (.*)NAMESPACE", said)[1]
+    spare.run("sh", "-c", f"{start}photos")
+    spare.kubectl("rollout", "status", "-nphotos", "deploy/web", "--timeout=4m")
+    assert (
+        spare.kubectl("exec", "-nphotos", "deploy/web", "--", "cat", "/uploads/file") == "saved\n"
+    )
+    assert "is a rehearsal" in spare.attempt("wherry", "volume", "backup", "--all").stderr
+    assert "is intact" in spare.run("wherry", "volume", "verify", "uploads", "-nphotos")
+    assert "this cluster is a rehearsal" in spare.attempt("wherry", "status").stdout
+    assert not {"addon-acme.log", "addon-alerts.log"} & set(
+        spare.run("ls", "/var/lib/wherry/logs").split()
+    )
+    spare.run("wherry", "uninstall", "--purge")
+
+    def packets() -> list[str]:
+        return re.findall(r"packets (\d+)", owner.run("nft", "list", "table", "netdev", "watch"))
+
+    assert packets() == ["0", "0", "0"]
+    assert (location(), living()) == (saved, before)
+    assert owner.in_photos("cat /uploads/file") == "newer\n"
+    spare.attempt("curl", "-sk", f"https://{MASTER.address}:6443")
+    assert packets()[:2] != ["0", "0"], "the counters would have seen it"

@@ -33,7 +33,6 @@ from wherry.api.errors import (
 )
 from wherry.api.objects import Node, Pod
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
-from wherry.api.rehearsal import MARKER
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import (
@@ -43,6 +42,7 @@ from wherry.api.volumes.backup import (
     VOLUMES_SECRET,
     BackupTask,
 )
+from wherry.api.volumes.rehearsal import MARKER
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.control.framework import (

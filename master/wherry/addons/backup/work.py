@@ -105,7 +105,7 @@ class Work:
             self.warnings.append(
                 f"claim {claim}: the extended attributes {', '.join(report.attributes)} of "
                 f"{report.attribute_files} file(s), such as {report.attribute_example}, cannot be "
-                "restored by a pod; stock restic as root restores them ('wherry docs volume-backups')"
+                "restored by a pod; stock restic as root restores them ('wherry docs backup-reference')"
             )
 
     async def copy(self, claim_uid: str, node: str, path: str, **variables: str) -> Outcome:

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from wherry.cli.access import load
+from wherry.cli.access import cluster_options, load
 from wherry.client.rest import RestApi
 
 
@@ -16,14 +16,7 @@ def with_cluster(work: Callable[..., Awaitable[None]]) -> Callable[..., None]:
     """Wrap `async def work(api, namespace, ...)` as a command with -n, --kubeconfig, --context."""
 
     @click.option("-n", "--namespace", default="", help="Of the claim.  [default: the context's]")
-    @click.option(
-        "--kubeconfig",
-        type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
-    )
-    @click.option(
-        "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
-    )
+    @cluster_options
     @wraps(work)
     def run(namespace: str, kubeconfig: Path | None, context: str, **arguments: Any) -> None:
         async def connected() -> None:

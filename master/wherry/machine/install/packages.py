@@ -30,11 +30,20 @@ _PACKAGES: Final = {
     VENV: ("python3-venv", "python3"),
     "kubectl": ("kubernetes-client", ""),
     "restic": ("restic", "restic"),
+    "lego": ("lego", ""),
+    "helm": ("", ""),
 }
-_OF_ADDONS: Final = {"backup": "restic"}
+_OF_ADDONS: Final = {"backup": "restic", "acme": "lego", "helm": "helm"}
 """The program that each add-on runs on the masters."""
 PROGRAMS: Final = tuple(_PACKAGES)
-_OPTIONAL: Final = ("wg", VENV, AUTHORITIES, "modprobe", "kubectl", "restic")
+_OPTIONAL: Final = ("wg", VENV, AUTHORITIES, "modprobe", "kubectl", *_OF_ADDONS.values())
+_BY_HAND: Final = {
+    "kubectl": "see https://kubernetes.io/docs/tasks/tools/",
+    "restic": "the add-on backup needs it in /usr/local/bin, from https://restic.net",
+    "lego": "the add-on acme needs lego 4 in /usr/local/bin, from https://github.com/go-acme/lego/releases",
+    "helm": "the add-on helm needs Helm 4 in /usr/local/bin, from https://helm.sh/docs/intro/install/",
+}
+_KUBECTL_OF: Final = {"ubuntu": "sudo snap install kubectl --classic"}
 _APT: Final = ("apt-get", "-q", "-o", "DPkg::Lock::Timeout=300")
 _HAS_KUBECTL: Final = ("debian",)
 """The distributions with a package `kubectl`; Ubuntu has it as a snap, Fedora under a name for
@@ -81,7 +90,17 @@ def essential(programs: Collection[str]) -> list[str]:
 def packages_of(programs: Collection[str], system: str, manager: Manager) -> tuple[str, ...]:
     """Return the apt or dnf packages that provide `programs` on the distribution `system`."""
     known = [name for name in programs if name != "kubectl" or system in _HAS_KUBECTL]
-    return tuple(_PACKAGES[name][manager == "dnf"] for name in known)
+    return tuple(filter(None, (_PACKAGES[name][manager == "dnf"] for name in known)))
+
+
+def by_hand(programs: Collection[str], system: str, manager: Manager | None) -> list[str]:
+    """Say how to get those of the optional `programs` for which no package is known."""
+    ways = _BY_HAND | ({"kubectl": _KUBECTL_OF[system]} if system in _KUBECTL_OF else {})
+    return [
+        f"{name} is not installed: {ways[name]}"
+        for name in programs
+        if name in ways and not (manager and packages_of([name], system, manager))
+    ]
 
 
 def download_commands(manager: Manager, names: Collection[str]) -> list[list[str]]:

@@ -54,6 +54,8 @@ class Performer:
         self._services = services_of(self._data)
         self._failed_before = frozenset((lock.holder(self._data) or lock.Holder()).problems)
         self._standby = ExitStack()
+        self.pulls_images = True
+        """False if the trial pod's image could not be pulled."""
 
     def perform(self, plan: Iterable[steps.Step]) -> None:
         """Print and perform each step of `plan`.
@@ -268,11 +270,15 @@ class Performer:
             time.sleep(min(max(_LOOK_S, 10 * (self._clock.monotonic() - began)), _LONGEST_PAUSE_S))
         self._standby.close()
         if step.trial:
-            run_trial(step.trial, self._warn)
+            run_trial(step.trial, self._warn_of_image)
         if self._record.upgrading:
             self._remember(replace(self._record, upgrading=False))
         for problem in running.problems.values():
             self._warn(problem)
+
+    def _warn_of_image(self, warning: str) -> None:
+        self.pulls_images = False
+        self._warn(warning)
 
     def _end_pods(self, step: steps.EndPods) -> None:
         endpoint = step.node.endpoint

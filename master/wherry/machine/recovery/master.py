@@ -11,10 +11,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from wherry.addons.backup.catalogue import Snapshot
+from wherry.addons.backup.catalogue import Snapshot, by_time
 from wherry.addons.backup.restic import Restic, ResticError
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
+from wherry.api.volumes.rehearsal import MARKER
+from wherry.client.clock import SystemClock
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.restore import restore
@@ -23,19 +25,27 @@ from wherry.machine.install.facts import Facts, Wanted
 from wherry.machine.install.observe import read
 from wherry.machine.install.plan import first_record
 from wherry.machine.life_cycle import Stage, end, is_in, marker
+from wherry.machine.recovery import rehearsal
 from wherry.machine.recovery.file import ARCHIVE, Recovery, shown
 from wherry.machine.settings.values import Values
 from wherry.process.files import atomic_write
 
 
-def needs_store(recovery: Recovery, directory: Path) -> bool:
+def needs_store(recovery: Recovery, directory: Path, *, rehearse: bool = False) -> bool:
     """Tell whether `wherry install --restore` still has to restore the store in `directory`.
 
     Raises:
         ConfigError: the machine is in a cluster that this command has not begun to restore.
     """
     if read(marker(directory, Stage.RECOVERING)) == recovery.cluster:
-        return is_in(directory, Stage.RESTORING) or not (directory / "store").exists()
+        needs = is_in(directory, Stage.RESTORING) or not (directory / "store").exists()
+        began_as_rehearsal = (directory / MARKER).exists()
+        if rehearse != began_as_rehearsal and (began_as_rehearsal or not needs):
+            raise ConfigError(
+                f"this machine's restore began {'with' if began_as_rehearsal else 'without'} "
+                "--rehearse: go on in that way, or begin again after 'wherry uninstall --purge'"
+            )
+        return needs
     for path in (directory / "store", directory / "pki", paths.SETTINGS):
         if path.exists():
             raise ConfigError(
@@ -69,13 +79,13 @@ async def snapshots(data: dict[str, bytes]) -> list[Snapshot]:
     """
     restic = Restic(data)
     try:
-        return sorted(await restic.snapshots(), key=lambda snapshot: snapshot.at)
+        return by_time(await restic.snapshots(), SystemClock().now())
     except ResticError as error:
         raise ConfigError(f"cannot open {shown(restic.repository)}: {error}") from error
 
 
 async def newest_archive(recovery: Recovery) -> Snapshot:
-    """Return the newest restic snapshot of the masters' archive.
+    """Return the newest restic snapshot of the masters' archive, if possible not of the future.
 
     Raises:
         ConfigError: there is none.
@@ -96,6 +106,7 @@ def restore_master(
     say: Callable[[str], None],
     *,
     force: bool,
+    rehearse: bool = False,
 ) -> None:
     """Fetch the masters' newest archive, and restore it into the data directory.
 
@@ -104,6 +115,12 @@ def restore_master(
     directory = wanted.data_dir
     newest, scratch = asyncio.run(newest_archive(recovery)), (directory / ARCHIVE).parent
     say(f"fetch the masters' archive {newest.id[:8]} from {shown(recovery.location)}")
+    now = SystemClock().now()
+    if ahead := [each for each in asyncio.run(snapshots(recovery.masters)) if each.is_future(now)]:
+        say(
+            f"warning: archive {ahead[-1].id[:8]} is dated {format_time(ahead[-1].at)}, in the future, "
+            f"and counts as the oldest; this machine's clock says {format_time(now)}"
+        )
     try:
         shutil.rmtree(scratch, ignore_errors=True)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -115,9 +132,15 @@ def restore_master(
             address = archive.contents.address
         if "address" in given or all(str(own.ip) != address for _, own in facts.addresses):
             address = wanted.address
+        if rehearse:
+            rehearsal.rewrite(file, address)
         atomic_write(marker(directory, Stage.RECOVERING), recovery.cluster.encode())
         done = restore(
-            file, directory, name=str(given.get("name", "")), address=address, force=force
+            file,
+            directory,
+            name=str(given.get("name", "")),
+            address=address,
+            force=force or rehearse,
         )
     except OSError as error:
         raise ConfigError(f"cannot write to {directory}: {error.strerror}") from error

@@ -1,0 +1,84 @@
+"""What a rehearsal leaves out of the living cluster's settings, and which pods it starts."""
+
+import asyncio
+import contextlib
+
+import pytest
+from msgspec.structs import replace
+
+from support.objects.agent import pod
+from wherry.agent.plugins.interface import PrepareError
+from wherry.agent.plugins.rehearsal import RehearsalGate
+from wherry.api.errors import ConfigError
+from wherry.api.volumes.backup import POD_LABEL
+from wherry.api.volumes.rehearsal import MARKER, NAMESPACES
+from wherry.machine.install import packages
+from wherry.machine.recovery.file import Recovery
+from wherry.machine.recovery.master import needs_store
+from wherry.machine.recovery.rehearsal import isolated
+
+
+def test_no_flag_leads_to_the_living_cluster() -> None:
+    saved = {
+        "api-address": "192.0.2.9",
+        "snapshot-dir": "/mnt/share",
+        "enable": ["acme,backup", "alerts", "multicluster", "theirs", "ingress"],
+        "kube-apiserver-arg": ["--audit-webhook-config-file=/a", "store=etcd://m1", "v=2"],
+        "store-arg": ["snapshot-dir=/mnt/share"],
+        "cluster-cidr": "10.1.0.0/16",
+    }
+    assert isolated(saved) == {
+        "enable": ["backup", "ingress"],
+        "kube-apiserver-arg": ["v=2"],
+        "cluster-cidr": "10.1.0.0/16",
+        "kubelet-arg": ["rehearsal"],
+        "kube-proxy-arg": ["rehearsal"],
+    }
+
+
+@pytest.mark.parametrize(
+    ("namespace", "labels", "asked", "starts"),
+    [
+        ("shop", {}, "", False),
+        ("shop", {}, "shopping", False),
+        ("shop", {POD_LABEL: "u"}, "", False),
+        ("kube-system", {}, "", False),
+        ("kube-system", {POD_LABEL: "u"}, "", True),
+        ("shop", {}, "db, shop", True),
+        ("shop", {}, "*", True),
+    ],
+)
+def test_pods_start_only_when_asked_for(namespace, labels, asked, starts) -> None:
+    one = pod({})
+    one = replace(one, metadata=replace(one.metadata, namespace=namespace, labels=labels))
+    with contextlib.nullcontext() if starts else pytest.raises(PrepareError, match=NAMESPACES):
+        asyncio.run(RehearsalGate("n1", lambda: {NAMESPACES: asked}).prepare(one))
+
+
+@pytest.mark.parametrize("began", [True, False])
+def test_an_interrupted_restore_does_not_change_its_kind(tmp_path, began: bool) -> None:
+    recovery = Recovery(cluster="c", location="/l", masters_password="", volumes_password="")
+    (tmp_path / "recovery.unfinished").write_text("c")
+    (tmp_path / "store").mkdir()
+    if began:
+        (tmp_path / MARKER).touch()
+    assert not needs_store(recovery, tmp_path, rehearse=began)
+    with pytest.raises(ConfigError, match="--rehearse"):
+        needs_store(recovery, tmp_path, rehearse=not began)
+
+
+@pytest.mark.parametrize(
+    ("system", "manager", "installed", "told"),
+    [
+        ("debian", "apt", ("kubernetes-client", "lego", "restic"), ["helm"]),
+        ("ubuntu", "apt", ("lego", "restic"), ["kubectl", "helm"]),
+        ("fedora", "dnf", ("restic",), ["kubectl", "lego", "helm"]),
+        ("arch", None, (), ["kubectl", "lego", "restic", "helm"]),
+    ],
+)
+def test_what_add_ons_need_is_installed_or_named(system, manager, installed, told) -> None:
+    roles = {"master": True, "node": False, "own_runtime": False, "pip": False}
+    lacks = packages.lacking((), **roles, addons=("acme", "backup", "helm"))
+    assert (packages.packages_of(lacks, system, manager) if manager else ()) == installed
+    assert [line.split()[0] for line in packages.by_hand(lacks, system, manager)] == told
+    assert packages.essential(lacks) == []
