@@ -243,7 +243,7 @@ def test_two_dumps_that_hang_hold_up_no_other_namespace(volume: Backups) -> None
 def test_ctrl_c_while_a_restore_lists_promises_nothing(volume: Backups) -> None:
     volume.lab("stop", "master-1", "addon-backup")
     try:
-        line = volume.command("volume", "restore", "data")
+        line = ["env", "--default-signal=INT", *volume.command("volume", "restore", "data")]
         with subprocess.Popen(line, stderr=subprocess.PIPE, text=True) as command:
             assert "does not answer" in command.stderr.readline()
             command.send_signal(signal.SIGINT)
