@@ -261,7 +261,7 @@ def test_pods_use_each_kind_of_location(volume: Backups, tmp_path: Path, protoco
     files, layout = volume.shell(SUMS), state.running(volume.lab.name)
     volume("backup", "data")
     server = layout.host("master-1")
-    host, port = str(server.address), 9000
+    host, port = str(layout.address(server)), 9000
     for name in ("user", "host"):
         subprocess.run(["ssh-keygen", "-qN", "", "-ted25519", "-f", tmp_path / name], check=True)
     (tmp_path / "known").write_text(f"[{host}]:{port} {(tmp_path / 'host.pub').read_text()}")
