@@ -207,13 +207,14 @@ def command(
             return
         performer.perform(planned)
         if recovery is not None:
-            if not performer.pulls_images:
-                raise ConfigError(
-                    "the cluster runs, and no claim is restored, because this machine cannot pull "
-                    "images: run this command again with --registry-mirror HOST:PORT"
-                )
             asyncio.run(
-                restore_volumes(recovery, wanted.data_dir, click.echo, keep_nodes=keep_nodes)
+                restore_volumes(
+                    recovery,
+                    wanted.data_dir,
+                    click.echo,
+                    keep_nodes=keep_nodes,
+                    pulls_images=performer.pulls_images,
+                )
             )
             life_cycle.end(wanted.data_dir, Stage.RECOVERING)
     click.echo("\n".join(_greeting(wanted, facts)))

@@ -28,6 +28,7 @@ from support.systems.drill import (
     SPARE,
     STOCK,
     Owner,
+    joined,
     recovery_file_for,
     two_machines,
     typed,
@@ -210,6 +211,37 @@ def test_a_node_that_lives_keeps_its_newer_files(here: Site, tmp_path: Path) -> 
     assert owner.in_photos("cat /uploads/file") == "newer\n"
     typed(master, BACKUP)
     assert "needs an empty machine" in refused(master)
+
+
+def test_without_images_it_does_not_wait_and_a_dump_is_named(here: Site, tmp_path: Path) -> None:
+    """The saved master ran no pods, so its archive has no registry mirror."""
+    owner, master = Owner(here), here.boot(MASTER)
+    master.install("--role=master", "--enable=backup", mirror=False)
+    node = joined(here, master)
+    owner.use(master)
+    write(tmp_path, {"compose.yaml": PHOTOS})
+    for name in ("photos", "dumped"):
+        owner.run("wherry", "stack", "deploy", "-c", tmp_path / "compose.yaml", name)
+    owner.in_photos("echo saved | tee /uploads/file")
+    owner.kubectl("exec", "-ndumped", "deploy/web", "--", "touch", "/uploads/file")
+    owner.kubectl("annotate", "-ndumped", "pods", "--all", "k8up.io/backupcommand=echo rows")
+    owner.kubectl("annotate", "-ndumped", "pvc", "uploads", "k8up.io/backup=false")
+    typed(master, SETUP)
+    typed(master, BACKUP)
+    recovery = master.run("cat", "/root/recovery.yaml")
+    master.destroy()
+    node.destroy()
+    spare = here.boot(SPARE)
+    recovery_file_for(spare, recovery)
+    assert "run this command again with --registry-mirror" in refused(spare)
+    said = spare.install("--restore=/root/recovery.yaml")
+    owner.use(spare)
+    assert owner.in_photos("cat /uploads/file") == "saved\n"
+    spare.run(*re.search(r"claim dumped/uploads has only dumps.* run '(.*?)'", said)[1].split())
+    owner.kubectl("rollout", "status", "-ndumped", "deploy/web", "--timeout=5m")
+    spare.run("wherry", "volume", "dump", "uploads", "-ndumped", "/root/out")
+    assert spare.run("sh", "-c", "cat /root/out/*") == "rows\n"
+    assert "photos/uploads" not in spare.attempt("wherry", "status").stdout
 
 
 LIVING = """

@@ -55,3 +55,18 @@ def test_the_list_and_the_manual():
     assert [each.answer.reason for each in survey(reader, "shop").problems] == ["NoRecentBackup"]
     said = format_text(ask(CLAIM, "uploads", "shop", reader))
     assert said.replace("shop", "photos") in MANUAL.read_text()
+
+
+@pytest.mark.parametrize(
+    ("key", "said"),
+    [
+        (backup.VERIFY_PROBLEM, ("broken", "VerificationFailed")),
+        (backup.REFILLED, ("broken", "VolumeRefilled")),
+        (backup.EMPTIED, ("broken", "VolumeEmptied")),
+    ],
+)
+def test_what_alerts_send(key, said):
+    one, volume = claim(3)
+    one["metadata"]["annotations"][key] = "x"
+    found = survey(o.reader(one, volume, ON, o.node("a")), "").problems
+    assert [(each.answer.state, each.answer.reason) for each in found] == [said]

@@ -80,7 +80,7 @@ look() {
   [ -z "$(jq -r .database "$tmp/seen")" ] || return 0
   # A file of SQLite has any name, whole pages, and this beginning. Likely names are read first.
   sort "$tmp/pages" | head -n 1000 | while read -r _ file; do
-    if [ -f "$file" ] && [ "$(head -c 15 "$file" | tr '\0' ?)" = "SQLite format 3" ]; then
+    if [ -f "$file" ] && [ "$(head -c 15 "$file" | tr '\0' '?')" = "SQLite format 3" ]; then
       note database '"SQLite"'
       break
     fi

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from wherry.addons.backup.catalogue import Retention
-from wherry.addons.backup.views import TaskError, World, uncovered
+from wherry.addons.backup.views import COMMAND, TaskError, World, uncovered
 from wherry.api import Json, local_path
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind
 from wherry.api.objects import ObjectMeta
@@ -200,6 +200,8 @@ def upkeep(world: World, now: float) -> Iterator[Patch | Delete]:
         }
         if not (world.has_files(claim) or world.dumping(claim)):
             wanted[backup.PROBLEM] = ""
+        if any(COMMAND in pod.metadata.annotations for pod in world.users.get(meta.key, ())):
+            wanted[backup.DATABASE] = ""  # its owner has chosen a dump
         changed = {k: v or None for k, v in wanted.items() if meta.annotations.get(k, "") != v}
         if meta.annotations.get(backup.UID) != meta.uid:
             foreign = dict.fromkeys(backup.NOTES)

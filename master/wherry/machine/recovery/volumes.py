@@ -14,9 +14,9 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.addons.backup.views import World, users_of
+from wherry.addons.backup.views import World, is_ready, users_of
 from wherry.api import kinds
-from wherry.api.errors import ConfigError, UnavailableError
+from wherry.api.errors import ConfigError, NotFoundError, UnavailableError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Decoder, Node, Pod
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
@@ -31,12 +31,18 @@ from wherry.machine.settings.last_start import last_settings
 OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 _ANSWER_S: Final = 10.0
 _LOOK_S: Final = 1.0
+_NODE_LOOKS: Final = 180
 _Json = dict[str, Any]
 _decode_task: Final = Decoder(backup.BackupTask)
 
 
 async def restore_volumes(
-    recovery: Recovery, directory: Path, say: Callable[[str], None], *, keep_nodes: bool
+    recovery: Recovery,
+    directory: Path,
+    say: Callable[[str], None],
+    *,
+    keep_nodes: bool,
+    pulls_images: bool = True,
 ) -> None:
     """Restore the backed-up claims of this node and of lost nodes, and wait for all of them.
 
@@ -62,6 +68,7 @@ async def restore_volumes(
                 back = f"kubectl taint node {name} {OUT_OF_SERVICE}-"
                 say(f"node {name} does not answer: its claims come here. When it is back: {back}")
         tasks = []
+        await _wait_for_node(api, here)
         world = await _world(api)
         for key, claim in world.claims.items():
             meta, volume = claim.metadata, world.volume(claim)
@@ -74,6 +81,11 @@ async def restore_volumes(
                     f"{named} --empty', and load the dump that 'wherry volume dump {named} FOLDER' fetches"
                 )
             elif volume.metadata.annotations.get(backup.SAVED) == meta.uid:
+                if not pulls_images:
+                    raise ConfigError(
+                        "the cluster runs, and no claim is restored, because this machine cannot "
+                        "pull images: run this command again with --registry-mirror HOST:PORT"
+                    )
                 body = backup.task_body(
                     "Restore", meta.name, node=here, ifMissing=True, wholeSet=True
                 )
@@ -97,6 +109,15 @@ async def restore_volumes(
 
 async def _all(api: Api, kind: Kind) -> list[_Json]:
     return [orjson.loads(item) for item in (await api.list(kind)).items]
+
+
+async def _wait_for_node(api: Api, name: str) -> None:
+    """Wait until this machine's Node is Ready; if it stays otherwise, the tasks say so."""
+    for _ in range(_NODE_LOOKS):
+        with suppress(NotFoundError, UnavailableError):
+            if is_ready(Decoder(Node)(await api.get(kinds.NODE, name))):
+                return
+        await asyncio.sleep(_LOOK_S)
 
 
 async def _world(api: Api) -> World:

@@ -73,6 +73,28 @@ def test_a_set_is_saved_in_one_stop_and_restored_to_one_moment(volume: Backups) 
     assert "had lost its directory" in volume.why("wal")
 
 
+def test_a_backup_without_set_and_sizes_is_restored_and_verified(volume: Backups) -> None:
+    """As release 0.2.0 made them."""
+    volume.deploy("node-1", claim=STOP, second="wal")
+    volume.shell(FILL)
+    files = volume.shell(SUMS)
+    volume("backup", "data")
+    host = f"--host={volume.kubectl.namespace}/data"
+    tags = {
+        tag
+        for each in json.loads(volume.restic("snapshots", "--json", host).stdout)
+        for tag in each["tags"]
+    }
+    new = ",".join(tag for tag in tags if tag.startswith(("with=", "files=", "bytes=")))
+    assert volume.restic("tag", host, f"--remove={new}").returncode == 0
+    assert volume("backups", "data").split()[-5:-3] == ["-", "-"]
+    assert "is intact" in volume("verify", "data")
+    assert "was not made together with wal" in volume.fails("restore", "data", "--whole-set")
+    volume.shell("rm /data/a")
+    assert "forms a set with wal" in volume.warns("restore", "data")
+    assert volume.shell(SUMS) == files
+
+
 def test_a_claim_with_only_dumps_does_not_start_empty(volume: Backups, tmp_path: Path) -> None:
     script = "[ -e /data/rows ] || echo new database > /data/rows; sleep 3600 & wait"
     dump = {"k8up.io/backupcommand": "cat /data/rows"}

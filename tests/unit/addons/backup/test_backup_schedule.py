@@ -325,6 +325,12 @@ def test_what_the_owner_is_told(notes: Json, reasons: list[str]) -> None:
     assert [each.reason for each in backup.findings(claim, NIGHT)] == reasons
 
 
+def test_a_dump_ends_the_warning_of_a_live_database() -> None:
+    notes = {backup.DATABASE: "PostgreSQL"}
+    assert changes(world(notes, None, pod("n1"))) == {}
+    assert changes(world(notes, None, pod("n1", notes={COMMAND: "x"}))) == {backup.DATABASE: None}
+
+
 def test_each_claim_is_verified_in_turn_about_monthly() -> None:
     names = [f"c{number}" for number in range(45)]
     of, turns = claims(*names, notes=saved(1)), {name: [] for name in names}
