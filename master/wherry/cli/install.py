@@ -15,7 +15,7 @@ import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import NoReturn
+from typing import Annotated, NoReturn
 
 import click
 
@@ -44,6 +44,7 @@ from wherry.machine.settings.flags import parse
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.settings.values import NOT_KEPT, Values, as_list
 from wherry.process.config_file import read_config
+from wherry.process.flags import FILE, Flag, with_parameters
 from wherry.system.text import read_text
 
 
@@ -52,92 +53,74 @@ from wherry.system.text import read_text
     context_settings={"show_default": True, "ignore_unknown_options": True},
     options_metavar="[OPTIONS] [FLAGS OF 'wherry up']",
 )
-@click.option("--join", "server", metavar="ADDRESS", help="A master of the cluster to join.")
-@click.option("--token", help="Its join.token, or a token of 'wherry token create'.")
-@click.option(
-    "--token-file",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="A file with the token, which other users then cannot see in the process list.",
-)
-@click.option(
-    "--restore",
-    "recovery_file",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="Make this empty machine the cluster of a recovery file, with its volumes.",
-)
-@click.option(
-    "--rehearse",
-    is_flag=True,
-    help="With --restore: beside the living cluster. Saves nothing, and starts pods only when asked.",
-)
-@click.option(
-    "--keep-nodes",
-    is_flag=True,
-    help="With --restore: bring no claims here from other nodes, also if those do not answer.",
-)
-@click.option(
-    "--force", is_flag=True, help="With --restore: even if a majority of the old masters answers."
-)
-@click.option(
-    "--registry-mirror",
-    metavar="HOST:PORT",
-    help="A registry to use instead of all others, by HTTP unless it begins with https://.",
-)
-@click.option(
-    "--daily-backup",
-    metavar="DIR",
-    help="On a master: save it to DIR now and every night, by a systemd timer; '' ends that.",
-)
-@click.option(
-    "--firewall/--no-firewall",
-    default=None,
-    help="Add the cluster's rules to an active ufw or firewalld.  [default: as before, or yes]",
-)
-@click.option(
-    "--ignore-check",
-    type=click.Choice(list(checks.CHECKS)),
-    metavar="NAME",
-    multiple=True,
-    help="Go on although this check fails; repeat for several.",
-)
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.FloatRange(min=1),
-    default=180,
-    help="Seconds that the processes may take to become ready.",
-)
-@click.option(
-    "--snapshot/--no-snapshot", default=True, help="Save the store and its keys before an upgrade."
-)
-@click.option(
-    "--trial/--no-trial", default=True, help="On a node, end by running a pod and resolving a name."
-)
-@click.option(
-    "--rollback",
-    is_flag=True,
-    help="Go back to the version before the last upgrade; the cluster's objects stay as they are.",
-)
-@click.option("--dry-run", is_flag=True, help="List every change, and make none.")
 @click.argument("up_flags", nargs=-1, type=click.UNPROCESSED, metavar="")
+@with_parameters
 def command(
-    server: str | None,
-    token: str | None,
-    token_file: Path | None,
-    recovery_file: Path | None,
-    rehearse: bool,
-    keep_nodes: bool,
-    force: bool,
-    registry_mirror: str | None,
-    daily_backup: str | None,
-    firewall: bool | None,
-    ignore_check: tuple[str, ...],
-    timeout_s: float,
-    snapshot: bool,
-    trial: bool,
-    rollback: bool,
-    dry_run: bool,
+    *,
     up_flags: tuple[str, ...],
+    server: Annotated[
+        str | None, "A master of the cluster to join.", Flag("--join", metavar="ADDRESS")
+    ] = None,
+    token: Annotated[str | None, "Its join.token, or a token of 'wherry token create'."] = None,
+    token_file: Annotated[
+        Path | None,
+        FILE,
+        "A file with the token, which other users then cannot see in the process list.",
+    ] = None,
+    recovery_file: Annotated[
+        Path | None,
+        FILE,
+        "Make this empty machine the cluster of a recovery file, with its volumes.",
+        Flag("--restore"),
+    ] = None,
+    rehearse: Annotated[
+        bool,
+        "With --restore: beside the living cluster. Saves nothing, and starts pods only when asked.",
+    ] = False,
+    keep_nodes: Annotated[
+        bool, "With --restore: bring no claims here from other nodes, also if those do not answer."
+    ] = False,
+    force: Annotated[
+        bool, "With --restore: even if a majority of the old masters answers."
+    ] = False,
+    registry_mirror: Annotated[
+        str | None,
+        "A registry to use instead of all others, by HTTP unless it begins with https://.",
+        Flag(metavar="HOST:PORT"),
+    ] = None,
+    daily_backup: Annotated[
+        str | None,
+        "On a master: save it to DIR now and every night, by a systemd timer; '' ends that.",
+        Flag(metavar="DIR"),
+    ] = None,
+    firewall: Annotated[
+        bool | None,
+        "Add the cluster's rules to an active ufw or firewalld.  [default: as before, or yes]",
+        Flag("--firewall/--no-firewall"),
+    ] = None,
+    ignore_check: Annotated[
+        tuple[str, ...],
+        click.Choice(list(checks.CHECKS)),
+        "Go on although this check fails; repeat for several.",
+        Flag(metavar="NAME"),
+    ] = (),
+    timeout_s: Annotated[
+        float,
+        click.FloatRange(min=1),
+        "Seconds that the processes may take to become ready.",
+        Flag("--timeout"),
+    ] = 180,
+    snapshot: Annotated[
+        bool, "Save the store and its keys before an upgrade.", Flag("--snapshot/--no-snapshot")
+    ] = True,
+    trial: Annotated[
+        bool, "On a node, end by running a pod and resolving a name.", Flag("--trial/--no-trial")
+    ] = True,
+    rollback: Annotated[
+        bool,
+        "Go back to the version before the last upgrade; the cluster's objects stay as they are.",
+    ] = False,
+    dry_run: Annotated[bool, "List every change, and make none."] = False,
 ) -> None:
     """Install or upgrade Wherry on this machine, with real containers.
 

@@ -4,7 +4,7 @@ import asyncio
 import os
 import re
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import click
 
@@ -12,14 +12,14 @@ from wherry.addons.backup.catalogue import runs
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.cli.access import cluster_options, load
+from wherry.cli.access import Context, Kubeconfig, load
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.machine.recovery.file import Recovery, parse_location, shown
 from wherry.machine.recovery.master import newest_archive, snapshots
 from wherry.machine.recovery.setup import setup as set_up
 from wherry.process.config_file import read_config
-from wherry.process.flags import FILE
+from wherry.process.flags import FILE, Flag, with_parameters
 from wherry.system.text import read_text
 
 _S3_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
@@ -38,33 +38,33 @@ def command() -> None:
 @command.command()
 @click.argument("location")
 @click.argument("file", type=FILE)
-@click.option(
-    "--cacert", type=FILE, help="The authority of an S3 or REST server, if it is private."
-)
-@click.option("--ssh-key", type=FILE, help="For SFTP: a private key without a passphrase.")
-@click.option(
-    "--known-hosts", type=FILE, help="For SFTP: the server's key, as ssh-keyscan prints it."
-)
-@click.option("--time", metavar="HH:MM", help="Of the nightly run, in UTC.  [default: 03:00]")
-@click.option("--keep-daily", type=click.IntRange(min=1), help="Days with a backup.  [default: 7]")
-@click.option("--keep-weekly", type=_COUNT, help="Weeks with a backup.  [default: 4]")
-@click.option("--keep-monthly", type=_COUNT, help="Months with a backup.  [default: 6]")
-@click.option(
-    "--verify/--no-verify",
-    default=None,
-    help="Download and check each claim's backup about monthly.  [default: yes for a new location]",
-)
-@cluster_options
+@with_parameters
 def setup(
+    *,
     location: str,
     file: Path,
-    cacert: Path | None,
-    ssh_key: Path | None,
-    known_hosts: Path | None,
-    verify: bool | None,
-    kubeconfig: Path | None,
-    context: str,
-    **schedule: str | int | None,
+    cacert: Annotated[
+        Path | None, FILE, "The authority of an S3 or REST server, if it is private."
+    ] = None,
+    ssh_key: Annotated[Path | None, FILE, "For SFTP: a private key without a passphrase."] = None,
+    known_hosts: Annotated[
+        Path | None, FILE, "For SFTP: the server's key, as ssh-keyscan prints it."
+    ] = None,
+    time: Annotated[
+        str | None, "Of the nightly run, in UTC.  [default: 03:00]", Flag(metavar="HH:MM")
+    ] = None,
+    keep_daily: Annotated[
+        int | None, click.IntRange(min=1), "Days with a backup.  [default: 7]"
+    ] = None,
+    keep_weekly: Annotated[int | None, _COUNT, "Weeks with a backup.  [default: 4]"] = None,
+    keep_monthly: Annotated[int | None, _COUNT, "Months with a backup.  [default: 6]"] = None,
+    verify: Annotated[
+        bool | None,
+        "Download and check each claim's backup about monthly.  [default: yes for a new location]",
+        Flag("--verify/--no-verify"),
+    ] = None,
+    kubeconfig: Kubeconfig = None,
+    context: Context = "",
 ) -> None:
     """Send the cluster's backups to LOCATION, and write the recovery FILE.
 
@@ -73,7 +73,7 @@ def setup(
     machine has mounted. Run it again to change anything; the passwords stay.
     """
     location = parse_location(location)
-    if schedule["time"] and not re.fullmatch(r"([01]\d|2[0-3]):[0-5]\d", str(schedule["time"])):
+    if time and not re.fullmatch(r"([01]\d|2[0-3]):[0-5]\d", time):
         raise click.BadParameter("write it as 03:00", param_hint="--time")
     if location.startswith("/") and not Path(location).is_dir():
         raise ConfigError(f"{location} is no directory: mount the share there, on every machine")
@@ -81,7 +81,13 @@ def setup(
     access = {key: read_text(path).strip() + "\n" for key, path in files.items() if path}
     if location.startswith("s3:"):
         access |= {name: value for name in _S3_VARIABLES if (value := os.environ.get(name))}
-    given = {k.replace("_", "-"): str(v) for k, v in schedule.items() if v not in (None, "")}
+    schedule = {
+        "time": time,
+        "keep-daily": keep_daily,
+        "keep-weekly": keep_weekly,
+        "keep-monthly": keep_monthly,
+    }
+    given = {k: str(v) for k, v in schedule.items() if v not in (None, "")}
     if verify is not None:
         given["verify"] = str(verify).lower()
 

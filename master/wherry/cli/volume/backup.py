@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import click
 import orjson
@@ -29,18 +29,18 @@ from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.control.framework import controller_reference
 from wherry.explain.answer import plain
+from wherry.process.flags import Flag
 from wherry.process.text_table import format_columns
 
 _POLL_S: Final = 0.3
 _PATIENCE_S: Final = 20.0
 _WAITING: Final = "waiting for the add-on, which does not answer: see 'wherry status' on a master"
 _decode = Decoder(BackupTask)
-_at = click.option(
-    "--at",
-    metavar="TIME",
-    default="",
-    help="The last one before TIME: 30h (ago), 03:00 or 2026-11-20T03:00:00Z.  [default: now]",
-)
+_At = Annotated[
+    str,
+    "The last one before TIME: 30h (ago), 03:00 or 2026-11-20T03:00:00Z.  [default: now]",
+    Flag(metavar="TIME"),
+]
 
 
 async def run_task(
@@ -118,9 +118,14 @@ def _choose(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
 
 @click.command("backup")
 @click.argument("claim", default="")
-@click.option("--all", "everything", is_flag=True, help="Every claim, and the masters' archive.")
 @with_cluster
-async def save(api: RestApi, namespace: str, claim: str, everything: bool) -> None:
+async def save(
+    api: RestApi,
+    namespace: str,
+    *,
+    claim: str,
+    everything: Annotated[bool, "Every claim, and the masters' archive.", Flag("--all")] = False,
+) -> None:
     """Back up the PersistentVolumeClaim CLAIM now, with the other claims of its set."""
     if bool(claim) == everything:
         raise click.UsageError("name a claim, or give --all")
@@ -157,39 +162,24 @@ async def show(api: RestApi, namespace: str, claim: str) -> None:
 
 @click.command("restore")
 @click.argument("claim")
-@_at
-@click.option(
-    "--snapshot", metavar="ID", default="", help="One that 'backups' lists, of any claim."
-)
-@click.option(
-    "--node",
-    default="",
-    help="The node for the volume.  [default: the claim's; another if that is not Ready]",
-)
-@click.option(
-    "--whole-set", is_flag=True, help="Also the claims that were copied in the same stop."
-)
-@click.option(
-    "--accept-damage",
-    is_flag=True,
-    help="Go on without the files that cannot be read from the backup.",
-)
-@click.option(
-    "--empty",
-    is_flag=True,
-    help="For a claim that has only dumps: a new, empty directory, to load a dump into.",
-)
 @with_cluster
 async def restore(
     api: RestApi,
     namespace: str,
+    *,
     claim: str,
-    at: str,
-    snapshot: str,
-    node: str,
-    whole_set: bool,
-    accept_damage: bool,
-    empty: bool,
+    at: _At = "",
+    snapshot: Annotated[str, "One that 'backups' lists, of any claim.", Flag(metavar="ID")] = "",
+    node: Annotated[
+        str, "The node for the volume.  [default: the claim's; another if that is not Ready]"
+    ] = "",
+    whole_set: Annotated[bool, "Also the claims that were copied in the same stop."] = False,
+    accept_damage: Annotated[
+        bool, "Go on without the files that cannot be read from the backup."
+    ] = False,
+    empty: Annotated[
+        bool, "For a claim that has only dumps: a new, empty directory, to load a dump into."
+    ] = False,
 ) -> None:
     """Restore the files of CLAIM from a backup, even if it was deleted or its node is gone.
 
@@ -224,9 +214,8 @@ async def verify(api: RestApi, namespace: str, claim: str) -> None:
 @click.command("dump")
 @click.argument("claim")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
-@_at
 @with_cluster
-async def fetch(api: RestApi, namespace: str, claim: str, folder: Path, at: str) -> None:
+async def fetch(api: RestApi, namespace: str, *, claim: str, folder: Path, at: _At = "") -> None:
     """Download the last dump saved for CLAIM's pod into FOLDER, which must be missing or empty."""
     check_empty(folder)
     listing = await run_task(api, namespace, "List", claim)

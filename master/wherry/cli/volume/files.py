@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Annotated, Any, Final, TypeVar
 
 import click
 import orjson
@@ -19,26 +19,28 @@ from wherry.cli.volume.options import with_cluster
 from wherry.cli.volume.transfer import amount, holding, holds_for, say
 from wherry.client.claim_hold import pods_of, read_claim
 from wherry.client.rest import RestApi
+from wherry.process.flags import Flag
 from wherry.process.text_table import format_columns
 
 T = TypeVar("T")
-_timeout: Final = click.option(
-    "--timeout",
-    "timeout_s",
-    type=click.FloatRange(min=0),
-    default=300,
-    show_default=True,
-    metavar="SECONDS",
-    help="How long to wait for pods.",
-)
-_stop: Final = click.option("--stop", is_flag=True, help="Stop the claim's pods for the copy.")
+_Timeout = Annotated[
+    float,
+    click.FloatRange(min=0),
+    "How long to wait for pods.",
+    Flag("--timeout", show_default=True, metavar="SECONDS"),
+]
+_Stop = Annotated[bool, "Stop the claim's pods for the copy."]
 
 
 @click.command("list")
-@click.option("-A", "--all-namespaces", "everywhere", is_flag=True, help="Of all namespaces.")
-@click.option("--old", is_flag=True, help="Instead, the nodes' directories that no volume uses.")
 @with_cluster
-async def list_(api: RestApi, namespace: str, *, everywhere: bool, old: bool) -> None:
+async def list_(
+    api: RestApi,
+    namespace: str,
+    *,
+    everywhere: Annotated[bool, "Of all namespaces.", Flag("-A", "--all-namespaces")] = False,
+    old: Annotated[bool, "Instead, the nodes' directories that no volume uses."] = False,
+) -> None:
     """Show each claim's node, used space, pods and last backup."""
     rows = await (old_rows(api) if old else claim_rows(api, "" if everywhere else namespace))
     if len(rows) > 1:
@@ -52,12 +54,6 @@ async def list_(api: RestApi, namespace: str, *, everywhere: bool, old: bool) ->
 @click.command("import")
 @click.argument("claim")
 @click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))
-@click.option("--create", is_flag=True, help="Create the claim if it is missing.")
-@click.option("--node", default="", help="The node for a claim that no pod has used yet.")
-@click.option("--overwrite", is_flag=True, help="Overwrite files that exist, and keep the others.")
-@click.option("--replace", is_flag=True, help="Stop the pods, and set all present files aside.")
-@_stop
-@_timeout
 @with_cluster
 async def import_(
     api: RestApi,
@@ -65,12 +61,12 @@ async def import_(
     *,
     claim: str,
     folder: Path,
-    create: bool,
-    node: str,
-    overwrite: bool,
-    replace: bool,
-    stop: bool,
-    timeout_s: float,
+    create: Annotated[bool, "Create the claim if it is missing."] = False,
+    node: Annotated[str, "The node for a claim that no pod has used yet."] = "",
+    overwrite: Annotated[bool, "Overwrite files that exist, and keep the others."] = False,
+    replace: Annotated[bool, "Stop the pods, and set all present files aside."] = False,
+    stop: _Stop = False,
+    timeout_s: _Timeout = 300,
 ) -> None:
     """Copy the content of a folder into a claim."""
     if overwrite and replace:
@@ -97,11 +93,15 @@ async def import_(
 @click.command()
 @click.argument("claim")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
-@_stop
-@_timeout
 @with_cluster
 async def export(
-    api: RestApi, namespace: str, *, claim: str, folder: Path, stop: bool, timeout_s: float
+    api: RestApi,
+    namespace: str,
+    *,
+    claim: str,
+    folder: Path,
+    stop: _Stop = False,
+    timeout_s: _Timeout = 300,
 ) -> None:
     """Copy the files of a claim into a new or empty folder."""
     transfer.check_empty(folder)
@@ -137,12 +137,15 @@ async def _stopped(
 
 @click.command()
 @click.argument("claims", metavar="CLAIM...", nargs=-1, required=True)
-@click.option("--to", required=True, metavar="NODE", help="The node that gets the files.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-@_timeout
 @with_cluster
 async def move(
-    api: RestApi, namespace: str, *, claims: tuple[str, ...], to: str, yes: bool, timeout_s: float
+    api: RestApi,
+    namespace: str,
+    *,
+    claims: tuple[str, ...],
+    to: Annotated[str, "The node that gets the files.", Flag(metavar="NODE")],
+    yes: Annotated[bool, "Do not ask.", Flag("-y", "--yes")] = False,
+    timeout_s: _Timeout = 300,
 ) -> None:
     """Move claims to another node; their pods are stopped for the copy."""
 
