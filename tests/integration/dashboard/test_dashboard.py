@@ -365,11 +365,13 @@ def test_helm_releases_and_volumes_have_pages(cluster, page):
     )
 
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    saved = {"annotations": {"backup.wherry.io/last": "2026-01-02T03:00:00Z"}}
+    notes = {"last": "2026-01-02T03:00:00Z", "bytes": "3145728", "files": "12"}
+    notes |= {"verified": "2026-01-03T04:00:00Z", "verify-problem": "a flipped byte"}
+    saved = {"annotations": {f"backup.wherry.io/{key}": value for key, value in notes.items()}}
     cluster.apply(thing("v1", "PersistentVolumeClaim", "photos", "live", saved, spec=spec))
     go(page, "/volumes?ns=live")
     expect(page.locator(".w-table tbody tr")).to_have_text(
-        [re.compile("^photoslive.*2026-01-02T03")]
+        [re.compile(r"^photoslive.*2026-01-02T03.*3.0 MiB122026-01-03T04:00:00Z \(failed\)")]
     )
     expect(page.locator(".w-view")).to_contain_text("Nothing saves these volumes")
     cluster.delete("pvc/photos", namespace="live")

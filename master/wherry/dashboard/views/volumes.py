@@ -90,7 +90,7 @@ def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> Non
 
 def _row(session: Session, volume: _Volume) -> Sequence[Cell]:
     claim, meta = volume.claim, volume.claim.metadata
-    notes = backup.notes_of(meta)
+    notes = meta.annotations
     pods = ", ".join(volume.pods[:_NAMED_PODS])
     if len(volume.pods) > _NAMED_PODS:
         pods += f" and {len(volume.pods) - _NAMED_PODS} more"
