@@ -114,7 +114,8 @@ class Run:
     """Start the long task `work` beside the passes; its `Result` is performed like a pass's.
 
     One task of a `name` runs at a time: while it does, this only asks for a pass at its end. If
-    `work` raises an error, the key is reconciled again after 1, 2, 4, up to 120 seconds.
+    `work` raises an error, the key is reconciled again after 1, 2, 4, up to 120 seconds. While no
+    API server answers, all actions of its `Result` are repeated, so they must be repeatable.
     """
 
     name: str

@@ -237,6 +237,7 @@ def test_without_images_it_does_not_wait_and_a_dump_is_named(here: Site, tmp_pat
     said = spare.install("--restore=/root/recovery.yaml")
     owner.use(spare)
     assert owner.in_photos("cat /uploads/file") == "saved\n"
+    assert "dumped/uploads has lost its files" in spare.attempt("wherry", "status").stdout
     spare.run(*re.search(r"claim dumped/uploads has only dumps.* run '(.*?)'", said)[1].split())
     owner.kubectl("rollout", "status", "-ndumped", "deploy/web", "--timeout=5m")
     spare.run("wherry", "volume", "dump", "uploads", "-ndumped", "/root/out")

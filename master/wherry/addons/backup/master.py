@@ -187,6 +187,7 @@ class Controller:
         self.sources = [Source(each.kind, lambda *_: ("backups",)) for each in self._waking]
         self._pods = Pods(api, clock, self._all_pods, self._nodes)
         self._job_lock = asyncio.Lock()
+        self._repository = ""
 
     async def run(self) -> None:
         """Run the control loop for one term as the leader, until cancelled."""
@@ -235,8 +236,15 @@ class Controller:
         )
         if not self._report.rehearses:
             with contextlib.suppress(TaskError):  # `location_problem` tells
+                if self._has_moved():  # they begin again, or they would count for the new location
+                    saving = (uid for uid, t in unfinished.items() if t.spec.action == "Backup")
+                    actions += map(Cancel, env.running & {job, *saving})
                 actions += self._scheduled(world, now, job_runs=bool(job))
         return Result(actions, 1 if unfinished else _PERIOD_S, _PAUSE_S, independent=True)
+
+    def _has_moved(self) -> bool:
+        before, self._repository = self._repository, self._report.restic(VOLUMES_SECRET).repository
+        return before != self._repository
 
     def _scheduled(self, world: World, now: float, *, job_runs: bool) -> list[Action]:
         """Return the night's work, in its order: backups, the jobs, and last a verification."""

@@ -15,13 +15,15 @@ from typing import Any, Final
 import orjson
 
 from wherry.addons.backup.views import World, is_ready, users_of
-from wherry.api import kinds
+from wherry.api import kinds, local_path
 from wherry.api.errors import ConfigError, NotFoundError, UnavailableError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Decoder, Node, Pod
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
+from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.api import Api
+from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.machine.recovery.file import Recovery
@@ -75,9 +77,17 @@ async def restore_volumes(
             if volume is None or world.node(volume) in spared:
                 continue
             if backup.has_only_dumps(meta) and backup.LAST in meta.annotations:
+                if local_path.owner(volume.metadata.annotations):
+                    await _note(
+                        api,
+                        meta.namespace,
+                        meta.name,
+                        backup.EMPTIED,
+                        format_time(SystemClock().now()),
+                    )
                 named = f"{meta.name} -n {meta.namespace}"
                 say(
-                    f"claim {key} has only dumps, and its pods wait: run 'wherry volume restore "
+                    f"claim {key} has only dumps: run 'wherry volume restore "
                     f"{named} --empty', and load the dump that 'wherry volume dump {named} FOLDER' fetches"
                 )
             elif volume.metadata.annotations.get(backup.SAVED) == meta.uid:
@@ -96,10 +106,7 @@ async def restore_volumes(
         say(f"wait for the backups of {len(tasks)} claims")
         restored = [await _succeeds(api, task, say) for task in tasks]
         for task in tasks:  # an agent may have asked first, but the owner has asked too
-            seen = orjson.dumps({"metadata": {"annotations": {backup.REFILLED: None}}})
-            await api.patch(
-                kinds.PERSISTENT_VOLUME_CLAIM, task.spec.claim, seen, task.metadata.namespace
-            )
+            await _note(api, task.metadata.namespace, task.spec.claim, backup.REFILLED, None)
     if not all(restored):
         raise ConfigError(
             f"the cluster runs, and {restored.count(False)} claims are not restored; their pods "
@@ -109,6 +116,11 @@ async def restore_volumes(
 
 async def _all(api: Api, kind: Kind) -> list[_Json]:
     return [orjson.loads(item) for item in (await api.list(kind)).items]
+
+
+async def _note(api: Api, namespace: str, claim: str, key: str, value: str | None) -> None:
+    patch = orjson.dumps({"metadata": {"annotations": {key: value}}})
+    await api.patch(kinds.PERSISTENT_VOLUME_CLAIM, claim, patch, namespace)
 
 
 async def _wait_for_node(api: Api, name: str) -> None:

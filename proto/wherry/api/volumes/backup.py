@@ -256,6 +256,7 @@ def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
         yield Finding(
             "VolumeEmptied",
             f"has lost its files (found at {at}), so its new dumps do not count as backups",
+            f"if its pod waits, run 'wherry volume restore {named} --empty'; "
             f"load the dump that 'wherry volume dump {named} FOLDER' fetches, and then run: "
             f"kubectl annotate pvc {named} {EMPTIED}-",
         )

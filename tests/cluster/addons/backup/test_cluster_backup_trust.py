@@ -105,12 +105,7 @@ def test_a_claim_with_only_dumps_does_not_start_empty(volume: Backups, tmp_path:
     volume.kubectl("delete", "pods", "-lapp=app")
     until(lambda: "has lost its files" in volume.why(), "the warning")
     assert not volume.path().exists()
-    volume.remedy(
-        volume.kubectl("get", "events", "-ojsonpath={.items[*].message}").replace(
-            "--empty", "--empty'"
-        ),
-        "wherry volume restore",
-    )
+    volume.remedy(volume.why(), "wherry volume restore")
     assert volume.shell("cat /data/rows") == "new database\n"
     assert "kept as incomplete" in volume.fails("backup", "data")
     volume("dump", "data", tmp_path / "out")
