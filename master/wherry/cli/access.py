@@ -1,9 +1,8 @@
 """The flags by which commands find their cluster: a kubeconfig, or a data directory."""
 
 import os
-from collections.abc import Callable
 from pathlib import Path
-from typing import Annotated, Final, TypeVar
+from typing import Annotated
 
 import click
 
@@ -12,24 +11,18 @@ from wherry.client.kubeconfig import ClientConfig
 from wherry.machine.directory import default_directory
 from wherry.process.flags import DIRECTORY, Flag
 
-_KUBECONFIG: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
-_KUBECONFIG_HELP: Final = "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config, or this master's]"
-_CONTEXT_HELP: Final = "Context of the kubeconfig.  [default: the current one]"
-Kubeconfig = Annotated[Path | None, _KUBECONFIG, _KUBECONFIG_HELP]
-Context = Annotated[str, _CONTEXT_HELP]
+Kubeconfig = Annotated[
+    Path | None,
+    click.Path(exists=True, dir_okay=False, path_type=Path),
+    "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config, or this master's]",
+]
+Context = Annotated[str, "Context of the kubeconfig.  [default: the current one]"]
 DataDir = Annotated[
     Path | None,
     DIRECTORY,
     "That of 'wherry up' on this machine.  [default: ~/.wherry, /var/lib/wherry for root]",
 ]
 Namespace = Annotated[str, "The namespace.  [default: the context's]", Flag("-n", "--namespace")]
-F = TypeVar("F", bound=Callable[..., object])
-
-
-def cluster_options(function: F) -> F:
-    """Give a command `--kubeconfig` and `--context`."""
-    context = click.option("--context", default="", help=_CONTEXT_HELP)
-    return click.option("--kubeconfig", type=_KUBECONFIG, help=_KUBECONFIG_HELP)(context(function))
 
 
 def load(path: Path | None, context: str) -> ClientConfig:

@@ -94,9 +94,7 @@ async def _run(flags: Flags, word: str, name: str) -> None:
             api, kind, name, namespace, limit=1
         )  # the master catches up, or fails
         span = await history.required_span(api)
-        if span.problem:
-            ends = format_moment(span.until, None)
-            _say(f"Warning: the history ends at {ends}: {span.problem}", err=True)
+        _say_limits(span, namespace)
         if not await _print(_changes(api, kind, name, namespace), span, flags):
             place = f' in the namespace "{namespace}"' if namespace else ""
             begins = format_moment(span.since, None)
@@ -110,9 +108,7 @@ async def _list(flags: Flags) -> None:
     namespace = "" if flags.all_namespaces else flags.namespace or config.namespace
     async with RestApi(config) as api:
         span = await history.required_span(api)
-        if span.problem:
-            ends = format_moment(span.until, None)
-            _say(f"Warning: the history ends at {ends}: {span.problem}", err=True)
+        _say_limits(span, namespace)
         until = _moment("--until", flags.until, span.now, span.now)
         since = _moment("--since", flags.since, span.now, max(until - _LISTED_S, 0.0))
         gaps = [gap for gap in span.gaps if gap.until > since and gap.since < until]
@@ -138,6 +134,16 @@ async def _list(flags: Flags) -> None:
             where = f"namespace {namespace}" if namespace else "the cluster"
             begins = format_moment(max(since, span.since), None)
             _say(f"No change that you may list in {where} since {begins}.", err=True)
+
+
+def _say_limits(span: Span, namespace: str) -> None:
+    if span.problem:
+        ends = format_moment(span.until, None)
+        _say(f"Warning: the history ends at {ends}: {span.problem}", err=True)
+    for name, time in span.trimmed.items():
+        if namespace in ("", name):
+            begins = f"the history of namespace {name} begins at {format_moment(time, None)}"
+            _say(f"Note: {begins}: it has the most changes", err=True)
 
 
 async def _timeline(

@@ -135,11 +135,11 @@ def command(
         raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
     token = _token(server, token, token_file)
     recovery = _recovery(recovery_file, server, has_flags=keep_nodes or force or rehearse)
-    if rehearse and (
-        keep_nodes or force or daily_backup or given.keys() & {"enable", "api-address"}
-    ):
+    reaches_out = given.keys() & {"enable", "api-address", "datastore-endpoint"}
+    if rehearse and (keep_nodes or force or daily_backup or reaches_out):
         raise click.UsageError(
-            "--rehearse takes none of --keep-nodes, --force, --daily-backup, --enable and --api-address"
+            "--rehearse takes none of --keep-nodes, --force, --daily-backup, --enable, "
+            "--api-address and --datastore-endpoint"
         )
     given = given if recovery is None else _for_recovery(given)
     if registry_mirror:

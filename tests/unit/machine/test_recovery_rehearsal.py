@@ -22,6 +22,8 @@ def test_no_flag_leads_to_the_living_cluster() -> None:
     saved = {
         "api-address": "192.0.2.9",
         "snapshot-dir": "/mnt/share",
+        "datastore-endpoint": "https://192.0.2.21:2479",
+        "datastore-cafile": "/etc/etcd/ca.crt",
         "enable": ["acme,backup", "alerts", "multicluster", "theirs", "ingress"],
         "kube-apiserver-arg": ["--audit-webhook-config-file=/a", "store=etcd://m1", "v=2"],
         "store-arg": ["snapshot-dir=/mnt/share"],

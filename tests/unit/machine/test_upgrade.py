@@ -64,6 +64,7 @@ def test_an_upgrade_saves_a_snapshot_first_and_keeps_the_copy_that_it_replaces()
     assert removed(found) == removed(found[found.index(wait_of(found)) :]) == [OLDER]
     assert SNAPSHOT not in planned(running(OLD), snapshot=False)
     assert SNAPSHOT not in planned(running(OLD, data="agent"))
+    assert SNAPSHOT in planned(replace(running(OLD, data="agent"), on_etcd=True))
 
 
 def test_a_change_of_settings_keeps_the_snapshot_and_the_earlier_copy() -> None:

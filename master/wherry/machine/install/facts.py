@@ -127,6 +127,7 @@ class Installed:
         files: The digest of each existing file that `paths.FILES` or the record lists.
         present: The existing directories among `paths.DIRECTORIES` and the data directory.
         data: The names in the data directory.
+        on_etcd: Whether it is that of a master whose objects are in etcd.
         own_files, others: Wherry's files and the administrator's, in folders that both may use.
         environments: The virtual environments in `paths.LIB`.
         releases: The Wherry release in each virtual environment.
@@ -140,6 +141,7 @@ class Installed:
     files: Mapping[Path, str] = field(default_factory=dict)
     present: frozenset[Path] = frozenset()
     data: frozenset[str] = frozenset()
+    on_etcd: bool = False
     own_files: tuple[Path, ...] = ()
     others: tuple[Path, ...] = ()
     environments: tuple[Path, ...] = ()

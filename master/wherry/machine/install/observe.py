@@ -22,6 +22,7 @@ from wherry.machine.install.record import Record, digest, parse_record
 from wherry.machine.install.rules import nft_objects
 from wherry.machine.install.services import has_systemd, services_of
 from wherry.machine.install.software import find_software, release_of
+from wherry.machine.masters.lists import read_masters
 from wherry.machine.ownership import other_files, own_files
 
 _CAP_SYS_RESOURCE: Final = 24
@@ -66,6 +67,7 @@ def observe_installed(data_dir: Path) -> Installed:
         files={path: found for path in files if (found := digest_of(path))},
         present=frozenset(path for path in (*paths.DIRECTORIES, data_dir) if path.exists()),
         data=frozenset(path.name for path in data_dir.glob("*")),
+        on_etcd=bool(read_masters(data_dir).datastore),
         environments=environments,
         releases={directory: release_of(directory) for directory in environments},
         own_files=own,

@@ -76,7 +76,7 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
     replaced = None if current == software.directory else current
     # A host of the provisioning scripts runs without a copy.
     is_upgrade = replaced is not None or (current is None and installed.running)
-    if is_upgrade and wanted.snapshot and "store" in installed.data:
+    if is_upgrade and wanted.snapshot and ("store" in installed.data or installed.on_etcd):
         steps.append(SaveSnapshot(upgrade.snapshot_file(wanted.data_dir)))
     if replaced:
         steps.append(RememberPrevious(str(replaced)))

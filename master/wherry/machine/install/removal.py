@@ -132,6 +132,8 @@ def _what_stays(record: Record, installed: Installed, *, purge: bool) -> Iterato
         )
     elif installed.others:
         yield Note(f"these stay: {' '.join(map(str, installed.others))}")
+    if installed.on_etcd:
+        yield Note("the cluster's objects stay in etcd")
     if record.node and record.node.endpoint != paths.OWN_ENDPOINT:
         yield Note(f"the runtime at {record.node.endpoint} stays, with its settings and images")
     if record.packages:

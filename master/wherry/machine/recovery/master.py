@@ -20,6 +20,8 @@ from wherry.client.clock import SystemClock
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.restore import restore
+from wherry.machine.datastore.flags import ENDPOINT, Datastore
+from wherry.machine.datastore.start import has_objects
 from wherry.machine.install import paths, steps
 from wherry.machine.install.facts import Facts, Wanted
 from wherry.machine.install.observe import read
@@ -38,7 +40,7 @@ def needs_store(recovery: Recovery, directory: Path, *, rehearse: bool = False) 
         ConfigError: the machine is in a cluster that this command has not begun to restore.
     """
     if read(marker(directory, Stage.RECOVERING)) == recovery.cluster:
-        needs = is_in(directory, Stage.RESTORING) or not (directory / "store").exists()
+        needs = is_in(directory, Stage.RESTORING) or not has_objects(directory)
         began_as_rehearsal = (directory / MARKER).exists()
         if rehearse != began_as_rehearsal and (began_as_rehearsal or not needs):
             raise ConfigError(
@@ -141,12 +143,13 @@ def restore_master(
             name=str(given.get("name", "")),
             address=address,
             force=force or rehearse,
+            datastore=Datastore.of(given) if ENDPOINT in given else None,
         )
     except OSError as error:
         raise ConfigError(f"cannot write to {directory}: {error.strerror}") from error
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
-        if not (directory / "store").exists() and not is_in(directory, Stage.RESTORING):
+        if not has_objects(directory) and not is_in(directory, Stage.RESTORING):
             end(directory, Stage.RECOVERING)
     saved = format_time(done.saved_at)
     say(f"restored master {done.host.name} at {address}: {done.keys} keys, saved at {saved}")

@@ -4,6 +4,7 @@ The archive is changed before it is restored, so no process ever starts from the
 
     it would                            so the archive
     reach the living machines           has no other master, Node, subnet, pod or endpoint
+    replace the objects in its etcd     has no --datastore-endpoint, and so a store of its own
     announce their addresses            has no --api-address, and the proxy gets --rehearsal
     order certificates, send alerts     has only the add-ons backup, ingress and mesh
     write to the location               has the file `rehearsal`, which the add-on backup obeys
@@ -22,6 +23,7 @@ from wherry.api.volumes.backup import BACKUP_TASK
 from wherry.api.volumes.rehearsal import MARKER
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
+from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import (
     FILE_NAME,
@@ -38,7 +40,7 @@ from wherry.store.tools import stopped
 from wherry.store.tools.inspection import load
 
 _ADDONS: Final = ("backup", "ingress", "mesh")
-_DROPPED_FLAGS: Final = ("api-address", "snapshot-dir", "ipv6-address")
+_DROPPED_FLAGS: Final = ("api-address", "snapshot-dir", "ipv6-address", ENDPOINT, *FILES)
 _DROPPED_ARGUMENTS: Final = (
     *("store", "etcd-", "audit-webhook-", "floating-address", "advertise-address", "bind-address"),
     *("snapshot-dir", "node-ip", "public-ip"),
