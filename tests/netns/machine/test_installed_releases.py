@@ -19,22 +19,28 @@ FLAGS = (
 
 
 def effective(system: System) -> dict[str, object]:
-    """Return the flags that the running `wherry up` has recorded, and its settings files."""
+    """Return the flags that the running `wherry up` has recorded."""
     flags = json.loads(system.run("cat", "/var/lib/wherry/last-start.json"))["flags"]
     if flags.get("snapshot-interval") == "21600s":  # as earlier releases record it
         flags["snapshot-interval"] = "6h"
-    files = "cat /etc/wherry/config.yaml; cat /var/lib/wherry/machine.yaml 2>/dev/null || true"
-    return {**flags, "files": system.run("sh", "-c", files)}
+    return flags
 
 
-def there_and_back(machines: Machines, system: System) -> None:
-    before, version = effective(system), system.run("wherry", "version")
+def files(system: System) -> str:
+    both = "cat /etc/wherry/config.yaml; cat /var/lib/wherry/machine.yaml 2>/dev/null || true"
+    return system.run("sh", "-c", both)
+
+
+def there_and_back(machines: Machines, system: System, *, merges: bool = False) -> None:
+    before, version, found = effective(system), system.run("wherry", "version"), files(system)
     machines.install(system)
     assert system.run("wherry", "version") != version
     assert effective(system) == before
+    assert ((written := files(system)) != found) == merges
     assert "upgrade" not in system.attempt("wherry", "status").stdout.partition("\n")[0]
     system.run("wherry", "install", "--rollback", "--timeout=600", timeout_s=900)
     assert (system.run("wherry", "version"), effective(system)) == (version, before)
+    assert files(system) == written
 
 
 @pytest.mark.parametrize("revision", [released.THIRD, released.FOURTH])
@@ -49,4 +55,5 @@ def test_a_master_a_joined_node_and_a_restored_master(machines: Machines, revisi
     master.run("systemctl", "stop", "wherry")
     master.run("wherry", "restore", "/srv/m.tar")
     machines.install(master, revision=revision)
-    there_and_back(machines, master)
+    # That release leaves the backup's flags in machine.yaml, and an upgrade moves them.
+    there_and_back(machines, master, merges=revision == released.THIRD)
