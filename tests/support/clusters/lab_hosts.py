@@ -40,8 +40,8 @@ def _layout(name: str, masters: int) -> Iterator[Layout]:
 
 
 @contextmanager
-def _machines(layout: Layout) -> Iterator[Machines]:
-    masters = [host.name for host in layout.of(Role.MASTER)]
+def _machines(layout: Layout, count: int) -> Iterator[Machines]:
+    masters = [host.name for host in layout.of(Role.MASTER)][:count]
     hosts = {
         host.name: Host(
             str(layout.address(host)),
@@ -80,7 +80,8 @@ def _machines(layout: Layout) -> Iterator[Machines]:
 @contextmanager
 def lab_hosts(name: str, masters: int) -> Iterator[Machines]:
     """Yield a cluster of so many masters and two nodes with real containers."""
-    with _layout(name, masters) as layout, _machines(layout) as made:
+    odd = masters | 1  # a lab has no other size; the last host may stay empty
+    with _layout(name, odd) as layout, _machines(layout, masters) as made:
         yield made
 
 
