@@ -75,6 +75,7 @@ def main() -> None:
     # gRPC reads this when it is imported, which only happens below: its fork handlers would
     # write a warning for every command that the proxy or the agent starts.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # its callers report each failure themselves
     gc.set_threshold(_IMPORTED_OBJECTS)
     atexit.register(gc.freeze)  # the collections at exit took an eighth of a short command's time
     try:

@@ -3,10 +3,12 @@
 import asyncio
 import json
 import shutil
+import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -17,7 +19,11 @@ from support.clusters.hollow import DOWN_S, READY, first_port
 from support.store.real.etcd_of_page import Etcd, block, etcd_of_page
 from support.waiting import until
 from wherry.client.clock import SystemClock
+from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
+from wherry.machine.datastore.health import ask_etcd
 from wherry.machine.recovery.nightly import archive
+from wherry.pki.certificates import create_ca
+from wherry.pki.tls import TlsFiles
 
 pytestmark = pytest.mark.needs("etcd", "etcdctl", "kubectl")
 MAPS = "/api/v1/namespaces/default/configmaps"
@@ -104,7 +110,8 @@ def test_a_new_cluster_runs_the_readmes_shop_and_is_saved_and_restored(etcd, tmp
         why = [sys.executable, "-m", "wherry.cli", "why", "service/search"]
         why.append(f"--kubeconfig={master.directory}/admin.kubeconfig")
         until(lambda: "(app=serach), but pod/" in forks.run(why, timeout=60).stdout, "the mistake")
-        assert "etcd           e1 (leader); " in master.done("status")
+        said = master.done("status")
+        assert ("etcd           e1 (leader); " in said, "ssl_transport" in said) == (True, False)
         assert not (master.directory / "store").exists()
         assert "/registry/services/" in etcd.shell("etcdctl get --prefix --keys-only /registry")
         keys = f"--encryption-provider-config={write_config(tmp_path, IDENTITY)}"
@@ -117,7 +124,7 @@ def test_a_new_cluster_runs_the_readmes_shop_and_is_saved_and_restored(etcd, tmp
     assert "objects are in etcd" in master.refused("up")
 
     master.done("restore", file)
-    with master.up():
+    with master.up(f"--datastore-endpoint=https://127.0.0.1:1,{etcd.flags[1]}"):  # a new member
         assert master.maps() == {"saved"}
         assert master.has_expired(version)
     assert b"lost" in (master.directory / "before-restore-1/etcd.snap").read_bytes()
@@ -207,3 +214,31 @@ def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
         assert etcd.shell(etcd.localize(block("export ETCDCTL_API")))
         master.says("OK: ")
         assert "no master m2" in master.refused("datastore", "remove-master", "m2")
+        assert "m1 is running" in master.refused("datastore", "remove-master", "m1")
+
+
+def test_wrong_files_are_named_and_those_of_windows_are_read(etcd, tmp_path):
+    ours = TlsFiles(*(etcd.directory / name for name in ("wherry.crt", "wherry.key", "ca.crt")))
+    other = create_ca("other", now_s=SystemClock().now())
+    (tmp_path / "other.crt").write_bytes(other.certificate)
+    (tmp_path / "other.key").write_bytes(other.key)
+    (tmp_path / "ca.der").write_bytes(ssl.PEM_cert_to_DER_cert(ours.ca.read_text()))
+    (tmp_path / "ca.crt").write_text(ours.ca.read_text(), "utf-8-sig", newline="\r\n")
+    (tmp_path / "wherry.key").write_text(ours.key.read_text(), "utf-16")
+
+    async def ask(**files: Path) -> str:
+        tls = replace(ours, **files)
+        flags = dict(zip(FILES, (tls.ca, tls.cert, tls.key), strict=True))
+        found = await ask_etcd(Datastore.of({ENDPOINT: etcd.flags[1], **flags}), tmp_path)
+        return found.members[0].failure
+
+    def failure(**files: str) -> str:
+        return asyncio.run(ask(**{role: tmp_path / name for role, name in files.items()}))
+
+    assert failure(ca="ca.crt", key="wherry.key") == ""
+    assert failure(ca="none").endswith("none: No such file or directory")
+    assert failure(ca="ca.der").endswith("ca.der is no certificate in PEM")
+    assert "other.crt is no private key" in failure(key="other.crt")
+    assert "other.key is not the key of" in failure(key="other.key")
+    assert "is not of the authority" in failure(ca="other.crt")
+    assert "it refuses" in failure(cert="other.crt", key="other.key")

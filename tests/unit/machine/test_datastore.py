@@ -30,7 +30,8 @@ def test_a_master_on_etcd_runs_no_store():
     [
         ("--datastore-endpoint=postgres://me:secret@db/k3s", "no SQL datastore"),
         ("--datastore-endpoint=10.0.0.9:2379", "expected https://"),
-        ("--datastore-endpoint=https://a:port", "Port could not be cast"),
+        ("--datastore-endpoint=https://a:port", "expected https://"),
+        ("--datastore-endpoint=https://root:secret@a", "expected https://"),
         ("--datastore-endpoint=https://a", "needs --datastore-cafile"),
         ("--datastore-endpoint=http://10.0.0.9:2379", "every node could read"),
         (FILES, "expected https://"),

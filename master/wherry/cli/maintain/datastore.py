@@ -16,6 +16,8 @@ from wherry.machine.datastore.move import move
 from wherry.machine.datastore.start import cluster_id
 from wherry.machine.directory import default_directory
 from wherry.machine.masters.lists import read_masters
+from wherry.machine.plan import at
+from wherry.machine.status.ask import ask_readiness
 from wherry.process.flags import with_flags, with_parameters
 
 
@@ -55,13 +57,23 @@ def move_command(flags: MoveFlags) -> None:
 def remove_master(*, name: str, data_dir: DataDir = None) -> None:
     """Remove a master that is gone for good from a cluster on etcd."""
     directory = (data_dir or default_directory()).absolute()
-    if not (datastore := read_masters(directory).datastore):
+    cluster = read_masters(directory)
+    if not (datastore := cluster.datastore):
         raise ConfigError("this is no master on etcd: see 'wherry docs masters#remove-a-master'")
 
     async def remove() -> None:
         async with keys.opened(datastore, cluster_id(directory)) as etcd:
-            if name not in (names := [host.name for host in await keys.read_hosts(etcd)]):
-                raise ConfigError(f"there is no master {name}, only {', '.join(names)}")
+            hosts = {host.name: host.address for host in await keys.read_hosts(etcd)}
+            if name not in hosts:
+                raise ConfigError(
+                    f"there is no master {name}; etcd lists {', '.join(hosts) or 'none'}"
+                )
+            if not (
+                await ask_readiness(directory, at(hosts[name], cluster.ports["secure"]))
+            ).failure:
+                raise ConfigError(
+                    f"{name} is running: stop it first, or run 'wherry uninstall' there"
+                )
             await keys.remove_host(etcd, name)
 
     asyncio.run(remove())

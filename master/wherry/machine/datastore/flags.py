@@ -1,6 +1,7 @@
 """The flags that name an etcd, as k3s spells them. Pure."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final
@@ -60,26 +61,15 @@ class Datastore:
         """
         found, files = [], len(self.flags) - 1
         for text in self.datastore_endpoint.replace(",", " ").split() or [""]:
-            try:
-                url = urlsplit(text)
-                port = url.port or 2379
-            except ValueError as error:
-                raise ConfigError(f"--{ENDPOINT}: {error}") from error
-            if url.scheme not in ("http", "https") or not url.hostname or url.username:
-                raise ConfigError(
-                    f"--{ENDPOINT}: expected https://HOST:PORT of etcd's members, with commas "
-                    "between them; Wherry has no SQL datastore"
-                )
-            if url.scheme == "https" and files != len(FILES):
+            scheme, host, port = _split(text)
+            if scheme == "https" and files != len(FILES):
                 raise ConfigError(f"--{ENDPOINT} {text} needs --{', --'.join(FILES)}")
-            if url.scheme == "http" and (files or url.hostname not in _LOOPBACK):
+            if scheme == "http" and (files or host not in _LOOPBACK):
                 raise ConfigError(
                     f"--{ENDPOINT} {text}: use https://, with --{', --'.join(FILES)}; without TLS, "
                     "every node could read the Secrets"
                 )
-            found.append(
-                f"[{url.hostname}]:{port}" if ":" in url.hostname else f"{url.hostname}:{port}"
-            )
+            found.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
         return found
 
     def arguments(self) -> list[str]:
@@ -90,3 +80,16 @@ class Datastore:
             if flag in self.flags
         )
         return [f"--store=etcd://{','.join(self.addresses())}", *files]
+
+
+def _split(text: str) -> tuple[str, str, int]:
+    """Return an endpoint's scheme, host and port. No message shows it: it may have a password."""
+    if text.startswith(("postgres", "mysql", "sqlite")):
+        raise ConfigError(f"--{ENDPOINT}: Wherry has no SQL datastore, only etcd")
+    with suppress(ValueError):
+        url = urlsplit(text)
+        if url.scheme in ("http", "https") and url.hostname and not url.username:
+            return url.scheme, url.hostname, url.port or 2379
+    raise ConfigError(
+        f"--{ENDPOINT}: expected https://HOST:PORT of etcd's members, with commas between them"
+    )

@@ -13,6 +13,7 @@ from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.keys import tls_of
 from wherry.machine.status.etcd import Etcd, EtcdMember
 from wherry.pki.tls import TlsFiles
+from wherry.store.etcd.credentials import explained
 from wherry.store.etcd.endpoints import Endpoints
 from wherry.store.etcd.record import KEY
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
@@ -52,7 +53,7 @@ async def _member(address: str, tls: TlsFiles | None) -> EtcdMember:
             name = next((m.name for m in listed.members if status.header.member_id == m.ID), "")
             found = replace(found, name=name, alarms=sorted(names), members=len(listed.members))
     except grpc.aio.AioRpcError as error:
-        return EtcdMember(address, failure=error.details() or error.code().name)
+        return EtcdMember(address, failure=explained(error.details() or error.code().name, tls))
     finally:
         await endpoints.close()
     return found

@@ -5,7 +5,7 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from wherry.api.errors import WherryError
+from wherry.api.errors import UnavailableError, WherryError
 from wherry.machine.datastore import keys
 from wherry.machine.layout import Host
 from wherry.machine.plan import Machine
@@ -46,11 +46,13 @@ class EtcdMember:
             while True:
                 try:
                     self.problem = await self._look()
-                except WherryError as error:
+                except UnavailableError as error:
                     self.problem = (
                         f"{error}; check that a majority of etcd's members runs, and the "
                         "--datastore flags"
                     )
+                except WherryError as error:
+                    self.problem = f"{error}; see 'wherry docs etcd'"
                 await asyncio.sleep(LOOK_S if self._listed.is_set() else 1)
         finally:
             await self._etcd.close()

@@ -75,7 +75,7 @@ async def _has_moved(directory: Path, etcd: Store) -> bool:
     if read_masters(directory).datastore:
         if found is None or found.id != cluster_id(directory):
             raise ConfigError(
-                "this cluster is on another etcd; to change it, see 'wherry docs etcd'"
+                "this cluster is on another etcd; see 'wherry docs etcd#change-the-members'"
             )
         return True
     return bool(

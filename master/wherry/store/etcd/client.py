@@ -33,6 +33,7 @@ from wherry.pki.tls import TlsFiles
 from wherry.store.etcd import client_messages as wire
 from wherry.store.etcd import record
 from wherry.store.etcd.client_watch import EOF, WatchStream, open_stream
+from wherry.store.etcd.credentials import explained
 from wherry.store.etcd.endpoints import Endpoint, Endpoints
 from wherry.store.kv import (
     CompactedError,
@@ -195,7 +196,7 @@ class EtcdStore:
             except grpc.aio.AioRpcError as error:
                 if error.code() not in _ELSEWHERE:
                     raise _error(error) from error
-                why = f"{endpoint.address}: {error.details()}"
+                why = f"{endpoint.address}: {explained(error.details() or '', self._endpoints.tls)}"
             else:
                 if agreed:
                     endpoint.agreed(loop.time())

@@ -14,6 +14,7 @@ import grpc.aio
 
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles
+from wherry.store.etcd.credentials import credentials
 
 _PING_S: Final = 10.0  # etcd ends connections that ping more often than every 5 s
 _PONG_S: Final = 5.0
@@ -78,8 +79,9 @@ class Endpoints:
     def __init__(self, addresses: Sequence[str], tls: TlsFiles | None) -> None:
         if not addresses:
             raise ConfigError("no etcd endpoint is given")
-        credentials = _credentials(tls) if tls is not None else None
-        self._endpoints = [Endpoint(address, credentials) for address in addresses]
+        self.tls = tls
+        read = credentials(tls) if tls is not None else None
+        self._endpoints = [Endpoint(address, read) for address in addresses]
 
     @property
     def current(self) -> Endpoint:
@@ -96,10 +98,3 @@ class Endpoints:
         async with asyncio.TaskGroup() as tasks:
             for endpoint in self._endpoints:
                 tasks.create_task(endpoint.close())
-
-
-def _credentials(tls: TlsFiles) -> grpc.ChannelCredentials:
-    tls.check()
-    return grpc.ssl_channel_credentials(
-        tls.ca.read_bytes(), tls.key.read_bytes(), tls.cert.read_bytes()
-    )
