@@ -41,7 +41,7 @@ from wherry.http.message import DEFAULT_LIMITS, Limits
 from wherry.kinds.pod_network import network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
-from wherry.process.flags import FILE, PORT, Flag, duration_s, with_flags
+from wherry.process.flags import FILE, PORT, Flag, duration_s
 from wherry.process.neighbours import NeighbourFlags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import Child, Supervisor
@@ -220,7 +220,6 @@ class Flags:
 
 
 @process_command("apiserver")
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Serve the Kubernetes API (REST and gRPC) over a store."""
     if flags.workers > 1 and 0 in (flags.secure_port, flags.grpc_port):

@@ -1,22 +1,20 @@
 """The flags by which commands find their cluster: a kubeconfig, or a data directory."""
 
+import asyncio
 import os
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any, TypeVar
 
 import click
 
-from wherry.client import kubeconfig
-from wherry.client.kubeconfig import ClientConfig
+from wherry.client.kubeconfig import ClientConfig, load, user_files
+from wherry.client.rest import RestApi
 from wherry.machine.directory import default_directory
 from wherry.process.flags import DIRECTORY, Flag
 
-Kubeconfig = Annotated[
-    Path | None,
-    click.Path(exists=True, dir_okay=False, path_type=Path),
-    "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config, or this master's]",
-]
-Context = Annotated[str, "Context of the kubeconfig.  [default: the current one]"]
+T = TypeVar("T")
 DataDir = Annotated[
     Path | None,
     DIRECTORY,
@@ -25,20 +23,40 @@ DataDir = Annotated[
 Namespace = Annotated[str, "The namespace.  [default: the context's]", Flag("-n", "--namespace")]
 
 
-def load(path: Path | None, context: str) -> ClientConfig:
-    """Load a kubeconfig; where the user has none, `admin.kubeconfig` of the default data directory.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Access:
+    """The flags of a command that talks to an API server."""
 
-    Raises:
-        ConfigError: `kubeconfig.load` fails, or only root may read the installed cluster's files.
-    """
-    return kubeconfig.load(path or _of_machine(), context)
+    kubeconfig: Annotated[
+        Path | None,
+        click.Path(exists=True, dir_okay=False, path_type=Path),
+        "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config, or this master's]",
+    ] = None
+    context: Annotated[str, "Context of the kubeconfig.  [default: the current one]"] = ""
+
+    def load(self) -> ClientConfig:
+        """Load the kubeconfig; without one, `admin.kubeconfig` of the default data directory.
+
+        Raises:
+            ConfigError: it cannot be used, or only root may read the installed cluster's files.
+        """
+        return load(self.kubeconfig or _of_machine(), self.context)
+
+    def run(self, use: Callable[[RestApi], Awaitable[T]], **options: Any) -> T:
+        """Connect with the `options` of `RestApi`, and return the result of `use`."""
+
+        async def connected() -> T:
+            async with RestApi(self.load(), **options) as api:
+                return await use(api)
+
+        return asyncio.run(connected())
 
 
 def _of_machine() -> Path | None:
     # A $KUBECONFIG that names a missing file is a mistake, and must not lead to another cluster.
     if os.environ.get("KUBECONFIG") or os.environ.get("KUBERNETES_SERVICE_HOST"):
         return None
-    if any(map(os.path.exists, kubeconfig.user_files(os.environ, Path.home()))):
+    if any(map(os.path.exists, user_files(os.environ, Path.home()))):
         return None
     admin = default_directory() / "admin.kubeconfig"
     return admin if os.path.exists(admin) else None  # noqa: PTH110  # never raises

@@ -12,11 +12,10 @@ from wherry.alerts import notifier, secrets
 from wherry.alerts.settings import NAMESPACE, SECRET, TEST_ANNOTATION
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, NotFoundError
-from wherry.cli.access import Context, Kubeconfig, load
-from wherry.client.kubeconfig import ClientConfig
+from wherry.cli.access import Access
 from wherry.client.rest import RestApi
 from wherry.explain.answer import plain
-from wherry.process.flags import with_parameters
+from wherry.process.flags import with_flags
 
 _POLL_S: Final = 0.5
 _OFF: Final = "start every master with --enable alerts"
@@ -28,18 +27,17 @@ def command() -> None:
 
 
 @command.command("test", context_settings={"show_default": True})
-@with_parameters
+@with_flags
 def send_test(
     *,
     timeout: Annotated[float, click.FloatRange(min=0), "Seconds to wait for the master."] = 120.0,
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Have the leading master send a test alert to each destination, and call the heartbeat URL.
 
     The exit code is 1 if one of them fails, or if the Secret has a mistake.
     """
-    result = asyncio.run(_ask(load(kubeconfig, context), timeout))
+    result = access.run(lambda api: _ask(api, timeout))
     for name, failure in result.failures.items():
         click.echo(plain(f"{name}: {f'failed: {failure}' if failure else 'accepted'}"))
     for mistake in result.mistakes:
@@ -47,29 +45,28 @@ def send_test(
     sys.exit(1 if result.mistakes or any(result.failures.values()) else 0)
 
 
-async def _ask(config: ClientConfig, timeout_s: float) -> notifier.Test:
+async def _ask(api: RestApi, timeout_s: float) -> notifier.Test:
     request = str(uuid.uuid4())
-    async with RestApi(config) as api:
-        try:
-            await api.get(kinds.CLUSTER_ROLE_BINDING, "wherry:alerts")
-        except NotFoundError:
-            raise ConfigError(f"the add-on is off: {_OFF}") from None
-        patch = {"metadata": {"annotations": {TEST_ANNOTATION: request}}}
-        try:
-            await api.patch(kinds.SECRET, SECRET, orjson.dumps(patch), NAMESPACE)
-        except NotFoundError:
-            raise ConfigError(
-                f"there are no destinations: run 'kubectl -n {NAMESPACE} create secret generic "
-                f"{SECRET} --from-literal=urls=URL'"
-            ) from None
-        try:
-            async with asyncio.timeout(timeout_s):
-                while True:
-                    state = notifier.parse_state(await secrets.read(api, notifier.SECRET))
-                    if state.test.request == request:
-                        return state.test
-                    await asyncio.sleep(_POLL_S)
-        except TimeoutError:
-            raise ConfigError(
-                f"no master has answered in {timeout_s:g} s: see addon-alerts in 'wherry status'"
-            ) from None
+    try:
+        await api.get(kinds.CLUSTER_ROLE_BINDING, "wherry:alerts")
+    except NotFoundError:
+        raise ConfigError(f"the add-on is off: {_OFF}") from None
+    patch = {"metadata": {"annotations": {TEST_ANNOTATION: request}}}
+    try:
+        await api.patch(kinds.SECRET, SECRET, orjson.dumps(patch), NAMESPACE)
+    except NotFoundError:
+        raise ConfigError(
+            f"there are no destinations: run 'kubectl -n {NAMESPACE} create secret generic "
+            f"{SECRET} --from-literal=urls=URL'"
+        ) from None
+    try:
+        async with asyncio.timeout(timeout_s):
+            while True:
+                state = notifier.parse_state(await secrets.read(api, notifier.SECRET))
+                if state.test.request == request:
+                    return state.test
+                await asyncio.sleep(_POLL_S)
+    except TimeoutError:
+        raise ConfigError(
+            f"no master has answered in {timeout_s:g} s: see addon-alerts in 'wherry status'"
+        ) from None

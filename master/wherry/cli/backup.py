@@ -1,6 +1,5 @@
 """`wherry backup`: one archive with the store and every key, token and setting of a master."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
@@ -14,27 +13,24 @@ from wherry.machine.directory import default_directory
 from wherry.process.flags import FILE, Flag, with_flags
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
-    """The flags of `wherry backup`, which select the data directory and extra files to save."""
-
-    data_dir: DataDir = None
-    include: Annotated[
-        tuple[Path, ...], FILE, "A further file to save; repeat for several.", Flag(metavar="FILE")
-    ] = ()
-
-
 @click.command("backup")
 @click.argument("file", type=FILE)
-@with_flags(Flags)
-def command(flags: Flags, file: Path) -> None:
+@with_flags
+def command(
+    *,
+    file: Path,
+    data_dir: DataDir = None,
+    include: Annotated[
+        tuple[Path, ...], FILE, "A further file to save; repeat for several.", Flag(metavar="FILE")
+    ] = (),
+) -> None:
     """Save the store and every key, token and setting of this master to FILE.
 
     The master may be running or stopped. FILE holds all keys of the cluster, and no volumes.
     """
     file = file.resolve()
-    directory = (flags.data_dir or default_directory()).absolute()
-    contents = save(file, directory, flags.include, int(SystemClock().now()), _warn)
+    directory = (data_dir or default_directory()).absolute()
+    contents = save(file, directory, include, int(SystemClock().now()), _warn)
     click.echo(f"Saved master {contents.name} to {file} ({format_size(file.stat().st_size)}).")
     for path in contents.named:
         click.echo(f"It includes {path}.")

@@ -5,10 +5,9 @@ import re
 import secrets
 import sys
 from base64 import b64decode, b64encode
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
-from pathlib import Path
 from typing import Annotated, Final
 
 import click
@@ -34,12 +33,11 @@ from wherry.api.objects.cluster_link import (
     LinkSpec,
 )
 from wherry.api.times import format_time
-from wherry.cli.access import Context, Kubeconfig, load
+from wherry.cli.access import Access
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
-from wherry.client.rest import RestApi
 from wherry.machine.plan import at
-from wherry.process.flags import Flag, with_parameters
+from wherry.process.flags import Flag, with_flags
 
 FIRST_LISTEN_PORT: Final = 51830
 """The first UDP port for cluster links; the overlay's WireGuard uses 51820 and 51821."""
@@ -62,7 +60,7 @@ def command() -> None:
 
 @command.command()
 @_peer
-@with_parameters
+@with_flags
 def link(
     *,
     name: str,
@@ -91,8 +89,7 @@ def link(
         "How long --token waits for the connection; 0 does not wait.",
         Flag(metavar="SECONDS"),
     ] = 120,
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Link this cluster to another cluster, which gets the local name NAME.
 
@@ -101,7 +98,7 @@ def link(
     """
     if token is None:
         ttl_s = _ttl_s(ttl or "24h")
-        _run(kubeconfig, context, lambda api: _invite(api, name, gateways, endpoints, port, ttl_s))
+        access.run(lambda api: _invite(api, name, gateways, endpoints, port, ttl_s))
     elif port or ttl:
         raise ConfigError("--port and --ttl belong to the command that makes the token")
     else:
@@ -109,13 +106,13 @@ def link(
         if endpoints:
             theirs = int(given.endpoints[0].rpartition(":")[2])
             given = msgspec.structs.replace(given, endpoints=_endpoints(endpoints, theirs))
-        _run(kubeconfig, context, lambda api: _accept(api, name, gateways, given, timeout))
+        access.run(lambda api: _accept(api, name, gateways, given, timeout))
 
 
 @command.command()
 @_peer
-@with_parameters
-def unlink(*, name: str, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
+@with_flags
+def unlink(*, name: str, access: Access) -> None:
     """Remove the link to the cluster NAME, with its tunnel and its imported Services."""
 
     async def remove(api: Api) -> None:
@@ -127,15 +124,7 @@ def unlink(*, name: str, kubeconfig: Kubeconfig = None, context: Context = "") -
         await api.delete(CLUSTER_LINK, name)
         click.echo(f"unlinked {name}; run 'wherry cluster unlink' in that cluster too")
 
-    _run(kubeconfig, context, remove)
-
-
-def _run(kubeconfig: Path | None, context: str, use: Callable[[Api], Awaitable[None]]) -> None:
-    async def run() -> None:
-        async with RestApi(load(kubeconfig, context)) as api:
-            await use(api)
-
-    asyncio.run(run())
+    access.run(remove)
 
 
 def _read_input() -> str:

@@ -10,20 +10,19 @@ import socket
 import threading
 import webbrowser
 from contextlib import suppress
-from functools import partial
 from typing import Annotated, Final
 
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.access import Context, Kubeconfig, load
-from wherry.process.flags import with_parameters
+from wherry.cli.access import Access
+from wherry.process.flags import with_flags
 
 DEFAULT_PORT: Final = 6480
 
 
 @click.command("dashboard")
-@with_parameters
+@with_flags
 def command(
     *,
     port: Annotated[
@@ -32,8 +31,7 @@ def command(
         f"Port on 127.0.0.1; 0 takes a free one.  [default: {DEFAULT_PORT}, or a free one]",
     ] = None,
     no_browser: Annotated[bool, "Only print the URL."] = False,
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Show the cluster in a browser: what is wrong and why, now and in the past.
 
@@ -44,7 +42,7 @@ def command(
             "the dashboard needs the extra 'dashboard': in a checkout run ./scripts/env lab, "
             "or else pip install 'wherry[dashboard] @ git+URL'"
         )
-    load(kubeconfig, context)  # a mistake is reported before the slow import
+    access.load()  # a mistake is reported before the slow import
     from wherry.dashboard.server import serve
 
     def ready(url: str, once: str) -> None:
@@ -54,13 +52,13 @@ def command(
         if not no_browser and _has_screen():  # some browsers' commands do not return
             threading.Thread(target=webbrowser.open, args=(once,), daemon=True).start()
 
-    flags = ["--kubeconfig", str(kubeconfig)] if kubeconfig else []
-    flags += ["--context", context] if context else []
+    flags = ["--kubeconfig", str(access.kubeconfig)] if access.kubeconfig else []
+    flags += ["--context", access.context] if access.context else []
     # uvicorn shuts down at a signal, and then raises it again. A script's `&` leaves SIGINT ignored.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     with _listen(port) as listener, suppress(KeyboardInterrupt):
-        asyncio.run(serve(partial(load, kubeconfig, context), flags, listener, ready))
+        asyncio.run(serve(access.load, flags, listener, ready))
 
 
 def _has_screen() -> bool:

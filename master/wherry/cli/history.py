@@ -14,7 +14,7 @@ from wherry.api.discovery import AGGREGATED, PATHS, find_kind, parse_served
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.history import Change, Gap, Span, parse_moment
 from wherry.api.kinds import Kind
-from wherry.cli.access import Context, Kubeconfig, Namespace, load
+from wherry.cli.access import Access, Namespace
 from wherry.client import history
 from wherry.client.rest import RestApi
 from wherry.explain.ask import parse_object
@@ -56,13 +56,12 @@ class Flags:
         "short: one line for each change, with its fields. json: one object for each.",
         Flag("-o", "--output"),
     ] = "diff"
-    kubeconfig: Kubeconfig = None
-    context: Context = ""
+    access: Access
 
 
 @click.command("history", context_settings={"show_default": True})
 @click.argument("words", metavar="[TYPE/NAME]", nargs=-1)
-@with_flags(Flags)
+@with_flags
 def command(flags: Flags, words: tuple[str, ...]) -> None:
     """Show who changed an object, when, and what; the object may be deleted.
 
@@ -84,7 +83,7 @@ def _moment(flag: str, text: str, now: float, default: float) -> float:
 
 
 async def _run(flags: Flags, word: str, name: str) -> None:
-    config = load(flags.kubeconfig, flags.context)
+    config = flags.access.load()
     async with RestApi(config) as api:
         await history.required_span(api)
         documents = [await api.request("GET", p, headers={"Accept": AGGREGATED}) for p in PATHS]
@@ -104,7 +103,7 @@ async def _run(flags: Flags, word: str, name: str) -> None:
 
 
 async def _list(flags: Flags) -> None:
-    config = load(flags.kubeconfig, flags.context)
+    config = flags.access.load()
     namespace = "" if flags.all_namespaces else flags.namespace or config.namespace
     async with RestApi(config) as api:
         span = await history.required_span(api)

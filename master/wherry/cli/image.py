@@ -7,10 +7,9 @@ from typing import Annotated, Final
 import click
 
 from wherry.api.errors import UnavailableError
-from wherry.cli.access import Context, Kubeconfig
-from wherry.cli.access import load as load_kubeconfig
+from wherry.cli.access import Access
 from wherry.machine.image_archive import image_names, send_to_nodes, uncompressed
-from wherry.process.flags import with_parameters
+from wherry.process.flags import with_flags
 
 _FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 
@@ -22,16 +21,15 @@ def command() -> None:
 
 @command.command()
 @click.argument("file", type=_FILE)
-@with_parameters
+@with_flags
 def load(
     *,
     file: Path,
     node: Annotated[tuple[str, ...], "Only to this node; repeat for several."] = (),
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Load an archive of `docker save`, plain or gzipped, into all nodes."""
-    config = load_kubeconfig(kubeconfig, context)
+    config = access.load()
     with uncompressed(file) as archive:
         images = image_names(archive, file)
 

@@ -44,7 +44,7 @@ from wherry.machine.settings.flags import parse
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.settings.values import NOT_KEPT, Values, as_list
 from wherry.process.config_file import read_config
-from wherry.process.flags import FILE, Flag, with_parameters
+from wherry.process.flags import FILE, Flag, with_flags
 from wherry.system.text import read_text
 
 
@@ -54,7 +54,7 @@ from wherry.system.text import read_text
     options_metavar="[OPTIONS] [FLAGS OF 'wherry up']",
 )
 @click.argument("up_flags", nargs=-1, type=click.UNPROCESSED, metavar="")
-@with_parameters
+@with_flags
 def command(
     *,
     up_flags: tuple[str, ...],

@@ -10,12 +10,12 @@ from wherry.machine.directory import installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.run import join
 from wherry.machine.settings.files import set_flags
-from wherry.process.flags import DIRECTORY, Flag, with_parameters
+from wherry.process.flags import DIRECTORY, Flag, with_flags
 
 
 @click.command("join", context_settings={"show_default": True})
 @click.argument("token")
-@with_parameters
+@with_flags
 def command(
     *,
     token: str,

@@ -9,7 +9,7 @@ from wherry.cli.access import DataDir
 from wherry.client.kubeconfig import user_files
 from wherry.machine.directory import default_directory
 from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
-from wherry.process.flags import with_parameters
+from wherry.process.flags import with_flags
 
 
 @click.group("kubeconfig", context_settings={"show_default": True})
@@ -19,7 +19,7 @@ def command() -> None:
 
 @command.command("merge")
 @click.argument("name", default="wherry")
-@with_parameters
+@with_flags
 def merge_command(*, name: str, data_dir: DataDir = None) -> None:
     """Add the cluster to kubectl's kubeconfig as context NAME, and make it the current context."""
     path = file_to_change(user_files(os.environ, Path.home()), name)

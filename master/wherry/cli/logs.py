@@ -25,13 +25,13 @@ from wherry.api.log_search import (
     format_nano_time,
 )
 from wherry.api.times import parse_time
-from wherry.cli.access import Context, Kubeconfig, Namespace, load
+from wherry.cli.access import Access, Namespace
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.log_search import search
 from wherry.client.rest import RestApi
 from wherry.explain.rest_reader import RestReader
-from wherry.process.flags import Flag, with_parameters
+from wherry.process.flags import Flag, with_flags
 
 TIMEOUT_S: Final = 60.0
 """The timeout of a log search: longer than the API server waits for an agent, whose failure it
@@ -57,7 +57,7 @@ def _moment(_context: click.Context, _flag: click.Parameter, text: str) -> int:
 
 @click.command("logs")
 @click.argument("object_", metavar="[POD | TYPE/NAME]", default="")
-@with_parameters
+@with_flags
 def command(
     *,
     object_: str,
@@ -87,15 +87,14 @@ def command(
         "With pod and container, as one object on each line, or the text alone.",
         Flag("-o", "--output", show_default=True),
     ] = "text",
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Search and follow the logs of a namespace's pods, deleted ones included.
 
     Such as `wherry logs deployment/web --since 1h --grep 'ERROR|WARN'`. The exit code is 1 if
     lines are missing because a node did not answer, or if a name matches nothing.
     """
-    config = load(kubeconfig, context)
+    config = access.load()
     namespace = ALL_NAMESPACES if all_namespaces else namespace or config.namespace
     kind, name = _object(object_, config)
     owner = f"{kind.kind}/{name}" if name else ""

@@ -12,14 +12,14 @@ from wherry.addons.backup.catalogue import runs
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.cli.access import Context, Kubeconfig, load
+from wherry.cli.access import Access
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.machine.recovery.file import Recovery, parse_location, shown
 from wherry.machine.recovery.master import newest_archive, snapshots
 from wherry.machine.recovery.setup import setup as set_up
 from wherry.process.config_file import read_config
-from wherry.process.flags import FILE, Flag, with_parameters
+from wherry.process.flags import FILE, Flag, with_flags
 from wherry.system.text import read_text
 
 _S3_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
@@ -38,7 +38,7 @@ def command() -> None:
 @command.command()
 @click.argument("location")
 @click.argument("file", type=FILE)
-@with_parameters
+@with_flags
 def setup(
     *,
     location: str,
@@ -63,8 +63,7 @@ def setup(
         "Download and check each claim's backup about monthly.  [default: yes for a new location]",
         Flag("--verify/--no-verify"),
     ] = None,
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Send the cluster's backups to LOCATION, and write the recovery FILE.
 
@@ -78,9 +77,9 @@ def setup(
     if location.startswith("/") and not Path(location).is_dir():
         raise ConfigError(f"{location} is no directory: mount the share there, on every machine")
     files = {"ca.crt": cacert, "ssh-key": ssh_key, "known_hosts": known_hosts}
-    access = {key: read_text(path).strip() + "\n" for key, path in files.items() if path}
+    login = {key: read_text(path).strip() + "\n" for key, path in files.items() if path}
     if location.startswith("s3:"):
-        access |= {name: value for name in _S3_VARIABLES if (value := os.environ.get(name))}
+        login |= {name: value for name in _S3_VARIABLES if (value := os.environ.get(name))}
     schedule = {
         "time": time,
         "keep-daily": keep_daily,
@@ -91,26 +90,23 @@ def setup(
     if verify is not None:
         given["verify"] = str(verify).lower()
 
-    async def run() -> None:
-        async with RestApi(load(kubeconfig, context)) as api:
-            done = await set_up(api, location, file, access, given)
-            click.echo(f"backups go to {shown(location)}")
-            click.echo(f"{file} opens all of them: keep it safe, away from the cluster's machines")
-            click.echo(_VERIFIES if done.verifies else _DOES_NOT_VERIFY)
-            if done.unsaved:
-                click.echo(
-                    f"warning: this location has no backup of {len(done.unsaved)} claim(s) that had "
-                    f"one, such as {done.unsaved[0]}: run 'wherry volume backup --all'",
-                    err=True,
-                )
-            try:
-                await api.list(backup.BACKUP_TASK, limit=1)
-            except NotFoundError:
-                click.echo(
-                    "warning: nothing is saved until the masters have --enable backup", err=True
-                )
+    async def run(api: RestApi) -> None:
+        done = await set_up(api, location, file, login, given)
+        click.echo(f"backups go to {shown(location)}")
+        click.echo(f"{file} opens all of them: keep it safe, away from the cluster's machines")
+        click.echo(_VERIFIES if done.verifies else _DOES_NOT_VERIFY)
+        if done.unsaved:
+            click.echo(
+                f"warning: this location has no backup of {len(done.unsaved)} claim(s) that had "
+                f"one, such as {done.unsaved[0]}: run 'wherry volume backup --all'",
+                err=True,
+            )
+        try:
+            await api.list(backup.BACKUP_TASK, limit=1)
+        except NotFoundError:
+            click.echo("warning: nothing is saved until the masters have --enable backup", err=True)
 
-    asyncio.run(run())
+    access.run(run)
     if location.startswith("/") and Path(location).stat().st_dev == Path("/").stat().st_dev:
         click.echo(f"warning: {location} is on this machine's system disk, and no share", err=True)
 

@@ -1,6 +1,5 @@
 """`wherry restore`: makes this machine a lone master, from a backup."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
@@ -16,45 +15,42 @@ from wherry.machine.settings.last_start import last_settings
 from wherry.process.flags import DIRECTORY, FILE, with_flags
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
-    """The flags of `wherry restore`: the restored master's data directory, name and address."""
-
+@click.command("restore")
+@click.argument("file", type=FILE)
+@with_flags
+def command(
+    *,
+    file: Path,
     data_dir: Annotated[
         Path | None,
         DIRECTORY,
         "Empty, or a stopped master's.  [default: ~/.wherry, /var/lib/wherry for root]",
-    ] = None
-    name: Annotated[str, "This master's name.  [default: that of the saved one]"] = ""
-    address: Annotated[str, "The address others reach it at.  [default: the saved one]"] = ""
-    datastore: Datastore
+    ] = None,
+    name: Annotated[str, "This master's name.  [default: that of the saved one]"] = "",
+    address: Annotated[str, "The address others reach it at.  [default: the saved one]"] = "",
+    datastore: Datastore,
     keep_credentials: Annotated[
         bool, "Keep this master's keys, certificates and tokens, as after a 'wherry rotate'."
-    ] = False
+    ] = False,
     force: Annotated[
         bool, "Even if a majority of the old cluster answers, or revoked credentials return."
-    ] = False
-
-
-@click.command("restore")
-@click.argument("file", type=FILE)
-@with_flags(Flags)
-def command(flags: Flags, file: Path) -> None:
+    ] = False,
+) -> None:
     """Restore a FILE of 'wherry backup', making this machine the cluster's only master.
 
     Stop all masters of the cluster first: the command refuses while a majority of them answers. The
     replaced files are kept in the data directory, and volumes are not touched.
     """
-    directory = (flags.data_dir or default_directory()).absolute()
+    directory = (data_dir or default_directory()).absolute()
     source = click.get_current_context().get_parameter_source("datastore_endpoint")
     done = restore(
         file,
         directory,
-        name=flags.name,
-        address=flags.address,
-        force=flags.force,
-        keep_credentials=flags.keep_credentials,
-        datastore=None if source is ParameterSource.DEFAULT else flags.datastore,
+        name=name,
+        address=address,
+        force=force,
+        keep_credentials=keep_credentials,
+        datastore=None if source is ParameterSource.DEFAULT else datastore,
     )
     click.echo(
         f"Restored master {done.host.name} ({done.host.address}) to {directory}: {done.keys} keys, "

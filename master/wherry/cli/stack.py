@@ -1,11 +1,10 @@
 """`wherry stack`: converts Compose files to Kubernetes objects, and deploys or removes those."""
 
-import asyncio
 import json
 import os
 import re
 import shlex
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -16,10 +15,10 @@ import click
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.api.yaml_text import encode_all
-from wherry.cli.access import Context, Kubeconfig, load
+from wherry.cli.access import Access
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
-from wherry.process.flags import Flag, with_flags, with_parameters
+from wherry.process.flags import Flag, with_flags
 from wherry.stack import parser
 from wherry.stack.convert import convert
 from wherry.stack.deploy import CLAIM, WORKLOADS, Deployer, find, rewrites_key
@@ -78,8 +77,7 @@ def command() -> None:
 
 @command.command()
 @_name
-@with_flags(_Project)
-@with_parameters
+@with_flags
 def deploy(
     *,
     name: str,
@@ -95,8 +93,7 @@ def deploy(
         Flag(metavar="SERVICE"),
     ] = (),
     timeout: _Timeout = 900,
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Create or update a stack, and delete the objects that its Compose files no longer define."""
     parsed, first = _converted(parser.Request(name=name, **asdict(flags)), _say)
@@ -121,12 +118,12 @@ def deploy(
         if not dry_run:
             click.echo(stacks(await find(api, _LISTED, stack.name)))
 
-    _with_api(kubeconfig, context, run)
+    access.run(run)
 
 
 @command.command("convert")
 @_name
-@with_flags(_Project)
+@with_flags
 def convert_(name: str, flags: _Project) -> None:
     """Print a stack's Kubernetes manifests; notes on the conversion go to standard error."""
     say = partial(_say, err=True)
@@ -144,18 +141,18 @@ def convert_(name: str, flags: _Project) -> None:
 
 
 @command.command()
-@with_parameters
-def ls(*, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
+@with_flags
+def ls(*, access: Access) -> None:
     """List the stacks, including removed ones whose PersistentVolumeClaims still exist."""
-    click.echo(stacks(_with_api(kubeconfig, context, lambda api: find(api, _LISTED))))
+    click.echo(stacks(access.run(lambda api: find(api, _LISTED))))
 
 
 @command.command()
 @_name
-@with_parameters
-def ps(*, name: str, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
+@with_flags
+def ps(*, name: str, access: Access) -> None:
     """List the pods of a stack."""
-    pods = _with_api(kubeconfig, context, lambda api: find(api, [kinds.POD], name))
+    pods = access.run(lambda api: find(api, [kinds.POD], name))
     if not pods:
         raise ConfigError(f"no pods found in stack {name}")
     click.echo(tasks(pods, SystemClock().now()))
@@ -163,19 +160,16 @@ def ps(*, name: str, kubeconfig: Kubeconfig = None, context: Context = "") -> No
 
 @command.command()
 @_name
-@with_parameters
+@with_flags
 def rm(
     *,
     name: str,
     volumes: Annotated[bool, "Also delete its claims, and so their data."] = False,
     timeout: _Timeout = 900,
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Remove a stack. Its namespace is kept, and so are its claims unless --volumes is given."""
-    _with_api(
-        kubeconfig, context, lambda api: Deployer(api, name, _say, timeout).remove(volumes=volumes)
-    )
+    access.run(lambda api: Deployer(api, name, _say, timeout).remove(volumes=volumes))
 
 
 def _converted(request: parser.Request, say: Callable[[str], None]) -> tuple[Project, Stack]:
@@ -197,14 +191,6 @@ def _accepted(stack: Stack) -> Stack:
 def _refuse(reasons: Collection[str]) -> None:
     if reasons:
         raise ConfigError("\n  ".join(["the stack is refused:", *map(printable, reasons)]))
-
-
-def _with_api(kubeconfig: Path | None, context: str, use: Callable[[RestApi], Awaitable[T]]) -> T:
-    async def run() -> T:
-        async with RestApi(load(kubeconfig, context)) as api:
-            return await use(api)
-
-    return asyncio.run(run())
 
 
 def _say(text: str, *, err: bool = False) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import sys
-from dataclasses import dataclass
 
 import click
 
@@ -22,25 +21,17 @@ from wherry.machine.status.rows import Level, Row
 from wherry.process.flags import Output, with_flags
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
-    """The flags of `wherry status`: the data directory to examine, and the output format."""
-
-    data_dir: DataDir = None
-    output: Output = "text"
-
-
 @click.command("status")
-@with_flags(Flags)
-def command(flags: Flags) -> None:
+@with_flags
+def command(*, data_dir: DataDir = None, output: Output = "text") -> None:
     """Report the health of this machine and of the masters, with a remedy for each problem.
 
     Exit code 0: all is well; 1: something needs attention; 2: something fails, or nothing runs;
     3: the data directory cannot be examined.
     """
-    directory, facts = (flags.data_dir or own_directory()).absolute(), None
+    directory, facts = (data_dir or own_directory()).absolute(), None
     try:
-        directory = (flags.data_dir or default_directory()).absolute()
+        directory = (data_dir or default_directory()).absolute()
         facts = asyncio.run(gather(directory, SystemClock().now()))
     except ConfigError as error:
         rows, text = [Row("directory", Level.UNKNOWN, str(error))], f"UNKNOWN: {error}"
@@ -53,7 +44,7 @@ def command(flags: Flags) -> None:
     else:
         rows = judge(facts)
         text = format_report(str(directory), rows)
-    if flags.output == "json":
+    if output == "json":
         text = json.dumps(as_json(str(directory), rows, facts), indent=2)
     click.echo(text)
     sys.exit(worst(rows))

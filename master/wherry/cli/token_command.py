@@ -10,7 +10,7 @@ from wherry.api.errors import ConfigError
 from wherry.machine.directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.new_token import create_token
-from wherry.process.flags import DIRECTORY, with_parameters
+from wherry.process.flags import DIRECTORY, with_flags
 
 TTL: Final = {"node": "24h", "master": "2h"}
 """Default lifetimes of tokens, which are kubeadm's."""
@@ -22,7 +22,7 @@ def command() -> None:
 
 
 @command.command("create", context_settings={"show_default": True})
-@with_parameters
+@with_flags
 def create(
     *,
     role: Annotated[

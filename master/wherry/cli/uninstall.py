@@ -15,11 +15,11 @@ from wherry.machine.install.plan import first_record
 from wherry.machine.install.removal import plan_removal
 from wherry.machine.install.wanted import wanted as wanted_from
 from wherry.machine.masters.leave import leave, set_store_aside
-from wherry.process.flags import with_parameters
+from wherry.process.flags import with_flags
 
 
 @click.command("uninstall")
-@with_parameters
+@with_flags
 def command(
     *,
     purge: Annotated[bool, "Also remove volumes, store, keys, images and settings."] = False,

@@ -42,7 +42,6 @@ from wherry.machine.up.prepare import discard_directory
 from wherry.machine.up.real_node import refuse_default_runtime, refuse_installed
 from wherry.machine.up.supervise import MovedError, supervise
 from wherry.process.command import process_command
-from wherry.process.flags import with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.spare import fork_spares
 from wherry.process.supervisor import STOP_ALL_S
@@ -69,7 +68,6 @@ class _Command(click.Command):
 
 
 @process_command("up", cls=_Command)
-@with_flags(Settings)
 def command(process: ProcessOptions, flags: Settings) -> None:
     """Run and supervise all processes of this machine, until told to stop."""
     values, config, arguments = click.get_current_context().meta[_GIVEN]

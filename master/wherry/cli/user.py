@@ -27,12 +27,12 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
-from wherry.cli.access import Context, Kubeconfig, load
+from wherry.cli.access import Access
 from wherry.client.credentials import StaticCredentials, read_pem
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.explain.answer import plain
-from wherry.process.flags import Flag, with_parameters
+from wherry.process.flags import Flag, with_flags
 from wherry.process.text_table import format_columns
 
 _USER: Final = "wherry.io/user"
@@ -71,7 +71,7 @@ def command() -> None:
 
 @command.command("add", context_settings={"show_default": True})
 @click.argument("name", callback=_checked_name)
-@with_parameters
+@with_flags
 def add(
     *,
     name: str,
@@ -88,14 +88,13 @@ def add(
         "The URL at which the user reaches the API.  [default: that of your kubeconfig]",
         Flag(callback=_checked_server),
     ] = "",
-    kubeconfig: Kubeconfig = None,
-    context: Context = "",
+    access: Access,
 ) -> None:
     """Give NAME a role in a namespace, and print the user's kubeconfig.
 
     For a user who exists, it adds the namespace or changes the role, and prints the same token.
     """
-    config = load(kubeconfig, context)
+    config = access.load()
     token = asyncio.run(_add(config, name, namespace, role))
     click.echo(_format_kubeconfig(config, server, name, namespace, token), nl=False)
     if not server and re.match(r"https://(127\.|localhost|\[::1\])", config.server):
@@ -103,10 +102,10 @@ def add(
 
 
 @command.command("list")
-@with_parameters
-def list_users(*, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
+@with_flags
+def list_users(*, access: Access) -> None:
     """Show each user's namespaces and roles, also those from bindings that others made."""
-    rows = asyncio.run(_rows(load(kubeconfig, context)))
+    rows = access.run(_rows)
     if not rows:
         _note("There are no users: 'wherry user add' makes one")
         return
@@ -117,13 +116,13 @@ def list_users(*, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
 
 @command.command("remove")
 @click.argument("name", callback=_checked_name)
-@with_parameters
-def remove(*, name: str, kubeconfig: Kubeconfig = None, context: Context = "") -> None:
+@with_flags
+def remove(*, name: str, access: Access) -> None:
     """End the token of NAME on all masters, and name the access that the user may have kept.
 
     The user's namespaces and their pods stay.
     """
-    left = asyncio.run(_remove(load(kubeconfig, context), name))
+    left = access.run(lambda api: _remove(api, name))
     click.echo(f"user {name} removed")
     if left:
         click.echo(f"{name} could have made or copied these. Delete what you do not recognise:")
@@ -226,11 +225,10 @@ def _format_kubeconfig(
     return yaml.safe_dump(document, sort_keys=False)
 
 
-async def _rows(config: ClientConfig) -> list[tuple[str, ...]]:
-    async with RestApi(config) as api:
-        accounts = await _list(api, kinds.SERVICE_ACCOUNT, fence.USERS, labels=_USER)
-        bindings = await _bindings(api)
-        fenced = await _list(api, kinds.NAMESPACE, labels=f"{fence.LABEL}=true")
+async def _rows(api: RestApi) -> list[tuple[str, ...]]:
+    accounts = await _list(api, kinds.SERVICE_ACCOUNT, fence.USERS, labels=_USER)
+    bindings = await _bindings(api)
+    fenced = await _list(api, kinds.NAMESPACE, labels=f"{fence.LABEL}=true")
     is_fenced = {each["metadata"]["name"] for each in fenced}
     rows: list[tuple[str, ...]] = []
     for name in (each["metadata"]["name"] for each in accounts):
@@ -245,29 +243,28 @@ async def _rows(config: ClientConfig) -> list[tuple[str, ...]]:
     return rows
 
 
-async def _remove(config: ClientConfig, name: str) -> list[tuple[str, str]]:
+async def _remove(api: RestApi, name: str) -> list[tuple[str, str]]:
     """Delete the user's objects; return each thing that may be left, with what it allows."""
-    async with RestApi(config) as api:
-        account = await _get(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
-        own = [each for each in await _bindings(api) if _names(each, name)]
-        if not account and not own:
-            raise ConfigError(f"there is no user {name}: 'wherry user list' shows the users")
-        await _delete(api, kinds.SECRET, await _get(api, kinds.SECRET, name, fence.USERS))
-        await _delete(api, kinds.SERVICE_ACCOUNT, account)
-        for binding in own:
-            if (
-                binding["metadata"]["name"] == f"wherry-user-{name}"
-                and binding["kind"] == "RoleBinding"
-            ):
-                await _delete(api, kinds.ROLE_BINDING, binding)
-        writing = (each["metadata"] for each in own if each["roleRef"]["name"] != "view")
-        namespaces = {*_edited(account), *(meta.get("namespace", "") for meta in writing)} - {""}
-        left = list(_left_bindings(await _bindings(api), name, namespaces))
-        for namespace in sorted(namespaces):
-            secrets = await _list(api, kinds.SECRET, namespace, fields=f"type={_TOKEN}")
-            accounts = await _list(api, kinds.SERVICE_ACCOUNT, namespace)
-            left += [(_shown(each), "a token that never expires") for each in secrets]
-            left += [(_shown(each), "its tokens last until it is deleted") for each in accounts]
+    account = await _get(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
+    own = [each for each in await _bindings(api) if _names(each, name)]
+    if not account and not own:
+        raise ConfigError(f"there is no user {name}: 'wherry user list' shows the users")
+    await _delete(api, kinds.SECRET, await _get(api, kinds.SECRET, name, fence.USERS))
+    await _delete(api, kinds.SERVICE_ACCOUNT, account)
+    for binding in own:
+        if (
+            binding["metadata"]["name"] == f"wherry-user-{name}"
+            and binding["kind"] == "RoleBinding"
+        ):
+            await _delete(api, kinds.ROLE_BINDING, binding)
+    writing = (each["metadata"] for each in own if each["roleRef"]["name"] != "view")
+    namespaces = {*_edited(account), *(meta.get("namespace", "") for meta in writing)} - {""}
+    left = list(_left_bindings(await _bindings(api), name, namespaces))
+    for namespace in sorted(namespaces):
+        secrets = await _list(api, kinds.SECRET, namespace, fields=f"type={_TOKEN}")
+        accounts = await _list(api, kinds.SERVICE_ACCOUNT, namespace)
+        left += [(_shown(each), "a token that never expires") for each in secrets]
+        left += [(_shown(each), "its tokens last until it is deleted") for each in accounts]
     return left
 
 

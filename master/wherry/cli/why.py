@@ -12,7 +12,7 @@ from wherry.api import Json
 from wherry.api.discovery import find_kind
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
-from wherry.cli.access import Context, Kubeconfig, Namespace, load
+from wherry.cli.access import Access, Namespace
 from wherry.client.clock import SystemClock
 from wherry.control.explanation import BROKEN, WAITING, Ref, worst
 from wherry.explain.answer import format_text, to_json
@@ -72,13 +72,12 @@ class _Flags:
         bool, "Also show every node, pod, score, event, rule and remedy.", Flag("-v", "--verbose")
     ] = False
     output: Output = "text"
-    kubeconfig: Kubeconfig = None
-    context: Context = ""
+    access: Access
 
 
 @click.command("why", context_settings={"show_default": True})
 @click.argument("words", metavar="[TYPE/NAME]", nargs=-1)
-@with_flags(_Flags)
+@with_flags
 def command(flags: _Flags, words: tuple[str, ...]) -> None:
     """Explain the state of an object, what would help, and which component acts next.
 
@@ -86,7 +85,7 @@ def command(flags: _Flags, words: tuple[str, ...]) -> None:
     argument, list everything that is wrong. With `--from pod/A --to svc/B:80`, follow a connection.
     """
     _check(flags, words)
-    config = load(flags.kubeconfig, flags.context)
+    config = flags.access.load()
     namespace = flags.namespace or config.namespace
     with closing(reader_at(config, SystemClock(), flags.at)) as server:
         answer = partial(_object, words) if words else _connection if flags.source else _everything

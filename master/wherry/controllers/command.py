@@ -22,7 +22,7 @@ from wherry.controllers.node.zones import EvictionRates
 from wherry.pki.subject import KeyPair
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, FILE, Flag, duration_s, with_flags
+from wherry.process.flags import DIRECTORY, FILE, Flag, duration_s
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.system.memory import collect_regularly
 from wherry.system.text import decode
@@ -226,7 +226,6 @@ class Flags:
 
 
 @process_command("controller-manager", health_port=10257)
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Run the control loops."""
     if flags.manifests_masters and not flags.service_account_private_key_file:

@@ -23,7 +23,7 @@ from wherry.pki.tls import TlsFiles
 from wherry.process.addon import Master
 from wherry.process.client import ClientFlags, default_identity
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, FILE, with_flags
+from wherry.process.flags import DIRECTORY, FILE
 from wherry.process.run import ProcessOptions, Runtime, run
 
 
@@ -82,7 +82,6 @@ async def _archive(directory: Path, clock: Clock, send: Callable[[Path], Awaitab
 
 
 @process_command("addon")
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Run an add-on's controllers; 'wherry up --enable NAME' starts this on each master."""
     name = addon_identity(flags.name)

@@ -11,7 +11,6 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command, read_flags
-from wherry.process.flags import with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.scheduler.component import Scheduler, SchedulerConfig
 from wherry.scheduler.config.configuration import decode, flags_of, published, read_document
@@ -62,7 +61,6 @@ def read_config(command: click.Command, path: Path) -> dict[str, Any]:
 
 
 @process_command("scheduler", health_port=10259, read_config=read_config)
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Bind pods to nodes."""
     given: dict[str, Any] = dict(click.get_current_context().meta.get(_GIVEN, {}))

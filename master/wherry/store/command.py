@@ -13,7 +13,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
+from wherry.process.flags import DIRECTORY, FILE, Flag
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.store.backup.flags import SnapshotFlags
 from wherry.store.backup.saver import ScheduledSnapshots
@@ -87,7 +87,6 @@ class Flags:
 
 
 @process_command("store", health_port=2382, cls=StoreCommand)
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Run a member of the replicated key-value store, or administer one with a subcommand."""
     if click.get_current_context().invoked_subcommand is not None:

@@ -32,7 +32,7 @@ from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
-from wherry.process.flags import PORT, Flag, with_flags
+from wherry.process.flags import PORT, Flag
 from wherry.process.neighbours import NeighbourFlags
 from wherry.process.reload import CertificateReload
 from wherry.process.run import ProcessOptions, Runtime, run
@@ -109,7 +109,6 @@ class Flags:
 
 
 @process_command("agent", health_port=10248)
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Run the pods that are bound to this node."""
     labels = dict(_pair("--node-label", text) for text in flags.node_label)

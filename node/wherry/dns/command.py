@@ -19,7 +19,7 @@ from wherry.host.resolver import ResolvConf
 from wherry.host.thread import HostThread
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, Flag, with_flags
+from wherry.process.flags import DIRECTORY, Flag
 from wherry.process.run import ProcessOptions, Runtime, run
 
 log = logging.getLogger(__name__)
@@ -63,7 +63,6 @@ class Flags:
 
 
 @process_command("dns", health_port=10258)
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Answer the cluster's names on this node, also while every master is dead."""
 

@@ -18,7 +18,7 @@ from wherry.host.nft import NftCommand, removal
 from wherry.host.thread import HostError, HostThread
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, Flag, with_flags
+from wherry.process.flags import DIRECTORY, Flag
 from wherry.process.health import Health
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.proxy.balancer.component import announce
@@ -117,7 +117,6 @@ class Flags:
 
 
 @process_command("proxy", health_port=_HEALTH_PORT)
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Make Services reachable from this node, and enforce NetworkPolicies."""
 

@@ -23,7 +23,7 @@ from wherry.overlay.packets import SocketPackets
 from wherry.overlay.plan import CNI_FILE, CNI_PLUGINS, HostOptions
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, Flag, with_flags
+from wherry.process.flags import DIRECTORY, Flag
 from wherry.process.run import ProcessOptions, Runtime, run
 
 
@@ -74,7 +74,6 @@ class Flags:
 
 
 @process_command("overlay", health_port=10254)
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Lease a pod subnet for this node and route to every other node's."""
     config = OverlayConfig(

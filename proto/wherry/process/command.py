@@ -3,7 +3,6 @@
 A process package has a `command.py` with
 
     @process_command("scheduler", health_port=10259)
-    @with_flags(Flags)
     def command(process: ProcessOptions, flags: Flags) -> None:
         run(main, process)
 
@@ -20,7 +19,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.process.config import parse_flags
-from wherry.process.flags import PORT
+from wherry.process.flags import PORT, with_flags
 from wherry.process.run import ProcessOptions
 from wherry.system.text import read_text
 
@@ -32,7 +31,7 @@ def process_command(
     cls: type[click.Command] = click.Command,
     read_config: "ReadConfig | None" = None,
 ) -> Callable[[Callable[..., None]], click.Command]:
-    """Make a click command of a function whose first argument is `process: ProcessOptions`.
+    """Make a click command of a function that takes `process: ProcessOptions`, and its flags.
 
     `cls` is the command's class, where it is to be a group with subcommands; `read_config` replaces
     `read_flags` for a command that also takes another kind of file.
@@ -44,6 +43,8 @@ def process_command(
             context.default_map = {**(context.default_map or {}), **found}
 
     def decorate(function: Callable[..., None]) -> click.Command:
+        function = with_flags(function)
+
         @click.command(name, cls=cls, context_settings={"show_default": True})
         @click.option(
             "--config",

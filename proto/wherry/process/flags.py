@@ -9,13 +9,12 @@
         resync: Annotated[float, click.FloatRange(min=1), "Seconds between repairs."] = 30.0
         quiet: Annotated[bool, Flag("--quiet/--events")] = True
 
-    @process_command("proxy")
-    @with_flags(Flags)
-    def command(process: ProcessOptions, flags: Flags) -> None:
+    @click.command("proxy")
+    @with_flags
+    def command(flags: Flags, force: Annotated[bool, "Ask nothing."] = False) -> None:
 
 `Annotated` holds what `--help` says, a click type where Python's says too little, and a `Flag` for
-everything else that `click.option` takes. A command whose flags need not travel as one value has them
-as its parameters, under `@with_parameters`. A flag that commands share is an alias of its annotation.
+everything else that `click.option` takes. A flag that commands share is an alias of its annotation.
 """
 
 import functools
@@ -44,7 +43,6 @@ FILE: Final = click.Path(dir_okay=False, path_type=Path)
 DIRECTORY: Final = click.Path(file_okay=False, path_type=Path)
 PORT: Final = click.IntRange(0, 65535)
 T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., object])
 
 
 class Flag:
@@ -74,30 +72,28 @@ def minutes_or_off(_context: click.Context, _parameter: click.Parameter, text: s
     return int(seconds)
 
 
-def with_flags(kind: type) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Give a command an option for each field of `kind`, and its function an instance as `flags`."""
+def with_flags(function: Callable[..., None]) -> Callable[..., None]:
+    """Give a command an option for each `Annotated` parameter, and for each field of a dataclass.
 
-    def decorate(function: Callable[..., None]) -> Callable[..., None]:
-        @functools.wraps(function)
-        def command(*args: Any, **values: Any) -> None:
-            others = {name: value for name, value in values.items() if name not in options}
-            function(*args, flags=from_parameters(kind, values), **others)
+    Other parameters are click's arguments, or the `process` of a `process_command`.
+    """
 
-        options = dict(_options(kind))
-        for option in reversed(options.values()):
-            option(command)
-        return command
+    @functools.wraps(function)
+    def command(*args: Any, **values: Any) -> None:
+        built = {name: from_parameters(of, values) for name, of in groups.items()}
+        grouped = {name for of in groups.values() for name, _ in _options(of)}
+        function(*args, **built, **{k: v for k, v in values.items() if k not in grouped})
 
-    return decorate
-
-
-def with_parameters(function: F) -> F:
-    """Give a command an option for each `Annotated` parameter; the others are click's arguments."""
-    for each in reversed([*inspect.signature(function).parameters.values()]):
-        if get_origin(each.annotation) is Annotated:
+    groups: dict[str, Any] = {}
+    for name, each in reversed([*inspect.signature(function).parameters.items()]):
+        if is_dataclass(each.annotation) and name != "process":
+            groups[name] = each.annotation
+            for _, option in reversed([*_options(each.annotation)]):
+                option(command)
+        elif get_origin(each.annotation) is Annotated:
             default = MISSING if each.default is each.empty else each.default
-            _option(each.name, each.annotation, default)(function)
-    return function
+            _option(name, each.annotation, default)(command)
+    return command
 
 
 def from_parameters(kind: type[T], values: Mapping[str, Any]) -> T:

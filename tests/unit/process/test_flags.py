@@ -33,7 +33,7 @@ def run(*arguments: str) -> tuple[str, Flags | None]:
     got = []
 
     @click.command(context_settings={"show_default": True})
-    @with_flags(Flags)
+    @with_flags
     def command(flags: Flags) -> None:
         got.append(flags)
 

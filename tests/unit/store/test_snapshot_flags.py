@@ -15,7 +15,7 @@ def given(*arguments: str) -> SnapshotFlags | str:
     got: list[SnapshotFlags] = []
 
     @click.command()
-    @with_flags(SnapshotFlags)
+    @with_flags
     def command(flags: SnapshotFlags) -> None:
         got.append(flags)
 

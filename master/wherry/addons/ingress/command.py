@@ -20,7 +20,7 @@ from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.rest import RestApi
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, PORT, Flag, with_flags
+from wherry.process.flags import DIRECTORY, PORT, Flag
 from wherry.process.run import ProcessOptions, Runtime, run
 
 
@@ -46,7 +46,6 @@ class Flags:
 
 
 @process_command("ingress")
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Serve Ingresses and Gateways with this pod's HAProxy; 'wherry up --enable ingress' needs none."""
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from dataclasses import dataclass
 from typing import Annotated
 
 import click
@@ -18,18 +17,7 @@ from wherry.machine.directory import default_directory
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import at
 from wherry.machine.status.ask import ask_readiness
-from wherry.process.flags import with_flags, with_parameters
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MoveFlags:
-    """The flags of `wherry datastore move`."""
-
-    datastore: Datastore
-    data_dir: DataDir = None
-    timeout: Annotated[
-        float, click.FloatRange(min=1), "Seconds to wait for the masters in each step."
-    ] = 120
+from wherry.process.flags import with_flags
 
 
 @click.group("datastore", context_settings={"show_default": True})
@@ -38,22 +26,29 @@ def command() -> None:
 
 
 @command.command("move")
-@with_flags(MoveFlags)
-def move_command(flags: MoveFlags) -> None:
+@with_flags
+def move_command(
+    *,
+    datastore: Datastore,
+    data_dir: DataDir = None,
+    timeout: Annotated[
+        float, click.FloatRange(min=1), "Seconds to wait for the masters in each step."
+    ] = 120,
+) -> None:
     """Copy all objects to an empty etcd, and have every master use it; run it on any master.
 
     The API is down meanwhile, and pods keep running. Every master needs the three files at the
     same paths. If the command is interrupted, the cluster goes on by itself, on one of the stores.
     """
-    directory = (flags.data_dir or default_directory()).absolute()
+    directory = (data_dir or default_directory()).absolute()
     logging.disable(logging.WARNING)  # the clients warn of each restart
-    asyncio.run(move(directory, flags.datastore, click.echo, SystemClock(), flags.timeout))
+    asyncio.run(move(directory, datastore, click.echo, SystemClock(), timeout))
     click.echo("the cluster is on etcd; each master keeps its old store in store.before-move-*")
 
 
 @command.command("remove-master")
 @click.argument("name")
-@with_parameters
+@with_flags
 def remove_master(*, name: str, data_dir: DataDir = None) -> None:
     """Remove a master that is gone for good from a cluster on etcd."""
     directory = (data_dir or default_directory()).absolute()

@@ -83,7 +83,7 @@ def command() -> None:
 
 
 @command.command("token")
-@with_flags(TokenFlags)
+@with_flags
 def token(flags: TokenFlags) -> None:
     """Replace the join token, and revoke the tokens made by 'wherry token create'."""
     options = Options(timeout_s=_seconds("--timeout", flags.timeout))
@@ -91,7 +91,7 @@ def token(flags: TokenFlags) -> None:
 
 
 @command.command("service-account")
-@with_flags(KeyFlags)
+@with_flags
 def service_account(flags: KeyFlags) -> None:
     """Replace the key that signs ServiceAccount tokens."""
     options = flags.options()
@@ -99,7 +99,7 @@ def service_account(flags: KeyFlags) -> None:
 
 
 @command.command("ca")
-@with_flags(KeyFlags)
+@with_flags
 def ca(flags: KeyFlags) -> None:
     """Replace the certificate authority, and with it admin.kubeconfig."""
     options = flags.options()
@@ -107,7 +107,7 @@ def ca(flags: KeyFlags) -> None:
 
 
 @command.command("abort")
-@with_flags(AbortFlags)
+@with_flags
 def abort(flags: AbortFlags) -> None:
     """Abort a rotation that is still in its first step; a later step needs --force."""
     _run(flags, lambda rotation: rotation.abort(force=flags.force))

@@ -55,14 +55,14 @@ def command() -> None:
 
 
 @command.command()
-@with_flags(Flags)
+@with_flags
 def status(flags: Flags) -> None:
     """List data that is stored unencrypted or with an old key; exit with 1 if there is any."""
     raise SystemExit(_run(flags))
 
 
 @command.command()
-@with_flags(ReencryptFlags)
+@with_flags
 def reencrypt(flags: ReencryptFlags) -> None:
     """Re-encrypt objects, compact history and rewrite the store's files; then check as 'status'."""
     raise SystemExit(_run(flags, rewrite=True, delete=flags.delete_snapshots))

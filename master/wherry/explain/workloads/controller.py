@@ -101,6 +101,7 @@ class _Pass:
     reader: CachedReader
     current: bool = True
     failure: str = ""
+    running: frozenset[str] = frozenset()
 
     async def fetch(self, kind: Kind, name: str, namespace: str = "") -> Meta | None:
         return self.reader.one(kind, Meta, name, namespace)

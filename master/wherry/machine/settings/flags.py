@@ -18,7 +18,8 @@ from wherry.machine.parts import PARTS, parse_parts
 from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP
 from wherry.machine.settings.values import Values, as_arguments
 from wherry.process.command import process_command, read_flags
-from wherry.process.flags import DIRECTORY, Flag, from_parameters, with_flags
+from wherry.process.flags import DIRECTORY, Flag, from_parameters
+from wherry.process.run import ProcessOptions
 from wherry.store.backup.flags import SnapshotFlags
 
 _Many = tuple[str, ...]
@@ -171,9 +172,13 @@ class Settings:
         return tuple(sorted({*self.enable, *(("ingress",) if self.ingress else ())}))
 
 
-_PARSER: Final = process_command("up")(with_flags(Settings)(lambda *_, **__: None))
+@process_command("up")
+def _parser(process: ProcessOptions, flags: Settings) -> None:
+    """Parse the flags of `wherry up`; it is never run."""
+
+
 _OPTIONS: Final = {
-    each.opts[0].lstrip("-"): each for each in _PARSER.params if isinstance(each, click.Option)
+    each.opts[0].lstrip("-"): each for each in _parser.params if isinstance(each, click.Option)
 }
 
 
@@ -184,7 +189,7 @@ def build(values: Values) -> Settings:
         click.UsageError: `wherry up` would refuse them.
     """
     try:
-        parameters = _PARSER.make_context("wherry up", as_arguments(values)).params
+        parameters = _parser.make_context("wherry up", as_arguments(values)).params
     except click.UsageError as error:
         error.ctx = None  # or the message begins with the usage of `wherry up`
         raise
@@ -217,7 +222,7 @@ def read(path: Path) -> Values:
     Raises:
         click.BadParameter: it cannot be read, or holds what is no flag of `wherry up`.
     """
-    return _values(read_flags(_PARSER, path))
+    return _values(read_flags(_parser, path))
 
 
 def absolute(values: Values) -> Values:

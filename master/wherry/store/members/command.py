@@ -14,7 +14,7 @@ import click
 import orjson
 
 from wherry.api.errors import WherryError
-from wherry.process.flags import Flag, with_parameters
+from wherry.process.flags import Flag, with_flags
 from wherry.process.text_table import format_grid
 from wherry.store.members.membership import (
     AddMember,
@@ -47,7 +47,7 @@ def member() -> None:
 
 
 @member.command("list")
-@with_parameters
+@with_flags
 def list_members(
     *,
     consistency: Annotated[
@@ -74,7 +74,7 @@ def list_members(
 
 @member.command()
 @click.argument("name")
-@with_parameters
+@with_flags
 def add(
     *,
     name: str,
@@ -107,7 +107,7 @@ def add(
 
 @member.command()
 @click.argument("number", callback=_parse_id, metavar="ID")
-@with_parameters
+@with_flags
 def promote(*, number: int, socket: Socket = SOCKET, write_out: WriteOut = "simple") -> None:
     """Promote the learner ID to a voting member; it must have nearly caught up with the leader."""
     _say(socket, write_out, PromoteMember(number), "promoted in cluster")
@@ -115,7 +115,7 @@ def promote(*, number: int, socket: Socket = SOCKET, write_out: WriteOut = "simp
 
 @member.command()
 @click.argument("number", callback=_parse_id, metavar="ID")
-@with_parameters
+@with_flags
 def remove(*, number: int, socket: Socket = SOCKET, write_out: WriteOut = "simple") -> None:
     """Remove the member ID permanently; its data directory cannot be used again."""
     _say(socket, write_out, RemoveMember(number), "removed from cluster")
@@ -123,7 +123,7 @@ def remove(*, number: int, socket: Socket = SOCKET, write_out: WriteOut = "simpl
 
 @member.command()
 @click.argument("number", callback=_parse_id, metavar="ID")
-@with_parameters
+@with_flags
 def update(
     *,
     number: int,

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import click
 import orjson
 
-from wherry.process.flags import DIRECTORY, FILE, Flag, Output, with_parameters
+from wherry.process.flags import DIRECTORY, FILE, Flag, Output, with_flags
 from wherry.process.text_table import format_grid
 from wherry.store.members.command import member
 from wherry.store.rpc.net import Sockets
@@ -68,7 +68,7 @@ def _say_if_in_use(directory: Path) -> None:
 
 @click.command()
 @click.argument("directory", type=DIRECTORY)
-@with_parameters
+@with_flags
 def dump(
     *,
     directory: Path,
@@ -134,7 +134,7 @@ def snapshot() -> None:
 
 @snapshot.command()
 @click.argument("file", type=FILE)
-@with_parameters
+@with_flags
 def save(*, file: Path, socket: Socket = SOCKET) -> None:
     """Save a snapshot of a running member to FILE; the member keeps serving requests."""
 
@@ -154,7 +154,7 @@ def save(*, file: Path, socket: Socket = SOCKET) -> None:
 
 @snapshot.command()
 @click.argument("file", type=FILE)
-@with_parameters
+@with_flags
 def status(*, file: Path, write_out: WriteOut = "simple") -> None:
     """Print a summary of a snapshot file, as `etcdctl snapshot status` does."""
     found = archive.status(file)

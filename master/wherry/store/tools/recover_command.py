@@ -12,7 +12,7 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
-from wherry.process.flags import DIRECTORY, FILE, Flag, Output, with_parameters
+from wherry.process.flags import DIRECTORY, FILE, Flag, Output, with_flags
 from wherry.process.text_table import format_columns
 from wherry.store.members.membership import cluster_id, decode
 from wherry.store.raft import snapshot
@@ -36,7 +36,7 @@ _Bump = Annotated[
 
 @click.command("restore")
 @click.argument("file", type=FILE)
-@with_parameters
+@with_flags
 def restore_command(
     *,
     file: Path,
@@ -101,7 +101,7 @@ def _check_stopped(
 
 
 @click.command("recover")
-@with_parameters
+@with_flags
 def recover_command(
     *,
     directories: Annotated[

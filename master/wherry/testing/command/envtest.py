@@ -53,7 +53,7 @@ def command() -> None:
 
 
 @command.command()
-@with_flags(Flags)
+@with_flags
 def env(flags: Flags) -> None:
     """Print the variables for a POSIX shell: eval "$(wherry envtest env)"."""
     for name, value in variables(_programs(flags), os.environ).items():
@@ -61,7 +61,7 @@ def env(flags: Flags) -> None:
 
 
 @command.command()
-@with_flags(Flags)
+@with_flags
 def path(flags: Flags) -> None:
     """Print the directory of the two programs, for KUBEBUILDER_ASSETS."""
     click.echo(_programs(flags))

@@ -127,7 +127,7 @@ def _sweep(flags: Flags, program: tuple[str, ...]) -> int:
 
 @click.command("sweep", context_settings={"allow_interspersed_args": False})
 @click.argument("program", metavar="-- TEST...", nargs=-1, required=True)
-@with_flags(Flags)
+@with_flags
 def command(flags: Flags, program: tuple[str, ...]) -> None:
     """Run TEST on a new cluster for each fault at each write of an operator, and compare the ends.
 

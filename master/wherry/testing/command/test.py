@@ -41,7 +41,7 @@ def _test(setup: Setup, program: tuple[str, ...]) -> int:
 
 @click.command("test", context_settings={"allow_interspersed_args": False})
 @click.argument("program", metavar="-- COMMAND...", nargs=-1, required=True)
-@with_flags(Setup)
+@with_flags
 def command(flags: Setup, program: tuple[str, ...]) -> None:
     """Run COMMAND with $KUBECONFIG naming a new cluster, and exit with its code.
 

@@ -17,7 +17,6 @@ from wherry.apiserver.registry.config import RegistryConfig
 from wherry.pki.certificates import create_signing_key
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
-from wherry.process.flags import with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.system.text import read_text
 from wherry.testing.envtest.arguments import translate
@@ -49,7 +48,6 @@ class Flags:
 
 
 @process_command(_NAME)
-@with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Serve until SIGTERM, or until the parent is gone."""
     parent = os.getppid()
