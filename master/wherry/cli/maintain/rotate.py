@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from pathlib import Path
 from random import SystemRandom
 from typing import Annotated, Literal
 
@@ -18,38 +19,20 @@ from wherry.machine.rotation.run import Options, Rotation, opened
 from wherry.machine.rotation.steps import Credential, Step
 from wherry.process.flags import Flag, with_flags
 
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
-    """The flag that all `wherry rotate` commands share: the master's data directory."""
-
-    data_dir: DataDir = None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AbortFlags(Flags):
-    """The flags of `wherry rotate abort`; aborting after the first step needs `--force`."""
-
-    force: Annotated[
-        bool, "Also in a later step. The old and the new credential may then both work."
-    ] = False
+_Timeout = Annotated[
+    str,
+    "Give up after waiting so long for one machine; the rotation can be continued. 0s: never.",
+    Flag(metavar="DURATION"),
+]
+_Force = Annotated[bool, "Also in a later step. The old and the new credential may then both work."]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TokenFlags(Flags):
-    """The flags of `wherry rotate token`, which `service-account` and `ca` have too."""
-
-    timeout: Annotated[
-        str,
-        "Give up after waiting so long for one machine; the rotation can be continued. 0s: never.",
-        Flag(metavar="DURATION"),
-    ] = "0s"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyFlags(TokenFlags):
+class KeyFlags:
     """The flags of `wherry rotate service-account` and `ca`, which wait for nodes and pods."""
 
+    data_dir: DataDir = None
+    timeout: _Timeout = "0s"
     skip_node: Annotated[
         tuple[str, ...], "Do not wait for this node; repeat for each.", Flag(metavar="NAME")
     ] = ()
@@ -60,7 +43,6 @@ class KeyFlags(TokenFlags):
     ] = "90s"
     until: Annotated[
         Literal["trust", "switch", "renew"] | None,
-        click.Choice(["trust", "switch", "renew"]),
         "Stop after this step, while the old and the new credential both work.",
     ] = None
 
@@ -84,10 +66,10 @@ def command() -> None:
 
 @command.command("token")
 @with_flags
-def token(flags: TokenFlags) -> None:
+def token(data_dir: DataDir = None, timeout: _Timeout = "0s") -> None:
     """Replace the join token, and revoke the tokens made by 'wherry token create'."""
-    options = Options(timeout_s=_seconds("--timeout", flags.timeout))
-    _run(flags, lambda rotation: rotation.run(Credential.TOKEN, options))
+    options = Options(timeout_s=_seconds("--timeout", timeout))
+    _run(data_dir, lambda rotation: rotation.run(Credential.TOKEN, options))
 
 
 @command.command("service-account")
@@ -95,7 +77,7 @@ def token(flags: TokenFlags) -> None:
 def service_account(flags: KeyFlags) -> None:
     """Replace the key that signs ServiceAccount tokens."""
     options = flags.options()
-    _run(flags, lambda rotation: rotation.run(Credential.SERVICE_ACCOUNT, options))
+    _run(flags.data_dir, lambda rotation: rotation.run(Credential.SERVICE_ACCOUNT, options))
 
 
 @command.command("ca")
@@ -103,14 +85,14 @@ def service_account(flags: KeyFlags) -> None:
 def ca(flags: KeyFlags) -> None:
     """Replace the certificate authority, and with it admin.kubeconfig."""
     options = flags.options()
-    _run(flags, lambda rotation: rotation.run(Credential.CA, options))
+    _run(flags.data_dir, lambda rotation: rotation.run(Credential.CA, options))
 
 
 @command.command("abort")
 @with_flags
-def abort(flags: AbortFlags) -> None:
+def abort(*, data_dir: DataDir = None, force: _Force = False) -> None:
     """Abort a rotation that is still in its first step; a later step needs --force."""
-    _run(flags, lambda rotation: rotation.abort(force=flags.force))
+    _run(data_dir, lambda rotation: rotation.abort(force=force))
 
 
 def _seconds(flag: str, text: str) -> float:
@@ -123,8 +105,8 @@ def _seconds(flag: str, text: str) -> float:
     return seconds
 
 
-def _run(flags: Flags, work: Callable[[Rotation], Awaitable[None]]) -> None:
-    directory = (flags.data_dir or default_directory()).absolute()
+def _run(data_dir: Path | None, work: Callable[[Rotation], Awaitable[None]]) -> None:
+    directory = (data_dir or default_directory()).absolute()
     logging.disable(logging.WARNING)  # the clients warn of each restart that the rotation makes
 
     async def main() -> None:

@@ -40,15 +40,6 @@ class Flags:
         return (self.snapshot_dir or self.directory / "snapshots").absolute()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReencryptFlags(Flags):
-    """The flags of `wherry secrets-encrypt reencrypt`; it deletes snapshots only on request."""
-
-    delete_snapshots: Annotated[
-        bool, "Also delete the saved snapshots that hold values in clear or with an old key."
-    ] = False
-
-
 @click.group("secrets-encrypt")
 def command() -> None:
     """Encrypt stored Secrets, and check that none is on disk unencrypted. Run it on each master."""
@@ -63,9 +54,15 @@ def status(flags: Flags) -> None:
 
 @command.command()
 @with_flags
-def reencrypt(flags: ReencryptFlags) -> None:
+def reencrypt(
+    *,
+    flags: Flags,
+    delete_snapshots: Annotated[
+        bool, "Also delete the saved snapshots that hold values in clear or with an old key."
+    ] = False,
+) -> None:
     """Re-encrypt objects, compact history and rewrite the store's files; then check as 'status'."""
-    raise SystemExit(_run(flags, rewrite=True, delete=flags.delete_snapshots))
+    raise SystemExit(_run(flags, rewrite=True, delete=delete_snapshots))
 
 
 def _run(flags: Flags, *, rewrite: bool = False, delete: bool = False) -> int:
