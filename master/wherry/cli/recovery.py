@@ -98,7 +98,8 @@ def setup(
         if done.unsaved:
             click.echo(
                 f"warning: this location has no backup of {len(done.unsaved)} claim(s) that had "
-                f"one, such as {done.unsaved[0]}: run 'wherry volume backup --all'",
+                f"one, such as {done.unsaved[0]}: run 'wherry volume backup --all'. To keep "
+                "the earlier backups instead, copy them into an empty location, and name that",
                 err=True,
             )
         try:

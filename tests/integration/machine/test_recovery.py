@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -173,3 +174,37 @@ def test_a_location_of_an_earlier_release_is_verified_only_when_asked(cluster, w
     ):
         wherry("setup", tmp_path, "file", flag)
         assert secret(cluster, NAMES[0])["verify"] == value
+
+
+@pytest.mark.release
+def test_a_claims_last_backup_is_that_of_the_location(cluster, wherry, tmp_path):
+    first, empty = (tmp_path / name for name in ("first", "empty"))
+    for folder in (first, empty):
+        folder.mkdir()
+    wherry("setup", first, "file")
+    claims = "/api/v1/namespaces/default/persistentvolumeclaims"
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    made = cluster.ask(claims, method="POST", body={"metadata": {"name": "db"}, "spec": spec})[1]
+    uid = made["metadata"]["uid"]
+    made = cluster.ask(f"{claims}/db")[1]
+    made["metadata"]["annotations"] = {"backup.wherry.io/uid": uid}
+    assert cluster.ask(f"{claims}/db", method="PUT", body=made)[0] == 200
+    record = ("backup", f"--tag=uid={uid},run=1,kind=record", str(tmp_path / "file"))
+    asyncio.run(Restic(secret(cluster, NAMES[0])).run(*record))
+
+    def noted():
+        return {
+            key.partition("/")[2]
+            for key in cluster.ask(f"{claims}/db")[1]["metadata"]["annotations"]
+        } & {"last", "problem"}
+
+    shutil.copytree(first, tmp_path / "copy")
+    assert "has no backup of" not in wherry("setup", tmp_path / "copy", "file")
+    assert noted() == {"last"}
+    assert "has no backup of 1 claim(s)" in wherry("setup", empty, "file")
+    assert noted() == {"problem"}
+    wherry("setup", first, "file")
+    assert noted() == {"last"}
+
+    shutil.copy(first / "masters/config", empty / "masters/config")
+    assert "was copied over another repository" in wherry("setup", empty, "file", code=2)

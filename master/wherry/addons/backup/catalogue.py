@@ -124,7 +124,7 @@ def runs(snapshots: Iterable[Snapshot], now: float) -> list[Run]:
     found = []
     for (uid, _), group in groups.items():
         copies = [each for each in group if each.tag("kind") == "files"]
-        files = max(copies, key=lambda each: each.tag("copy") == "stopped", default=None)
+        files = max(reversed(copies), key=lambda each: each.tag("copy") == "stopped", default=None)
         dumps = tuple(each for each in group if each.tag("kind") == "dump")
         record = next((each for each in group if each.tag("kind") == "record"), None)
         dated = by_time(group, now)[-1] if record and record.is_future(now) else record or group[0]

@@ -19,7 +19,7 @@ data=${PWD%/}/data tmp=${PWD%/}/tmp
 work=$data/.wherry-restore child='' scratch='' watched=''
 password=$(cat password/once)
 rm password/once
-exec 2> "$tmp/errors"
+exec 2>> "$tmp/errors"
 echo '{}' > "$tmp/report"
 
 note() { printf '{"%s": %s}\n' "$1" "$2" >> "$tmp/report"; }
@@ -60,10 +60,12 @@ has_files() {
   [ -d "$1" ] && [ -n "$(find "$1" -path "$1/.wherry-restore" -prune -o ! -type d -print | head -n 1)" ]
 }
 
-# Reports the volume's size, the time of its oldest file, and whose database it holds.
+# Reports the volume's size, the times of its oldest file and newest directory, and whose database it holds.
 look() {
   has_files "$data" || { note state '"empty"'; return; }
   note now "$(date +%s)"
+  changed=$(find "$data" -path "$work" -prune -o -type d -exec stat -c %Y {} + 2> /dev/null | sort -n | tail -n 1)
+  note changed "${changed:-0}"
   : > "$tmp/pages"
   find "$data" -path "$work" -prune -o -type f -exec stat -c '%s %Y %n' {} + 2> /dev/null |
     awk -v pages="$tmp/pages" '
@@ -143,8 +145,13 @@ case $STEP in
   save)
     if [ -n "$LOOK" ]; then look; fi
     has_files "$data" || { note state '"empty"'; [ -n "$ALLOW_EMPTY" ] || exit 0; }
-    code=0
-    run backup "$@" --json --host="$HOST" --tag="$TAGS" --exclude="$work" data > "$tmp/saved" || code=$?
+    for _ in 1 2; do
+      code=0
+      : > "$tmp/errors"
+      run backup "$@" --json --host="$HOST" --tag="$TAGS" --exclude="$work" data > "$tmp/saved" || code=$?
+      # After a repair, restic ends as if it could not read the files that it has stored again.
+      { [ "$code" = 3 ] && grep -q 'storing the file again' "$tmp/errors"; } || break
+    done
     jq -Rc 'fromjson? | select(.message_type == "summary")
       | {files: .total_files_processed, bytes: .total_bytes_processed}' "$tmp/saved" >> "$tmp/report"
     # The pods of a claim have one host name, so this removes the lock of one that was killed.

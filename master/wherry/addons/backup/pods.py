@@ -52,7 +52,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     Attributes:
         state: The volume had no file; it had files, so nothing was restored; or the snapshot was
             only read, since the disk had no room for it.
-        oldest, now: The time of the volume's oldest file, and the node's, in epoch seconds.
+        oldest, changed, now: In epoch seconds, the time of the volume's oldest file, of the last
+            creation or removal of a file, and of the node.
         damaged: Some of the `damaged_files` that could not be restored.
         attributes: The extended attributes that could not be written on `attribute_files` files.
     """
@@ -62,6 +63,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     files: int = 0
     bytes: int = 0
     oldest: int = 0
+    changed: int = 0
     now: int = 0
     database: str = ""
     damaged: tuple[str, ...] = ()

@@ -76,6 +76,13 @@ class _Part:
         return self.claim.metadata
 
     @property
+    def has_shrunk(self) -> bool:
+        """Whether a claim that has only dumps now has less than half of its last backup's size."""
+        notes = backup.notes_of(self.meta)
+        before = backup.number_of(notes.get(backup.BYTES)) or 0
+        return self.copy == notes.get(backup.COPY) == "dump" and self.dump_bytes < before / 2
+
+    @property
     def must_have_files(self) -> bool:
         saved = self.volume and self.volume.metadata.annotations.get(backup.SAVED) == self.meta.uid
         return bool(saved) and not backup.is_true(self.meta.annotations, backup.ALLOW_EMPTY)
@@ -172,6 +179,11 @@ async def _note(work: Work, part: _Part) -> None:
     await work.annotate(PERSISTENT_VOLUME_CLAIM, meta, notes)
     if database and (live := backup.live_copy(meta, database)):
         work.warnings.append(f"claim {meta.key} {live.cause}: {live.remedy}")
+    if part.has_shrunk:
+        work.warnings.append(
+            f"the dump of claim {meta.key} is less than half as large as the last one: if its "
+            "command has a pipe, give the shell -o pipefail"
+        )
     if not only_dumps and report.state == "empty":
         work.warnings.append(
             f"claim {meta.key} holds no file, so its backup is empty: if its pod has data, "
@@ -215,15 +227,16 @@ def _began_anew(part: _Part) -> bool:
 
     The agent notices that when a pod starts, but not when a container restarts. A database server
     never rewrites some of its files, so if all are newer than the last dump, it has initialised
-    itself. Other programs rewrite their only file, so their dump must also have shrunk by half.
+    itself. Other programs rewrite their only file, so a file must also have been created or
+    removed, and the dump have shrunk by half.
     """
     report, notes = part.report, part.volume.metadata.annotations if part.volume else {}
     if report.state == "empty":
         return part.must_have_files
     seen = backup.number_of(notes.get(backup.SEEN))
-    before = backup.number_of(part.meta.annotations.get(backup.BYTES)) or 0
-    is_server = report.database not in ("", "SQLite")
-    return seen is not None and report.oldest > seen and (is_server or part.dump_bytes < before / 2)
+    if seen is None or report.oldest <= seen:
+        return False
+    return report.database not in ("", "SQLite") or (report.changed > seen and part.has_shrunk)
 
 
 async def _dump(work: Work, part: _Part, pod: Pod) -> None:

@@ -167,7 +167,8 @@ class Work:
         With `written_off`, pods on nodes that are not Ready are force-deleted.
         They may still run, so this is only for files that are no longer the claim's afterwards.
         """
-        await self.tell("stopping the claim's pods")
+        if any(self.world().users.get(f"{self.namespace}/{name}") for name in self.holds):
+            await self.tell("stopping the claim's pods")
         until = self.clock.monotonic() + _STOP_S
         while busy := [(h, n) for h in self.holds.values() if (n := await h.stop_pods())]:
             hold, left = busy[0]

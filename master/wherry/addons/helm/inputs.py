@@ -179,7 +179,7 @@ def _set(key: str, value: int | str) -> str:
     if isinstance(value, int) or value.lower() in ("true", "false", "null"):
         return f"--set={key}={value}"
     # A comma would begin the next key, unless an odd number of backslashes stands before it.
-    text = re.sub(r"\\*,", lambda match: "\\" * (len(match[0]) % 2) + match[0], value)
+    text = re.sub(r"(?<!\\)\\*,", lambda match: "\\" * (len(match[0]) % 2) + match[0], value)
     return f"--set-string={key}={text}"
 
 

@@ -4,7 +4,7 @@
     2  both repositories are opened, or made
     3  FILE.unfinished becomes FILE: an older FILE is replaced only by one that works
     4  the Secrets
-    5  claims and jobs forget the backups that this location does not have
+    5  claims and jobs get the dates of the backups that this location has
 
 The passwords of a cluster never change. They come from its Secrets, or from the file of an earlier
 run, so a second run can change location, credentials and schedule, or replace a lost file.
@@ -18,11 +18,12 @@ from pathlib import Path
 
 import orjson
 
-from wherry.addons.backup.catalogue import runs
+from wherry.addons.backup.catalogue import Run, runs
 from wherry.addons.backup.restic import FILES, Restic, ResticError
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.kinds import CONFIG_MAP, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import Decoder, Meta
+from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
@@ -75,22 +76,31 @@ async def setup(
     if before and not await Restic(recovery.masters).snapshots():
         with suppress(NotFoundError):
             await api.delete(CONFIG_MAP, backup.STATE, backup.NAMESPACE)
-    saved = {run.uid for run in found if run.record}
-    return Outcome(
-        verify == "true", [c.metadata.key for c in claims if await _forget(api, c, saved)]
-    )
+    newest = {run.uid: run for run in found if run.record}
+    unsaved = []
+    for meta in (claim.metadata for claim in claims):
+        run, is_noted = newest.get(meta.uid), backup.LAST in backup.notes_of(meta)
+        if is_noted != (run is not None):
+            patch = orjson.dumps({"metadata": {"annotations": _notes(run)}})
+            with suppress(NotFoundError):
+                await api.patch(PERSISTENT_VOLUME_CLAIM, meta.name, patch, meta.namespace)
+        if is_noted and run is None:
+            unsaved.append(meta.key)
+    return Outcome(verify == "true", unsaved)
 
 
-async def _forget(api: Api, claim: Meta, saved: set[str]) -> bool:
-    """Remove a claim's notes of its last backup unless its uid is among `saved`; tell if it did."""
-    meta = claim.metadata
-    if backup.LAST not in backup.notes_of(meta) or meta.uid in saved:
-        return False
-    notes = dict.fromkeys(backup.OF_THE_LOCATION) | {backup.PROBLEM: "the location has changed"}
-    patch = orjson.dumps({"metadata": {"annotations": notes}})
-    with suppress(NotFoundError):
-        await api.patch(PERSISTENT_VOLUME_CLAIM, meta.name, patch, meta.namespace)
-    return True
+def _notes(run: Run | None) -> dict[str, str | None]:
+    """Return the annotations of a claim whose newest backup at the location is `run`."""
+    notes: dict[str, str | None] = dict.fromkeys(backup.OF_THE_LOCATION)
+    if run is None:
+        return notes | {backup.PROBLEM: "the location has changed"}
+    return notes | {
+        backup.LAST: format_time(run.at),
+        backup.COPY: run.files.tag("copy") if run.files else "dump",
+        backup.FILES: run.tag("files") if run.files else str(len(run.dumps)),
+        backup.BYTES: run.tag("bytes" if run.files else "dump-bytes"),
+        backup.PROBLEM: None,
+    }
 
 
 def _earlier(*files: Path) -> dict[Path, Recovery]:
@@ -136,6 +146,11 @@ async def _open_or_make(restic: Restic) -> None:
         try:
             await restic.run("cat", "--no-lock", "config", deadline_s=_ANSWER_S)
         except ResticError as error:
+            if "ciphertext verification failed" in str(error):  # the password has opened a key
+                raise ConfigError(
+                    f"{shown(restic.repository)} is damaged, or was copied over another repository: "
+                    f"copy the location's two folders into an empty one, and name that ({error})"
+                ) from error
             raise ConfigError(
                 f"{shown(restic.repository)} exists, and this cluster cannot open it: give each "
                 f"cluster a location of its own ({error})"

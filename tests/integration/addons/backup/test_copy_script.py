@@ -106,6 +106,7 @@ def test_sqlite_is_known_by_its_content(pod: Pod) -> None:
         database.execute("create table t (a)")
     os.utime(pod.data / "my notes", (1000, 1000))
     report = pod("look").report
+    assert report.changed == int(pod.data.stat().st_mtime)
     assert (report.database, report.oldest, report.bytes) == ("SQLite", 1000, 8192)
 
 
@@ -170,3 +171,15 @@ def test_without_room_a_verification_only_reads_and_a_restore_leaves_nothing(pod
         assert pod("verify").code == 1
     finally:
         subprocess.run(["umount", pod.data], check=True)
+
+
+@pytest.mark.release
+def test_the_first_backup_after_a_repair_succeeds_and_mends_the_older_one(pod: Pod) -> None:
+    (pod.data / "photo").write_bytes(Random(1).randbytes(200_000))
+    pod.stock("init")
+    assert pod("save", HOST="h", TAGS="t").code == 0
+    pod.snapshot = json.loads(pod.stock("snapshots", "--json"))[0]["id"]
+    max(pod.repository.glob("data/*/*"), key=lambda each: each.stat().st_size).unlink()
+    pod.stock("repair", "index")
+    outcome = pod("save", HOST="h", TAGS="t")
+    assert (outcome.code, outcome.said, pod("verify").code) == (0, "", 0)

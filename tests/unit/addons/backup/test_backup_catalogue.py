@@ -121,3 +121,10 @@ def test_a_set_whose_records_span_midnight_is_kept_as_a_whole() -> None:
         *(member("a", "b", midnight + 60, "2"), member("b", "a", midnight + 62, "2")),
     )
     assert {"1-a-files", "1-b-files", "1-b-record"} <= set(ids)
+
+
+def test_of_two_copies_of_a_kind_the_later_one_counts() -> None:
+    first, second, record = run(1, "live", "live", "record")
+    assert [each.id for each in listed([first, replace(second, id="later"), record], NOW)] == [
+        "later"
+    ]

@@ -259,8 +259,9 @@ def dumping(monkeypatch: pytest.MonkeyPatch, output: list[bytes]) -> None:
     [
         (Report(oldest=50, now=200, database="PostgreSQL"), 1, False),
         (Report(oldest=150, now=200, database="PostgreSQL"), 100, True),
-        (Report(oldest=150, now=200, database="SQLite"), 90, False),
-        (Report(oldest=150, now=200), 10, True),
+        (Report(oldest=150, changed=150, now=200, database="SQLite"), 90, False),
+        (Report(oldest=150, changed=150, now=200), 10, True),
+        (Report(oldest=150, changed=50, now=200), 10, False),
         (Report(state="empty"), 100, True),
     ],
 )
@@ -320,5 +321,19 @@ def test_a_backup_warns_of_a_live_database_and_of_no_files(report: Report, warni
         await save(work)
         assert warning in work.warnings[0]
         assert c.notes().get(backup.DATABASE, "") == report.database
+
+    play(story)
+
+
+def test_a_dump_that_has_shrunk_by_half_gets_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+    dumping(monkeypatch, output := [b""])
+
+    async def story(c: Cluster) -> None:
+        await c.application({COMMAND: "dump"})
+        await c.patch_claim(metadata={"annotations": {backup.INCLUDE: "false"}})
+        for size, warns in ((100, False), (60, False), (20, True)):
+            output[0], work = bytes(size), await c.work("Backup")
+            await save(work)
+            assert ("pipefail" in "".join(work.warnings)) == warns
 
     play(story)
