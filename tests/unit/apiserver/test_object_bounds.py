@@ -7,7 +7,7 @@ import pytest
 
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
-from wherry.api.errors import ForbiddenError
+from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -75,7 +75,10 @@ def test_a_pod_with_a_grace_period_of_ages_can_be_deleted():
         spec = pod(1) | {"nodeName": "n", "terminationGracePeriodSeconds": 2**63 - 1}
         await w.create(kinds.POD, "default", name="a", spec=spec)
         deleted = orjson.loads(await w.api.delete(kinds.POD, "a", "default"))
-        assert deleted["metadata"]["deletionTimestamp"].startswith("9999-")
+        assert deleted["metadata"]["deletionGracePeriodSeconds"] == 100 * 365 * 86400
+        await w.api.delete(kinds.POD, "a", "default", grace_s=0)
+        with pytest.raises(NotFoundError):
+            await w.api.get(kinds.POD, "a", "default")
 
     in_world(story)
 

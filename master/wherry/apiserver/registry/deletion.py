@@ -37,6 +37,8 @@ _PENDING = {
     "message": "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
 }
 _LAST_GENERATION = 2**63 - 1
+_LONGEST_GRACE_S = 100 * 365 * 86400
+"""The deadline must be a date, because a later request counts back from it."""
 """The largest generation that Go can read; a client may have set it, and deletion must not
 increment it."""
 
@@ -110,6 +112,7 @@ def set_deadline(meta: Object, grace_s: int, now: float) -> None:
 
     A later request may shorten the grace period, but never lengthen it.
     """
+    grace_s = min(grace_s, _LONGEST_GRACE_S)
     marked = meta.get("deletionTimestamp")
     if marked is None:
         meta["deletionTimestamp"] = format_time(now + grace_s)
