@@ -8,6 +8,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError, InvalidError
+from wherry.api.gateway import HTTP_ROUTE
 from wherry.api.objects import fence
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.registry.config import RegistryConfig
@@ -215,3 +216,35 @@ def test_a_limited_resource_needs_a_quota_that_covers_it(entry, quota, why):
 def test_a_wrong_quota_configuration_stops_the_start():
     with pytest.raises(ConfigError, match="the configuration of ResourceQuota"):
         in_world(prepare, config=limited(resource="pods", matchScopes=[{"scopeName": "Prio"}]))
+
+
+def test_a_route_of_a_fenced_namespace_takes_no_domain_and_no_host_of_another():
+    async def route(w: World, name, host):
+        body = {"apiVersion": HTTP_ROUTE.api_version, "kind": HTTP_ROUTE.kind}
+        body |= {"metadata": {"name": name}, "spec": {"hostnames": [host], "rules": [{}]}}
+        await w.api.create(HTTP_ROUTE, orjson.dumps(body), "eve")
+
+    async def story(w: World) -> None:
+        schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+        version = {"name": HTTP_ROUTE.version, "served": True, "storage": True}
+        spec = {
+            "group": HTTP_ROUTE.group,
+            "scope": "Namespaced",
+            "names": {"plural": HTTP_ROUTE.plural, "kind": HTTP_ROUTE.kind},
+            "versions": [version | {"schema": {"openAPIV3Schema": schema}}],
+        }
+        meta = {"name": HTTP_ROUTE.qualified}
+        meta["annotations"] = {"api-approved.kubernetes.io": "unapproved"}
+        await w.create(kinds.CUSTOM_RESOURCE_DEFINITION, metadata=meta, spec=spec)
+        await w.create(kinds.NAMESPACE, name="eve")
+        await prepare(w)
+        await route(w, "before-the-fence", "*.example")
+        await change(w, kinds.NAMESPACE, "eve", "", metadata={"labels": {fence.LABEL: "true"}})
+        await asyncio.sleep(2)
+        await create(w, "ann", ingress("blog.example"))
+        await route(w, "own", "eve.example")
+        for host, why in (("*.test", "wildcard"), ("bob.example", "belongs to namespace bob")):
+            with pytest.raises(ForbiddenError, match=why):
+                await route(w, "other", host)
+
+    in_world(story)

@@ -28,7 +28,7 @@ from wherry.addons.acme.decide import (
     decide,
     next_order_s,
 )
-from wherry.addons.acme.wishes import Ingress, claims, wishes
+from wherry.addons.acme.wishes import Ingress, claims, fences, wishes
 from wherry.api import Json, kinds
 from wherry.api.clock import Clock
 from wherry.api.conditions import transition_time
@@ -114,6 +114,7 @@ class Controller:
             return made
 
         self._ingresses = watch(kinds.INGRESS, Ingress)
+        self._namespaces = watch(kinds.NAMESPACE, Meta)
         self._gateways = watch(GATEWAY, Gateway)
         self._routes = watch(HTTP_ROUTE, HttpRoute)
         self._issuers = watch(CLUSTER_ISSUER, issuer.ClusterIssuer)
@@ -147,13 +148,15 @@ class Controller:
         old = {key: msgspec.convert(it.status, CertificateStatus) for key, it in records.items()}
         stand_back = self._stands_back()
         ingresses, gateways = self._ingresses.values(), self._gateways.values()
-        wanted, warnings = ({}, []) if stand_back else wishes(ingresses, gateways)
+        routes = self._routes.values()
+        fenced = fences(self._namespaces.values(), ingresses, routes)
+        wanted, warnings = ({}, []) if stand_back else wishes(ingresses, gateways, fenced)
         issuers = {} if stand_back else await self._read_issuers()
         world = World(
             now_s=env.now,
             issuers=issuers,
             secrets=dict(self._certificates.items),
-            served=claims(ingresses, gateways, self._routes.values()),
+            served=claims(ingresses, gateways, routes, fenced),
             entrance=any(each.status.load_balancer.ingress for each in self._entrance.values()),
             running=env.running,
         )

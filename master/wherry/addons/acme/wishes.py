@@ -3,14 +3,15 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from wherry.api.gateway import GATEWAY, Gateway, HttpRoute, Object
 from wherry.api.kinds import INGRESS, SECRET, Kind
-from wherry.api.objects import View
+from wherry.api.objects import Meta, View
 from wherry.api.objects.acme import ISSUER_ANNOTATION
+from wherry.api.objects.fence import is_fenced
 from wherry.control.framework import Emit
 from wherry.control.guarded import warning
 
@@ -66,8 +67,30 @@ class Claim:
     namespaces: tuple[str, ...]
 
 
+Fences = Mapping[str, set[str]]
+"""By fenced namespace, the only hosts that it can claim and have certificates for."""
+
+
+def fences(
+    namespaces: Iterable[Meta], ingresses: Sequence[Ingress], routes: Sequence[HttpRoute]
+) -> Fences:
+    """Return the hosts that each fenced namespace routes; admission has checked those."""
+    metas = (each.metadata for each in namespaces)
+    found: dict[str, set[str]] = {meta.name: set() for meta in metas if is_fenced(meta.labels)}
+    named = [(it.metadata.namespace, rule.host) for it in ingresses for rule in it.spec.rules]
+    named += [(it.metadata.namespace, host) for it in routes for host in it.spec.hostnames]
+    for namespace, host in named:
+        if namespace in found and not host.startswith("*"):
+            found[namespace].add(host)
+    return found
+
+
+def _is_fenced_off(namespace: str, host: str, fenced: Fences | None) -> bool:
+    return fenced is not None and namespace in fenced and host not in fenced[namespace]
+
+
 def wishes(
-    ingresses: Sequence[Ingress], gateways: Sequence[Gateway]
+    ingresses: Sequence[Ingress], gateways: Sequence[Gateway], fenced: Fences | None = None
 ) -> tuple[dict[str, Wish], list[Emit]]:
     """Return the certificates that Ingresses and Gateways ask for, and warning Events.
 
@@ -95,6 +118,12 @@ def wishes(
             names = [secret, *(host.removeprefix("*.") for host in hosts or [""])]
             if not all(map(_NAME.fullmatch, names)):
                 problems.append(f"{where} needs host names, and a Secret of this namespace")
+                continue
+            if off := [host for host in hosts if _is_fenced_off(meta.namespace, host, fenced)]:
+                problems.append(
+                    f"{where} is left out: the namespace is fenced, so {off[0]} must be no "
+                    "wildcard, and be named by a rule of an Ingress or by an HTTPRoute"
+                )
                 continue
             counts[meta.namespace] += len(hosts)
             if counts[meta.namespace] > MAX_HOSTS:
@@ -125,7 +154,10 @@ def _entries(owner: Ingress | Gateway) -> Iterator[tuple[str, str, list[str]]]:
 
 
 def claims(
-    ingresses: Sequence[Ingress], gateways: Sequence[Gateway], routes: Sequence[HttpRoute]
+    ingresses: Sequence[Ingress],
+    gateways: Sequence[Gateway],
+    routes: Sequence[HttpRoute],
+    fenced: Fences | None = None,
 ) -> set[Claim]:
     """Return each host that Ingresses, Gateways and HTTPRoutes serve, with its namespaces.
 
@@ -144,7 +176,7 @@ def claims(
         own = route.metadata.namespace
         for parent in (ref for ref in route.spec.parent_refs if ref.is_a(GATEWAY)):
             found |= {Claim(host, (own, parent.namespace or own)) for host in route.spec.hostnames}
-    return found
+    return {each for each in found if not _is_fenced_off(each.namespaces[0], each.host, fenced)}
 
 
 def rival(namespace: str, host: str, served: set[Claim]) -> str:

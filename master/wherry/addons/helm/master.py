@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from functools import partial
 from random import Random
 from typing import Final
+from weakref import WeakValueDictionary
 
 from wherry.addons.helm import inputs
 from wherry.addons.helm.reconciler import Pass, read
@@ -32,6 +33,8 @@ from wherry.system.jail import remove_leftovers
 
 WORKERS: Final = 6
 """How many HelmCharts are reconciled at once; each runs one helm process of 60 to 100 MB."""
+NAMESPACE_WORKERS: Final = 4
+"""How many of them one namespace may have: its downloads may hang until they time out."""
 
 
 async def lead(api: Api, clock: Clock, rng: Random) -> None:
@@ -62,6 +65,7 @@ class Controller:
     def __init__(self, api: Api, clock: Clock, events: EventRecorder) -> None:
         self._api, self._clock, self._events = api, clock, events
         self._places = asyncio.Semaphore(WORKERS)
+        self._shares = WeakValueDictionary[str, asyncio.Semaphore]()
         self._failing: set[str] = set()
         self.sources = (
             Source(HELM_CHART, _chart_keys),
@@ -89,7 +93,8 @@ class Controller:
         return Result([Run(key, partial(self._step, key))])
 
     async def _step(self, key: str) -> Result:
-        async with self._places:
+        share = self._shares.setdefault(key.split("/")[0], asyncio.Semaphore(NAMESPACE_WORKERS))
+        async with share, self._places:
             try:
                 chart, again_s = await read(self._api, *key.split("/")), None
                 if chart is not None:

@@ -69,8 +69,9 @@ def translate_gateways(cluster: Cluster) -> dict[str, GatewayState]:
             continue
         problem = _unsupported(gateway, class_parameters=bool(of_class.spec.parameters_ref))
         listeners = [ListenerState(spec) for spec in gateway.spec.listeners]
+        fenced = cluster.is_fenced(gateway.metadata.namespace)
         for each in listeners:
-            each.unaccepted = problem or _claim_port(each, ports)
+            each.unaccepted = problem or _claim_port(each, ports, fenced=fenced)
             each.unresolved = _add_certificates(each, gateway, cluster) or _unknown_kind(each.spec)
         found[gateway.metadata.key] = GatewayState(gateway, problem, listeners)
     return found
@@ -87,12 +88,14 @@ def _unsupported(gateway: Gateway, *, class_parameters: bool) -> Problem | None:
     return None
 
 
-def _claim_port(listener: ListenerState, ports: dict[int, Port]) -> Problem | None:
+def _claim_port(listener: ListenerState, ports: dict[int, Port], *, fenced: bool) -> Problem | None:
     port = listener.port
     if listener.spec.protocol not in ("HTTP", "HTTPS"):
         return Problem("UnsupportedProtocol", "the protocols are HTTP and HTTPS")
     if port.number == STATUS_PORT:
         return Problem("PortUnavailable", f"port {STATUS_PORT} has HAProxy's /healthz and /metrics")
+    if fenced and all(port.number != each.number for each in STANDARD_PORTS):
+        return Problem("PortUnavailable", "a fenced namespace may use only the ports 80 and 443")
     if ports.setdefault(port.number, port) != port:
         other = "HTTP" if port.tls else "HTTPS"
         return Problem("ProtocolConflict", f"port {port.number} is used for {other}")

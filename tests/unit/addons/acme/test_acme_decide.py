@@ -6,9 +6,9 @@ import yaml
 
 from wherry.addons.acme.decide import ISSUER_NAME, SERVER, Secret, World, begun, decide, problem
 from wherry.addons.acme.issuer import TRUSTED, ClusterIssuer, parse
-from wherry.addons.acme.wishes import Claim, Ingress, Wish, claims, rival, wishes
+from wherry.addons.acme.wishes import Claim, Ingress, Wish, claims, fences, rival, wishes
 from wherry.api.gateway import Gateway, HttpRoute
-from wherry.api.objects import ObjectMeta
+from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.objects.acme import CertificateStatus, ManagedCertificate
 from wherry.pki.certificates import create_ca, create_key, issue
 from wherry.pki.subject import Subject
@@ -130,6 +130,23 @@ def test_whose_a_host_is(host, other):
         ],
     )
     assert rival("n", host, served) == other
+
+
+def test_a_fenced_namespace_holds_and_orders_only_the_hosts_that_it_routes():
+    meta = "metadata: {namespace: a, annotations: {cert-manager.io/cluster-issuer: ca}}"
+    tls = "[{hosts: [a.test], secretName: own}, {hosts: [shop.test], secretName: other}]"
+    rules = "[{host: a.test}, {host: '*.test'}]"
+    ingresses = [view(Ingress, f"{{{meta}, spec: {{rules: {rules}, tls: {tls}}}}}")]
+    gateways = [
+        view(Gateway, "{metadata: {namespace: a}, spec: {listeners: [{hostname: '*.test'}]}}")
+    ]
+    namespace = view(Meta, "{metadata: {name: a, labels: {wherry.io/fenced: 'true'}}}")
+    fenced = fences([namespace], ingresses, [])
+    served = claims(ingresses, gateways, [], fenced)
+    assert [rival("n", host, served) for host in ("a.test", "shop.test", "t.test")] == ["a", "", ""]
+    wanted, (warning,) = wishes(ingresses, gateways, fenced)
+    assert list(wanted) == ["a/own"]
+    assert "fenced, so shop.test must be" in warning.message
 
 
 def test_hosts_of_one_secret_are_merged_and_what_is_left_out_is_named():

@@ -11,7 +11,7 @@ from wherry.addons.ingress.cluster import Cluster
 from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.haproxy.archive import default_certificate
 from wherry.addons.ingress.plan import plan
-from wherry.addons.ingress.table import HTTP, Certificate, Rule
+from wherry.addons.ingress.table import HTTP, Certificate, Port, Rule
 from wherry.api import gateway, kinds
 from wherry.api.objects import EndpointSlice, Service, fence
 from wherry.explain.ask import judge
@@ -223,3 +223,10 @@ def test_a_namespace_has_a_share_of_the_rules():
     result = planned(world(*crowd, ingress("bob/web", "bob.example")))
     assert (len(served(result, "ann")), len(served(result, "bob"))) == (5000, 1)
     assert list(warnings(result, "ann/i6")) == ["TooLarge"]
+
+
+def test_a_fenced_namespace_opens_no_port_and_fixes_no_protocol():
+    result = planned(world(gate("ann/g", port=8443), gate("ann/usual"), fenced=["ann"]))
+    reasons = [each.listeners[0].unaccepted for each in result.gateways]
+    assert [each and each.reason for each in reasons] == ["PortUnavailable", None]
+    assert Port(8443, tls=False) not in result.table

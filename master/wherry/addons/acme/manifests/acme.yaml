@@ -60,7 +60,7 @@ kind: ClusterRole
 metadata: {name: "wherry:acme"}
 rules:
   - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, patch]}
-  - {apiGroups: [""], resources: [services], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [namespaces, services], verbs: [list, watch]}
   - {apiGroups: [apps], resources: [deployments], verbs: [list, watch]}
   - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterrolebindings], verbs: [list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [list, watch]}

@@ -96,12 +96,12 @@ def _reaches_out(attempt: Attempt, view: View) -> Iterator[str]:
             yield f"{name} is for the cluster's own pods. Remove spec.priorityClassName"
         if in_scope(kind, new, _ABROAD):
             yield "remove namespaces and namespaceSelector from spec.affinity"
-    if kind == kinds.INGRESS:
+    if kind == kinds.INGRESS or kind.qualified == HTTP_ROUTE.qualified:
         yield from _foreign_hosts(attempt, view)
 
 
 def _foreign_hosts(attempt: Attempt, view: View) -> Iterator[str]:
-    """Yield why the hosts that the request adds to an Ingress are refused.
+    """Yield why the hosts that the request adds to an Ingress or HTTPRoute are refused.
 
     The ingress controller decides by the age of the objects. That alone would let an old Ingress
     take a host by an update.
@@ -110,14 +110,15 @@ def _foreign_hosts(attempt: Attempt, view: View) -> Iterator[str]:
     if not added:
         return
     if any(host[:1] in ("", "*") for host in added):
-        yield "each rule of an Ingress needs a host, and no host may be a wildcard"
+        yield "no host may be a wildcard, and each rule of an Ingress needs a host"
         return
     claims: dict[str, tuple[str, str]] = {}  # the oldest for each host: time and namespace
     routes = view.catalogue.find(HTTP_ROUTE.api_version, HTTP_ROUTE.kind)
     for resource in filter(None, (BUILT_IN[kinds.INGRESS], routes)):
         for claim, hosts in view.parsed(resource, _claim):
             for host in hosts:
-                claims[host] = min(claim, claims.get(host, claim))
+                if not (host.startswith("*") and _is_fenced(view, claim[1])):
+                    claims[host] = min(claim, claims.get(host, claim))
     for host in sorted(added):
         oldest = min(
             (claims[each] for each in fence.patterns_of(host) if each in claims), default=None
@@ -126,19 +127,26 @@ def _foreign_hosts(attempt: Attempt, view: View) -> Iterator[str]:
             yield f"the host {host} belongs to namespace {oldest[1]}. Choose another host"
 
 
-def _named(ingress: Object) -> set[str]:
-    spec = ingress.get("spec", {})
-    secured = {host for each in spec.get("tls", ()) for host in each.get("hosts", ())}
-    return secured | {rule.get("host", "") for rule in spec.get("rules", ())}
+def _is_fenced(view: View, namespace: str) -> bool:
+    found = view.cached(_NAMESPACE, "", namespace)
+    return found is not None and fence.is_fenced(found.index.metadata.labels)
+
+
+def _named(obj: Object) -> set[str]:
+    tls = obj.get("spec", {}).get("tls", ())
+    return _routed(obj) | {host for each in tls for host in each.get("hosts", ())}
+
+
+def _routed(obj: Object) -> set[str]:
+    spec = obj.get("spec", {})
+    rules = () if obj.get("kind") == HTTP_ROUTE.kind else spec.get("rules", ())
+    return {*spec.get("hostnames", ()), *(rule.get("host", "") for rule in rules)}
 
 
 def _claim(obj: Object) -> tuple[tuple[str, str], set[str]]:
     """Return the age and namespace of an Ingress or HTTPRoute, and the hosts that it routes."""
-    meta, spec = obj["metadata"], obj.get("spec", {})
-    hosts = {rule.get("host", "") for rule in spec.get("rules", ())} | set(
-        spec.get("hostnames", ())
-    )
-    return (meta.get("creationTimestamp", ""), meta["namespace"]), hosts
+    meta = obj["metadata"]
+    return (meta.get("creationTimestamp", ""), meta["namespace"]), _routed(obj)
 
 
 def _too_large(attempt: Attempt, view: View, annotations: Mapping[str, str]) -> Iterator[str]:
