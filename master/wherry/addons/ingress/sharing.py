@@ -43,7 +43,10 @@ class Hosts:
         self._cluster = cluster
         self._oldest: dict[str, _Age] = {}
         claims = [(each.ingress.metadata, list(each.rules)) for each in ingresses]
-        claims += [(each.route.metadata, list(each.rules)) for each in routes]
+        claims += [
+            (each.route.metadata, [r for r in each.rules if not self.borrowed(each, r.match.host)])
+            for each in routes
+        ]
         for meta, rules in sorted(claims, key=lambda claim: _age(claim[0])):
             fenced = cluster.is_fenced(meta.namespace)
             for host in {rule.match.host for rule in rules} - {""}:
@@ -53,6 +56,16 @@ class Hosts:
     def owner(self, host: str) -> str:
         """Return the namespace that first routed exactly this host; "" if none does."""
         return self._oldest[host][1] if host in self._oldest else ""
+
+    def borrowed(self, state: RouteState, host: str) -> str:
+        """Return why a fenced HTTPRoute may not have `host` from a listener; "" if it may.
+
+        Admission checks only the hosts that a route names, and an old route would win by its age.
+        """
+        namespace = state.route.metadata.namespace
+        if self._cluster.is_fenced(namespace) and host not in state.route.spec.hostnames:
+            return f"namespace {namespace} is fenced, so spec.hostnames must name each host"
+        return ""
 
     def refusal(self, namespace: str, host: str) -> str:
         """Return why a fenced namespace may not use `host`; "" if it may, or is not fenced."""
@@ -87,7 +100,8 @@ def fence(
         each.warnings[:0] = [("Fenced", why) for why in refused.values()]
     for route in routes:
         for rule, index in list(route.rules.items()):
-            if why := hosts.refusal(route.route.metadata.namespace, rule.match.host):
+            namespace, host = route.route.metadata.namespace, rule.match.host
+            if why := hosts.refusal(namespace, host) or hosts.borrowed(route, host):
                 del route.rules[rule]
                 route.invalid[index] = why
     for gateway in gateways:

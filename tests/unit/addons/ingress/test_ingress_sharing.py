@@ -230,3 +230,12 @@ def test_a_fenced_namespace_opens_no_port_and_fixes_no_protocol():
     reasons = [each.listeners[0].unaccepted for each in result.gateways]
     assert [each and each.reason for each in reasons] == ["PortUnavailable", None]
     assert Port(8443, tls=False) not in result.table
+
+
+@pytest.mark.parametrize("host", ["bob.example", "free.example"])
+def test_an_old_fenced_route_gets_no_host_through_a_listener(host):
+    old = route("ann/x", "", parent="ann")
+    old["spec"]["hostnames"] = []
+    objects = gate("ann/g", hostname=host), old, ingress("bob/web", "bob.example")
+    result = planned(world(*objects, fenced=["ann", "bob"]))
+    assert (served(result, "ann"), served(result, "bob")) == (set(), {"bob.example/"})
