@@ -19,6 +19,8 @@ MODIFIED = (
     "the object has been modified; please apply your changes to the latest version and try again"
 )
 
+_LONGEST_CAUSE = 8192
+
 
 class StoreDiskError(UnavailableError):
     """The store does not answer, and its disk cannot be written; the message has the remedy."""
@@ -81,10 +83,17 @@ def invalid(resource: Resource, name: str, causes: Sequence[Cause]) -> InvalidEr
 def invalid_kind(kind: str, group: str, name: str, causes: Sequence[Cause]) -> InvalidError:
     """Return the Invalid error for a kind that is no resource, such as a review or an Eviction."""
     what = f"{kind}.{group}" if group else kind
+    causes = [Cause(c.reason, _cut(c.message), _cut(c.field)) for c in causes]
     each = [f"{c.field}: {c.message}" for c in causes]
     text = each[0] if len(each) == 1 else f"[{', '.join(each)}]"
     message = f'{what} "{name}" is invalid: {text}'
     return InvalidError(message, name=name, kind=kind, group=group, causes=causes)
+
+
+def _cut(text: str) -> str:
+    """Leave out the middle of a long text: a client reads only a few MiB of a refusal."""
+    half = _LONGEST_CAUSE // 2
+    return text if len(text) <= _LONGEST_CAUSE else f"{text[:half]}...{text[-half:]}"
 
 
 def internal(why: str) -> InternalError:

@@ -335,7 +335,8 @@ def _zone(spec: Object) -> list[Cause]:
         return []
     if not zone:
         return [fields.invalid(at, zone, "timeZone must be nil or non-empty string")]
-    if not all(_ZONE_PART.fullmatch(part) for part in zone.split("/")):
+    parts = zone.split("/")  # ZoneInfo imports a package for each, by recursion
+    if len(parts) > 10 or not all(map(_ZONE_PART.fullmatch, parts)):
         return [fields.invalid(at, zone, f"unknown time zone {zone}")]
     if zone.lower() == "local":
         detail = (

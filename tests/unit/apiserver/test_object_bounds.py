@@ -7,7 +7,7 @@ import pytest
 
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
-from wherry.api.errors import ForbiddenError, NotFoundError
+from wherry.api.errors import ForbiddenError, InvalidError, NotFoundError
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -88,3 +88,15 @@ def test_a_request_keeps_few_warnings():
     for number in range(5000):
         request.advise(f"warning {number}")
     assert len(request.warnings) == 200
+
+
+@pytest.mark.parametrize("zone", ["a/" * 500 + "a", "?" * 1_000_000], ids=["deep", "long"])
+def test_an_extreme_time_zone_gets_a_short_refusal(zone):
+    async def story(w: World) -> None:
+        job = {"spec": {"template": {"spec": pod(1) | {"restartPolicy": "Never"}}}}
+        spec = {"schedule": "@daily", "timeZone": zone, "jobTemplate": job}
+        with pytest.raises(InvalidError, match=r"spec\.timeZone") as refused:
+            await w.create(kinds.CRON_JOB, "default", name="a", spec=spec)
+        assert len(str(refused.value)) < 10_000
+
+    in_world(story)
