@@ -253,7 +253,7 @@ def _set_options(connection: Connection, options: dict[str, int]) -> None:
 def _drop(connection: Connection) -> None:
     """Close without waiting for the server's part of the TLS shutdown."""
     connection.writer.transport.abort()
-    connection.writer.close()
+    connection.close()
 
 
 def _context(

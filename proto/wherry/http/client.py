@@ -32,6 +32,11 @@ class Connection:
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
 
+    def close(self) -> None:
+        """Close it unless it is closing: after a second `close`, Python 3.11 cannot abort TLS."""
+        if not self.writer.is_closing():
+            self.writer.close()
+
 
 @dataclass(slots=True)
 class Answer:
@@ -58,7 +63,7 @@ class Answer:
                 async for piece in pieces:
                     yield piece
         finally:
-            self.connection.writer.close()
+            self.connection.close()
 
     async def read(self, most_bytes: int | None = None) -> bytes:
         """Return the whole body; `keep_alive` then says whether the connection takes another request.

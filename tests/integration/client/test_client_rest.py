@@ -338,3 +338,24 @@ async def test_the_example_of_the_manual(tmp_path):
             subprocess.check_output, [sys.executable, "-c", program], env=environment, text=True
         )
     assert output == printed
+
+
+@story
+async def test_a_stream_that_breaks_off_over_tls_is_unavailable(tmp_path):
+    async def break_off(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n")
+        writer.close()
+
+    async def read(api):
+        async with api.stream("GET", "/log") as response:
+            async for _ in response.pieces():
+                await asyncio.sleep(0.1)  # the connection's end arrives meanwhile
+
+    pki = TestPki(tmp_path)
+    tls = server_context(pki.files("server", server=True), require_client=False)
+    async with await asyncio.start_server(break_off, "127.0.0.1", 0, ssl=tls) as server:
+        port = server.sockets[0].getsockname()[1]
+        async with RestApi(ClientConfig(f"https://127.0.0.1:{port}", pki.ca)) as api:
+            with pytest.raises(UnavailableError, match="broke off"):
+                await read(api)
