@@ -8,7 +8,7 @@ means that the cache was behind, and the key is retried without a warning.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
@@ -32,12 +32,13 @@ from wherry.api.errors import (
     WherryError,
     is_of_another,
 )
-from wherry.api.kinds import NAMESPACE, POD, Kind
+from wherry.api.kinds import NAMESPACE, Kind
 from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.backoff import exponential_s
 from wherry.client.events import EventRecorder
 from wherry.client.workqueue import MAX_DELAY_S, WorkQueue
+from wherry.control.batches import batches, each, slow_start
 from wherry.control.caches import InformerSet
 from wherry.control.expectations import Expectations, Seen
 from wherry.control.framework import (
@@ -60,15 +61,11 @@ from wherry.control.framework import (
 log = logging.getLogger(__name__)
 WORKERS: Final = 5
 """Keys of one controller worked on at once (`--concurrent-*-syncs`)."""
-PARALLEL: Final = 64
-"""Most calls of one pass under way at once."""
 PAGE: Final = 500
 """Objects that one call lists."""
 RECHECK_S: Final = 5.0
 """When to look again at a key whose writes the caches do not show yet and nothing woke."""
 UNAVAILABLE_S: Final = 1.0
-FINISH_S: Final = 2.0
-"""How long a leader that stops waits for the answers to its requests."""
 
 _PASSES = Counter("wherry_controller_passes", "Passes of control loops", ["controller", "outcome"])
 _decode = Decoder(Meta)
@@ -306,7 +303,7 @@ class Driver:
         return result.again_s
 
     async def _perform(self, key: str, result: Result) -> None:
-        for batch in [result.actions] if result.independent else _batches(result.actions):
+        for batch in [result.actions] if result.independent else batches(result.actions):
             calls: list[Callable[[], Awaitable[None]]] = []
             for action in batch:
                 if isinstance(action, Create):
@@ -314,9 +311,9 @@ class Driver:
                 else:
                     calls.append(self._call(key, action, b""))
             if result.independent:
-                await _each(calls, at_once=1)
+                await each(calls, at_once=1)
             else:
-                await (_slow_start(calls) if isinstance(batch[0], Create) else _each(calls))
+                await (slow_start(calls) if isinstance(batch[0], Create) else each(calls))
 
     def _call(self, key: str, action: Action, body: bytes) -> Callable[[], Awaitable[None]]:
         async def call() -> None:
@@ -447,78 +444,3 @@ class Driver:
 
 def _tells_failure(telling: Telling | None) -> bool:
     return telling is not None and telling.failure is not None
-
-
-def _batches(actions: Sequence[Action]) -> Iterator[list[Action]]:
-    """Split `actions`, in order, into batches whose members may run in parallel."""
-    run: list[Action] = []
-    patched: set[tuple[str, str]] = set()
-    for action in actions:
-        target = (action.namespace, action.name) if isinstance(action, Patch) else None
-        if run and (target in patched or not _parallel(run[0], action)):
-            yield run
-            run, patched = [], set()
-        run.append(action)
-        if target is not None:
-            patched.add(target)
-    if run:
-        yield run
-
-
-def _parallel(one: Action, other: Action) -> bool:
-    """Tell whether two actions may run concurrently.
-
-    That holds for deletions that are not `ordered`, creations of one kind, and patches of pods.
-    """
-    if isinstance(one, Create) and isinstance(other, Create):
-        return one.kind == other.kind
-    if isinstance(one, Patch) and isinstance(other, Patch):
-        return one.kind == other.kind == POD and one.subresource == other.subresource
-    return isinstance(one, Delete) and isinstance(other, Delete) and not other.ordered
-
-
-async def _each(calls: Sequence[Callable[[], Awaitable[None]]], at_once: int = PARALLEL) -> None:
-    """Run all `calls`, up to `at_once` at a time; a refusal of one does not stop the rest.
-
-    Raises:
-        WherryError: the first failure, after all calls; at once if no server answers.
-    """
-    failures: list[BaseException] = []
-    for start in range(0, len(calls), at_once):
-        failures += [e for e in await _together(calls[start : start + at_once]) if e is not None]
-        if any(not isinstance(failure, StatusError) for failure in failures):
-            break
-    if failures:
-        raise failures[0]
-
-
-async def _slow_start(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
-    """Run `calls` in batches of 1, 2, 4, ...; stop after a failure, as the rest would fail too.
-
-    Raises:
-        WherryError: the first failure, after the calls of its batch have ended.
-    """
-    done, size = 0, 1
-    while done < len(calls):
-        batch = calls[done : done + size]
-        for outcome in await _together(batch):
-            if isinstance(outcome, BaseException):
-                raise outcome
-        done += len(batch)
-        size = min(size * 2, PARALLEL)
-
-
-async def _together(calls: Sequence[Callable[[], Awaitable[None]]]) -> list[BaseException | None]:
-    """Run `calls` concurrently; return for each its exception, or None on success.
-
-    Cancellation waits up to `FINISH_S` for the calls, because the Lease is released afterwards and
-    the next leader must see every write that was sent.
-    """
-    work = asyncio.gather(*(call() for call in calls), return_exceptions=True)
-    try:
-        return await asyncio.shield(work)
-    except asyncio.CancelledError:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(FINISH_S):
-                await work
-        raise
