@@ -62,6 +62,8 @@ class _Command(click.Command):
             return super().parse_args(ctx, args)
         file = given.pop("config", None)
         config = None if file is None else Path(str(file))
+        if config is not None and not os.path.lexists(config):  # click reports that, too
+            return super().parse_args(ctx, args)
         values = effective(given, config)
         ctx.meta[_GIVEN] = values, config, tuple(args)
         return super().parse_args(ctx, as_arguments(values))

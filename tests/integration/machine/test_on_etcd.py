@@ -216,6 +216,10 @@ def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
         assert "no master m2" in master.refused("datastore", "remove-master", "m2")
         assert "m1 is running" in master.refused("datastore", "remove-master", "m1")
 
+        old = create_ca("old", now_s=0)
+        (etcd.directory / "wherry.crt").write_bytes(old.certificate)
+        master.says("wherry.crt expired at 19")
+
 
 def test_wrong_files_are_named_and_those_of_windows_are_read(etcd, tmp_path):
     ours = TlsFiles(*(etcd.directory / name for name in ("wherry.crt", "wherry.key", "ca.crt")))

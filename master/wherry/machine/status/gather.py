@@ -12,10 +12,12 @@ from typing import Final
 import click
 from cryptography import x509
 
+from wherry.api.errors import ConfigError
 from wherry.client.endpoints import parse_endpoints
 from wherry.machine import lock, machine_file
 from wherry.machine.backup.contents import LAST_START
 from wherry.machine.backup.last_backup import read_last_backup
+from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.health import ask_etcd
 from wherry.machine.directory import is_installed, service_of
 from wherry.machine.life_cycle import STAGES, Stage, is_in, stage_of
@@ -39,9 +41,11 @@ from wherry.machine.status.daily_backup import daily_backup
 from wherry.machine.status.etcd import Etcd
 from wherry.machine.status.masters import Endpoint, Master
 from wherry.machine.status.report import NO_ANSWER, Certificate, Exit, Facts, Process, Saved
+from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles
 from wherry.process import health
 from wherry.store.backup.schedule import format_name, parse_name
+from wherry.system.text import read_text
 
 _NEEDED: Final = ("ca.crt", "sa.key")
 _ASKS: Final = 3
@@ -94,6 +98,7 @@ async def gather(directory: Path, now_s: float) -> Facts:
         quota_bytes=int(metrics.get("etcd_server_quota_backend_bytes", 0)),
         certificates=certificates,
         missing=[file for file in needed if not (pki / file).exists()],
+        etcd_certificates=list(_etcd_certificates(cluster.datastore)),
         bad_settings=_bad_settings(directory),
         last_exit=last_exit,
         start_command=_start_command(directory) if last_exit or is_installed(directory) else "",
@@ -157,6 +162,12 @@ def _certificates(pki: Path, name: str, settings: Settings) -> Iterator[Certific
         else:
             valid = (found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp())
             yield Certificate(path.name, valid)
+
+
+def _etcd_certificates(datastore: Datastore) -> Iterator[Certificate]:
+    for path in filter(None, (datastore.datastore_certfile, datastore.datastore_cafile)):
+        with suppress(ConfigError, ValueError):  # the row `etcd` names an unreadable file
+            yield Certificate(str(path), validity(read_text(path).encode()))
 
 
 async def _masters(

@@ -105,6 +105,7 @@ class Facts:
         manager: Who starts `wherry up`.
         unfinished: The command that has begun here and not come to its end, as "wherry restore".
         usable: `wherry up` would start in spite of that.
+        etcd_certificates: The client's and the authority's, named by their paths.
         bad_settings: Why a settings file cannot be used.
         started_at_s: When `wherry up` last started, if that is known.
         stored_bytes, quota_bytes: The store's size and quota, if it answers; a quota of 0 or less
@@ -129,6 +130,7 @@ class Facts:
     unfinished: str = ""
     usable: bool = True
     bad_settings: str = ""
+    etcd_certificates: Sequence[Certificate] = ()
     started_at_s: float | None = None
     free_bytes: int
     read_only: bool = False
@@ -365,6 +367,7 @@ def _certificates(facts: Facts) -> Iterator[Row]:
     )
     rows = [
         *_ending(facts, [one for one in facts.certificates if one.name != "ca.crt"], renew),
+        *_ending(facts, facts.etcd_certificates, f"replace that file, and {facts.restart}"),
         *_ending(
             facts,
             [one for one in facts.certificates if one.name == "ca.crt"],
