@@ -72,7 +72,8 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
         assert "majority" in restore(made, "m4").stderr
         made.stop("m1")
         made.stop("m2")
-        assert f"'wherry rotate {credential}'" in restore(made, "m4").stderr  # m3 knows
+        # m3 knows. For a moment it may still lead, and the refusal is then that of a majority.
+        until(lambda: f"'wherry rotate {credential}'" in restore(made, "m4").stderr, "m3's answer")
         assert not (made.data("m4") / "store").exists()
         made.stop("m3")
         assert "--keep-credentials" in restore(made, "m1").stderr
