@@ -110,8 +110,10 @@ def test_a_new_cluster_runs_the_readmes_shop_and_is_saved_and_restored(etcd, tmp
         why = [sys.executable, "-m", "wherry.cli", "why", "service/search"]
         why.append(f"--kubeconfig={master.directory}/admin.kubeconfig")
         until(lambda: "(app=serach), but pod/" in forks.run(why, timeout=60).stdout, "the mistake")
-        said = master.done("status")
-        assert ("etcd           e1 (leader); " in said, "ssl_transport" in said) == (True, False)
+        # No fork: gRPC reads at its import whether it logs the refused handshakes.
+        status = [sys.executable, "-m", "wherry.cli", "status", f"--data-dir={master.directory}"]
+        said = subprocess.run(status, capture_output=True, text=True, check=True)
+        assert ("etcd           e1 (leader); " in said.stdout, said.stderr) == (True, "")
         assert not (master.directory / "store").exists()
         assert "/registry/services/" in etcd.shell("etcdctl get --prefix --keys-only /registry")
         keys = f"--encryption-provider-config={write_config(tmp_path, IDENTITY)}"
