@@ -61,9 +61,8 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
         assert not any(map(accepted, MASTERS))
         assert "stop m1" not in owner.status("m3")
         assert "copy m3:" not in owner.status("m1")
-        for file in re.search(r"copy (.*?) from (?:m1|a master that is ready) into", line)[1].split(
-            ", "
-        ):
+        named = re.search(r"[,;] copy (.*?) from (?:m1|a master that is ready) into", line)[1]
+        for file in named.split(", "):
             shutil.copy(made.data("m1") / file, made.data("m3") / file)
         owner.restart("m3")
         owner.well()
