@@ -173,7 +173,8 @@ class Work:
         while busy := [(h, n) for h in self.holds.values() if (n := await h.stop_pods())]:
             hold, left = busy[0]
             pods = await pods_of(self.api, self.namespace, hold.claim)
-            nodes = {pod.spec.node_name for pod in pods if pod.metadata.name in left}
+            # A StatefulSet's next pod has the same name, and no node yet.
+            nodes = {pod.spec.node_name for pod in pods if pod.metadata.name in left} - {""}
             if nodes and not any(is_ready(self.world().nodes.get(name)) for name in nodes):
                 if not written_off:
                     raise TaskError(f"pod {left[0]} cannot be stopped: its node is not Ready")

@@ -54,9 +54,9 @@ class Repository(Restic):
 class Cluster:
     """Node n1. `steps` has each copying pod's step, and what guarded the claim while it ran."""
 
-    def __init__(self) -> None:
+    def __init__(self, api: type[FakeApi]) -> None:
         self.clock = virtual_loop.VirtualClock()
-        self.api = FakeApi(self.clock)
+        self.api = api(self.clock)
         self.repository = Repository()
         self.exit_code = 0
         self.report = Report()
@@ -126,9 +126,9 @@ class Cluster:
                 await self.api.delete(POD, "p", "default", grace_s=0)
 
 
-def play(story: Callable[[Cluster], Awaitable[None]]) -> None:
+def play(story: Callable[[Cluster], Awaitable[None]], api: type[FakeApi] = FakeApi) -> None:
     async def main() -> None:
-        c = Cluster()
+        c = Cluster(api)
         await c.create(NAMESPACE, {"metadata": {"name": "default"}})
         meta = {"name": "n1", "labels": {"kubernetes.io/hostname": "n1"}}
         meta["annotations"] = {local_path.DIRECTORY: "/storage"}
@@ -337,3 +337,21 @@ def test_a_dump_that_has_shrunk_by_half_gets_a_warning(monkeypatch: pytest.Monke
             assert ("pipefail" in "".join(work.warnings)) == warns
 
     play(story)
+
+
+def test_the_successor_of_a_statefulsets_pod_is_not_taken_for_one_on_a_lost_node() -> None:
+    class Replacing(FakeApi):
+        """The pod ends at once, and one of its name waits for a node."""
+
+        async def delete(self, kind: Kind, name: str, namespace: str = "", **_: Any) -> Any:
+            await super().delete(kind, name, namespace, grace_s=0)
+            pod = {"metadata": {"name": name}, "spec": {"volumes": mounts("db")}}
+            pod["status"] = {"phase": "Pending"}
+            return await self.create(POD, orjson.dumps(pod), namespace)
+
+    async def story(c: Cluster) -> None:
+        await c.application()
+        await c.patch_claim(metadata={"annotations": {backup.STOP: "true"}})
+        assert "were stopped" in await save(await c.work("Backup"))
+
+    play(story, Replacing)
