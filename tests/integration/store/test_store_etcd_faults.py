@@ -48,3 +48,25 @@ def test_a_write_that_reaches_no_member_names_the_last_one_asked() -> None:
         await store.close()
 
     asyncio.run(main())
+
+
+def test_a_watch_that_has_fallen_behind_catches_up_in_batches() -> None:
+    async def main() -> None:
+        etcd = EtcdProcesses(1)
+        with contextlib.closing(etcd):
+            etcd.start_all()
+            await etcd.ready()
+            store = etcd.client()
+            first = (await store.txn([], [Put(b"/key", b"")])).revision
+            async with contextlib.aclosing(store.watch(b"/key", revision=first - 1)) as watch:
+                while not (await anext(watch)).events:
+                    pass
+                written = [(await store.txn([], [Put(b"/key", b"")])).revision for _ in range(200)]
+                seen, batches = [], 0
+                while len(seen) < len(written):
+                    seen += [event.kv.mod_revision for event in (await anext(watch)).events]
+                    batches += 1
+            await store.close()
+        assert (seen, batches < 20) == (written, True)
+
+    asyncio.run(main())

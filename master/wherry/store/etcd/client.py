@@ -66,6 +66,9 @@ _ELSEWHERE: Final = (
 _NOT_PROPOSED: Final = ("etcdserver: no leader", "etcdserver: too many requests")
 _CHECK: Final = rpc_pb2.RangeRequest(key=b"\0", count_only=True)  # a key that nobody has
 _BY_REQUEST: Final = -1  # the watch id of progress that was asked for
+_LAG: Final = 50
+"""A watch that is so many revisions behind is begun anew. etcd sends a running watch one message for
+each revision, and a busy event loop reads only one in each turn; a new one gets them in batches."""
 Channel = grpc.aio.Channel
 
 
@@ -335,10 +338,10 @@ class EtcdStore:
                 )
             )
             endpoint = self._endpoints.current
-            stream = WatchStream(endpoint.channel)
+            stream, lags = WatchStream(endpoint.channel), False
             try:
                 await stream.begin(request)
-                while True:
+                while not lags:
                     response = await stream.next(progress_s)
                     events = []
                     if response is not None:
@@ -351,6 +354,8 @@ class EtcdStore:
                             self._replaced()
                         events = [wire.event(one, offset) for one in response.events]
                     yield WatchBatch(position + offset, events)
+                    is_single = bool(events) and events[0].kv.mod_revision == position + offset
+                    lags = is_single and self._newest - position > _LAG
             except _ReplacedError:
                 raise
             except grpc.aio.AioRpcError as error:
@@ -360,8 +365,9 @@ class EtcdStore:
                 pass  # silent, or ended by the server: go on elsewhere
             finally:
                 stream.close()
-            self._endpoints.leave(endpoint)
-            await asyncio.sleep(backoff.next_s())
+            if not lags:
+                self._endpoints.leave(endpoint)
+                await asyncio.sleep(backoff.next_s())
             while not await self._answers():
                 yield None
             yield None
