@@ -52,7 +52,7 @@ def _naming_commands(modules: Iterable[str], texts: Mapping[str, str]) -> set[st
     commands = {
         "wherry " + found[1].removesuffix("_command").removesuffix("_settings").replace("_", "-")
         for module in modules
-        if (found := re.match(r"master/wherry/cli/(\w+)", module))
+        if (found := re.match(r"master/wherry/cli/(?:maintain/)?(\w+)", module))
     }
     return {path for path, text in texts.items() if any(each in text for each in commands)}
 

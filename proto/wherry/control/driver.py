@@ -38,6 +38,8 @@ from wherry.client.api import Api
 from wherry.client.backoff import exponential_s
 from wherry.client.events import EventRecorder
 from wherry.client.workqueue import MAX_DELAY_S, WorkQueue
+from wherry.control.batches import FINISH_S as FINISH_S  # released here
+from wherry.control.batches import PARALLEL as PARALLEL  # released here
 from wherry.control.batches import batches, each, slow_start
 from wherry.control.caches import InformerSet
 from wherry.control.expectations import Expectations, Seen
