@@ -241,7 +241,7 @@ def test_the_users_of_a_child_are_started_again_when_it_says_that_they_are_outda
             f"os.remove({str(go)!r}); print('void'); raise SystemExit(2)"
         )
         children = [
-            child(tmp_path, "store", store, outdates_users=lambda said: said == "void"),
+            child(tmp_path, "store", store, outdates_users=lambda: not go.exists()),
             child(tmp_path, "api", user, uses=("store",)),
             child(tmp_path, "client", user, after=("api",)),
             child(tmp_path, "other", user),

@@ -11,8 +11,6 @@ from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 from typing import Final
 
-from pyroute2 import IPRoute
-
 from wherry.machine import lock, preflight
 from wherry.machine.install import packages, paths, texts
 from wherry.machine.install.commands import ask, find
@@ -165,6 +163,8 @@ def _why_taken(address: str, port: int) -> str | None:
 
 
 def _network() -> tuple[list[str], list[tuple[str, IPv4Interface]], list[tuple[str, IPv4Network]]]:
+    from pyroute2 import IPRoute  # `wherry up` imports this module, also where there is no Linux
+
     with IPRoute() as kernel:
         names = {link["index"]: link.get_attr("IFLA_IFNAME") for link in kernel.get_links()}
         addresses = [
