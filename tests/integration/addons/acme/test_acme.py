@@ -68,7 +68,8 @@ class Stage:
 
     def status(self, name, namespace="shop"):
         records = self.rig.api.objects(MANAGED_CERTIFICATE, namespace)
-        return next((it["status"] for it in records if it["metadata"]["name"] == name), {})
+        found = next((it for it in records if it["metadata"]["name"] == name), {})
+        return found.get("status", {})  # a second request writes it
 
     async def reaches(self, name, reason, namespace="shop"):
         """Wait for a reason, and return the message of the condition Failed."""
