@@ -15,7 +15,7 @@ from wherry.machine.install import paths
 
 
 class Manager(StrEnum):
-    """Who starts `wherry up` on a machine."""
+    """The owner or program that starts `wherry up` on a machine."""
 
     OWNER = "owner"
     SYSTEMD = "systemd"
