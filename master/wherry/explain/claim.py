@@ -121,7 +121,8 @@ def _pending(
     if named := claim.spec.volume_name:
         near = _misfits(claim, [v for v in volumes if v.metadata.name == named])
         return _no_volume(about, "", near, reader) if near else _answer_from_events(about, events)
-    near = _misfits(claim, [v for v in volumes if v.class_name == name or is_free(v)])
+    spare = _spare([v for v in volumes if v.class_name != name], reader)
+    near = _misfits(claim, [v for v in volumes if v.class_name == name] + spare)
     fits = bool(candidates(claim, volumes))
     if name and found is None and not any(each.class_name == name for each in volumes):
         remedy = other_class(about, reader)
@@ -138,7 +139,17 @@ def _pending(
     answer = _answer_from_events(about, events)
     if not fits or found.waits_for_consumer:
         answer = _provisioned(about, claim, found, events, reader)
-    return _beside_volume(answer, claim, volumes)
+    return _beside_volume(answer, claim, spare)
+
+
+def _spare(volumes: Sequence[PersistentVolume], reader: CachedReader) -> list[PersistentVolume]:
+    """Return the free volumes, without those that a visible claim has as its `volumeName`."""
+    named = set()
+    if free := [each for each in volumes if is_free(each)]:
+        with suppress(ForbiddenError):
+            claims = reader.all(PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim)
+            named = {each.spec.volume_name for each in claims}
+    return [each for each in free if each.metadata.name not in named]
 
 
 def other_class(claim: Ref, reader: CachedReader) -> Remedy:
@@ -160,13 +171,11 @@ def other_class(claim: Ref, reader: CachedReader) -> Remedy:
 def _beside_volume(
     answer: Answer, claim: PersistentVolumeClaim, volumes: Sequence[PersistentVolume]
 ) -> Answer:
-    """Extend `answer` if a free PersistentVolume would fit but for its `storageClassName`.
+    """Extend `answer` if one of these free volumes would fit but for its `storageClassName`.
 
     The claim may have been given the default StorageClass unintentionally.
     """
-    for volume in (
-        each for each in volumes if is_free(each) and each.class_name != claim.class_name
-    ):
+    for volume in volumes:
         spec = structs.replace(claim.spec, storage_class_name=volume.class_name)
         if candidates(structs.replace(claim, spec=spec), [volume]):
             name = f"persistentvolume/{volume.metadata.name}"

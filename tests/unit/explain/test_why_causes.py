@@ -295,6 +295,21 @@ def test_state_reason_and_cause(name: str) -> None:
     assert said in format_text(answer)
 
 
+@pytest.mark.parametrize("name", ["", "late"])
+def test_a_volume_that_another_claim_names_is_not_offered(name: str) -> None:
+    late = made("StorageClass", "late", provisioner="x", volumeBindingMode="WaitForFirstConsumer")
+    objects = [claim(name), late, volume("v") | FREE]
+    other = claim("w", volumeName="v") | {"metadata": {"name": "other"}}
+
+    def text(*more: Json) -> str:
+        return format_text(
+            ask(BY_NAME["PersistentVolumeClaim"], "data", "shop", o.reader(*objects, *more))
+        )
+
+    assert "persistentvolume/v" in text()
+    assert "persistentvolume/v" not in text(other)
+
+
 def test_json_keeps_its_keys_and_has_full_references() -> None:
     answer = to_json(
         ask(BY_NAME["Service"], "web", "shop", o.reader(*CASES["a Service behind deny-all"][0]))
