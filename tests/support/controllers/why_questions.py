@@ -18,7 +18,7 @@ Json = dict[str, Any]
 _VERSIONS = {
     "apps/v1": "Deployment ReplicaSet StatefulSet",
     "apiextensions.k8s.io/v1": "CustomResourceDefinition",
-    "rbac.authorization.k8s.io/v1": "Role RoleBinding",
+    "rbac.authorization.k8s.io/v1": "Role RoleBinding ClusterRole ClusterRoleBinding",
     "apiregistration.k8s.io/v1": "APIService",
     "policy/v1": "PodDisruptionBudget",
     "batch/v1": "Job CronJob",

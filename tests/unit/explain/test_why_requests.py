@@ -33,16 +33,16 @@ def nginx(status, upstream):
 
 
 class Server:
-    def __init__(self, log, controller=WHERRY):
+    def __init__(self, log, controller=WHERRY, space=None, more=()):
         proxy = o.running("proxy", "10.244.1.9", "a", 80)
-        space = "kube-system" if controller == WHERRY else NGINX
+        space = space or ("kube-system" if controller == WHERRY else NGINX)
         proxy["metadata"] |= {"namespace": space, "labels": {"app.kubernetes.io/name": controller}}
         ingress = route("shop") | {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.80"}]}}}
         ingress["spec"]["ingressClassName"] = "edge"
         ingress["metadata"]["creationTimestamp"] = format_time(NOW - 100)
         name = "wherry.io/ingress" if controller == WHERRY else "k8s.io/ingress-nginx"
         edge = made("IngressClass", "edge", {"controller": name})
-        memory = o.memory(*o.NETWORK, APP, *o.served("app", APP), proxy, ingress, edge)
+        memory = o.memory(*o.NETWORK, APP, *o.served("app", APP), proxy, ingress, edge, *more)
         self.get, self.list, self.now = memory.get, memory.list, memory.now
         self._log, self._version = log, "v1.36.0+wherry" if controller == WHERRY else "v1.34.3"
 
@@ -53,11 +53,11 @@ class Server:
             raise NotFoundError("no")
         if isinstance(self._log, Exception):
             raise self._log
-        return "\n".join(self._log).encode()
+        return "".join(f"{line}\n" for line in self._log).encode()
 
 
-def why(log, controller=WHERRY):
-    return ask(INGRESS, "app", "shop", CachedReader(Server(log, controller)))
+def why(log, controller=WHERRY, **server):
+    return ask(INGRESS, "app", "shop", CachedReader(Server(log, controller, **server)))
 
 
 OK = haproxy(200)
@@ -70,6 +70,12 @@ OK = haproxy(200)
         ([], "fine", "Not checked: what it answers (no request"),
         (ForbiddenError("no"), "fine", "you may not get the ingress controller's pods/log"),
         ([haproxy(500, "/a?key=1")] * 3, "broken", "500 from the pods of service/app for /a: 3 of"),
+        (
+            [haproxy(200, route="Ingress_shop_busy_0")] * 2000,
+            "fine",
+            "or in the part of the access log that was read",
+        ),
+        ([OK] * 2000, "fine", "2000 x 200 from its pods in the part of the access log"),
         ([haproxy(500)], "hint", "its only request failed"),
         ([haproxy(500, ago_s=200)] * 3, "fine", "no request since its last change"),
         ([haproxy(500, route="Ingress_shop_app-2_0")] * 3, "fine", "no request"),
@@ -104,3 +110,22 @@ def test_the_log_of_ingress_nginx_on_kubernetes():
         (413, False),
     ]
     assert why(lines[:1] * 3, NGINX).state == "broken"
+
+
+def test_a_pod_in_another_namespace_needs_the_rights_of_a_controller():
+    log = [nginx(502, "10.244.2.7:8080 0 0.001 502")] * 3
+    group = "rbac.authorization.k8s.io"
+    rule = {"apiGroups": ["networking.k8s.io"], "resources": ["ingressclasses"], "verbs": ["watch"]}
+    role = made("ClusterRole", "edge", rules=[rule])
+    binding = made(
+        "ClusterRoleBinding",
+        "edge",
+        roleRef={"apiGroup": group, "kind": "ClusterRole", "name": "edge"},
+        subjects=[{"kind": "ServiceAccount", "name": "edge", "namespace": "tenant"}],
+    )
+
+    forged = why(log, NGINX, space="tenant", more=[role])
+
+    assert forged.state == "fine"
+    assert "no pod of its controller was found" in format_text(forged)
+    assert why(log, NGINX, space="tenant", more=[role, binding]).state == "broken"

@@ -12,20 +12,22 @@ from functools import partial
 from typing import Final
 
 from wherry.api.errors import ForbiddenError
-from wherry.api.kinds import POD
+from wherry.api.kinds import INGRESS_CLASS, POD
 from wherry.api.times import parse_time
+from wherry.explain.observe.rights import homes_of_readers
 from wherry.explain.observe.sockets import pod_path
 from wherry.explain.reader import CachedReader, Unknown
 from wherry.explain.views import Pod
 
 SPAN_S: Final = 900
+LINES: Final = 2000
 NO_RULE: Final = "not_found"
 WHERRY: Final = "wherry-ingress"
 NGINX: Final = "ingress-nginx"
 """The controllers, by the label `app.kubernetes.io/name` of their pods."""
-_NAMESPACES: Final = {WHERRY: ("kube-system",), NGINX: (NGINX, "")}
 _MAX_PODS: Final = 10
-_QUERY: Final = f"sinceSeconds={SPAN_S}&tailLines=2000&limitBytes={1 << 20}&timestamps=true"
+_MAX_BYTES: Final = 2 << 20
+_QUERY: Final = f"sinceSeconds={SPAN_S}&tailLines={LINES}&limitBytes={_MAX_BYTES}&timestamps=true"
 _TARGET: Final = r"\S+ (?:https?://[^/\s]*)?(?P<path>/[^?\s\"]{0,200})"
 _FORMATS: Final = {
     WHERRY: re.compile(
@@ -54,8 +56,17 @@ class Request:
     by_pod: bool
 
 
-Log = Mapping[str, Sequence[Request]]
-"""Requests by owner: HAProxy's `Ingress_NAMESPACE_NAME`, or nginx's `NAMESPACE-SERVICE-PORT`."""
+@dataclass(frozen=True, slots=True)
+class Log:
+    """The recent requests of all pods of a controller.
+
+    Attributes:
+        requests: By owner: HAProxy's `Ingress_NAMESPACE_NAME`, or nginx's `NAMESPACE-SERVICE-PORT`.
+        is_cut: The controller has logged more within `SPAN_S` than was read.
+    """
+
+    requests: Mapping[str, Sequence[Request]]
+    is_cut: bool
 
 
 def parse(controller: str, text: str) -> Iterator[tuple[str, Request]]:
@@ -100,18 +111,27 @@ def _read(controller: str, reader: CachedReader) -> Log | Unknown:
         )
         for pod in pods[:_MAX_PODS]
     ]
-    if not any(isinstance(each, bytes) for each in logs):
+    if not (read := [each for each in logs if isinstance(each, bytes)]):
         return next(
-            (e for e in logs if isinstance(e, Unknown)), Unknown("its controller has no pod")
+            (e for e in logs if isinstance(e, Unknown)),
+            Unknown("no pod of its controller was found"),
         )
-    for raw in (each for each in logs if isinstance(each, bytes)):
+    for raw in read:
         for owner, request in parse(controller, raw.decode(errors="replace")):
             found[owner].append(request)
-    return dict(found)
+    is_cut = any(raw.count(b"\n") >= LINES or len(raw) >= _MAX_BYTES for raw in read)
+    return Log(dict(found), is_cut or len(read) < len(pods))
+
+
+def _namespaces(controller: str, reader: CachedReader) -> Iterator[str]:
+    """Yield where the controller may run. Anybody can give a pod its label, but not its rights."""
+    yield "kube-system" if controller == WHERRY else NGINX
+    if controller == NGINX:
+        yield from homes_of_readers(INGRESS_CLASS, reader)
 
 
 def _pods(controller: str, reader: CachedReader) -> list[Pod]:
-    for namespace in _NAMESPACES[controller]:
+    for namespace in _namespaces(controller, reader):
         pods = (pod for pod in reader.all(POD, Pod, namespace) if pod.ready)
         if own := [
             p for p in pods if p.metadata.labels.get("app.kubernetes.io/name") == controller

@@ -69,6 +69,12 @@ def refused_account(line: str, manifest: Manifest) -> tuple[str, Remedy] | None:
     )
 
 
+def homes_of_readers(kind: k.Kind, reader: CachedReader) -> list[str]:
+    """Return the namespaces of the ServiceAccounts that may watch `kind` in the whole cluster."""
+    wanted = {"verbs": "watch", "resources": kind.plural, "apiGroups": kind.group}
+    return sorted({home for _, (home, _), allows in _subjects("", wanted, reader) if allows})
+
+
 def _subjects(
     namespace: str, wanted: Json, reader: CachedReader
 ) -> Iterator[tuple[Ref, tuple[str, str], bool]]:

@@ -79,10 +79,12 @@ def with_requests(answer: Answer, whole: Json, controller: str, reader: CachedRe
     route = _Route(answer.about, whole, reader)
     log = access_log.log_of(controller, reader) if controller else Unknown(_OTHER)
     own, unrouted = ([], []) if isinstance(log, Unknown) else route.requests(controller, log)
+    span = _PART if isinstance(log, access_log.Log) and log.is_cut else _WHOLE
+    none = f"no request since its last change or in {span}: send one"
     if own:
-        seen = f"{_counted(own)} in the last {access_log.SPAN_S // 60} minutes"
+        seen = f"{_counted(own)} in {span}"
         answer = replace(answer, evidence=(*answer.evidence, Evidence("requests", seen)))
-    elif why := log.why if isinstance(log, Unknown) else _NONE:
+    elif why := log.why if isinstance(log, Unknown) else none:
         answer = replace(answer, unchecked=(*answer.unchecked, f"what it answers ({why})"))
     found = [*route.failures(own), *route.without_rule(unrouted, own)]
     if (
@@ -98,7 +100,8 @@ def with_requests(answer: Answer, whole: Json, controller: str, reader: CachedRe
 
 
 _OTHER: Final = "its controller's access log cannot be read"
-_NONE: Final = f"no request since its last change or in {access_log.SPAN_S // 60} minutes: send one"
+_WHOLE: Final = f"the last {access_log.SPAN_S // 60} minutes"
+_PART: Final = f"the part of the access log that was read, at most {access_log.LINES} lines a pod"
 
 
 def _counted(requests: Sequence[Request]) -> str:
@@ -142,9 +145,11 @@ class _Route:
             }
         spec = self._whole["spec"]
         hosts = {*spec.get("hostnames", ()), *(r.get("host") for r in spec.get("rules", ()))}
-        own = (r for name in owners for r in log.get(name, ()) if r.time > since)
+        own = (r for name in owners for r in log.requests.get(name, ()) if r.time > since)
         unrouted = (
-            r for r in log.get(access_log.NO_RULE, ()) if r.time > since and r.host in hosts
+            r
+            for r in log.requests.get(access_log.NO_RULE, ())
+            if r.time > since and r.host in hosts
         )
         return sorted(own, key=lambda request: request.time), list(unrouted)
 
