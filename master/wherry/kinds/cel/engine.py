@@ -14,7 +14,7 @@ import orjson
 from google.protobuf import any_pb2, descriptor_pool
 from google.protobuf.message import DecodeError, EncodeError
 
-from wherry.kinds.cel.errors import CompileError, ExpressionError, IterationError
+from wherry.kinds.cel.errors import CompileError, CostError, ExpressionError, IterationError
 from wherry.wire.cel.syntax_pb2 import CheckedExpr, Expr, ParsedExpr
 
 Declaration = dict[str, Any]
@@ -163,11 +163,14 @@ def evaluate(loaded: Any, activation: Any) -> Any:
 
     Raises:
         IterationError: its loops made more than 10,000 iterations, which is the engine's own limit.
+        CostError: the engine ran out of memory.
         ExpressionError: the evaluation failed, as on a missing key.
     """
     try:
         result = loaded.eval(activation)
         value = result.plain_value()
+    except MemoryError as error:
+        raise CostError from error
     except (RuntimeError, UnicodeError) as error:
         if "Iteration budget exceeded" in str(error):
             raise IterationError from error
