@@ -85,7 +85,7 @@ def test_a_sweep_of_nothing_fails(tmp_path):
     assert (code, "has tested nothing" in output) == (2, True), output
     (tmp_path / "test_it.py").write_text("def test_it(wherry_cluster): pass")
     code, output = run(tmp_path, "-m", "pytest", "-p", "wherry", "--wherry-sweep")
-    assert (code, "has tested nothing" in output) == (1, True), output
+    assert (code, "has tested nothing" in output.splitlines()[-2]) == (1, True), output
 
 
 def test_tests_and_operators_reach_the_cluster_beside_a_dead_proxy(tmp_path):

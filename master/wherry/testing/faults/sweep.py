@@ -168,7 +168,7 @@ class Sweep:
             self._has_tested or is_worker or session.exitstatus or session.config.option.collectonly
         ):
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
-            self._summaries.append(EMPTY)
+            session.shouldfail = EMPTY  # pytest prints it in red, above its "1 passed"
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Print what the sweep tried for each test."""
