@@ -149,6 +149,11 @@ CLUES: dict[str, tuple[Json, str, str]] = {
         "password authentication failed",
         "PASSWORD comes from a Secret whose value ends with a newline",
     ),
+    "a line feed's Secret": (
+        app(envFrom=[{"secretRef": {"name": "login"}}]),
+        "password authentication failed",
+        "store key PASSWORD of secret/login without it",
+    ),
     "the default account": (app(), REFUSED, "set serviceAccountName to reader"),
     "no token": (
         app(),
@@ -209,6 +214,19 @@ def test_a_policy_explains_a_timeout_of_a_pod_that_is_ready() -> None:
     closed = why(POD, "app", *objects, policy("closed"), log="request timed out")
     assert (closed.state, closed.reason) == ("hint", "ErrorInOutput")
     assert "networkpolicy/closed" in format_text(closed)
+
+
+def test_a_wrong_port_in_a_policy_gets_one_command() -> None:
+    to_db = {"to": [{"podSelector": {"matchLabels": {"app": "db"}}}], "ports": [{"port": 80}]}
+    dns = {"ports": [{"port": 53, "protocol": each} for each in ("UDP", "TCP")]}
+    own = {"matchLabels": {"app": "app"}}
+    wrong = policy("p", podSelector=own, policyTypes=["Egress"], egress=[to_db, dns])
+
+    text = format_text(why(POD, "app", env(URL="http://db/"), *SURROUNDINGS, wrong, log=""))
+
+    assert "cannot reach db:80" in text
+    assert "kubectl patch networkpolicy/p" in text
+    assert "kubectl create" not in text
 
 
 def unhealthy(message: str) -> Json:

@@ -472,20 +472,21 @@ def _unexpanded(case: _Case) -> Iterator[Clue]:
 
 
 def _secret_line_feed(case: _Case) -> Iterator[Clue]:
-    for name in variables(case.manifest, case.namespace, case.reader).with_line_feed:
+    for name, origin in variables(
+        case.manifest, case.namespace, case.reader
+    ).with_line_feed.items():
         yield Clue(
             f"the variable {name} comes from a Secret whose value ends with a newline",
-            "store the value without it, as with echo -n or stringData",
+            f"store {origin} without it, as with echo -n or stringData",
         )
 
 
 def _wrong_login(case: _Case) -> Iterator[Clue]:
     yield from _secret_line_feed(case)
-    for name in variables(case.manifest, case.namespace, case.reader).encoded_twice:
+    for name, origin in variables(case.manifest, case.namespace, case.reader).encoded_twice.items():
         text = f"the variable {name} comes from a Secret whose value is base64-encoded twice"
-        yield Clue(
-            text, "put the plain value into stringData, or encode it once for data", is_guess=True
-        )
+        helps = f"for {origin}, put the plain value into stringData, or encode it once for data"
+        yield Clue(text, helps, is_guess=True)
 
 
 def _rights(case: _Case) -> Iterator[Clue]:

@@ -77,10 +77,13 @@ def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     for pod in [each for each in pods if each.ready][:1]:
         yield from _warned(pod, reader)
         statuses = pod.status.container_statuses
-        if not any(is_looping(each, reader.now) for each in statuses):  # else its own answer tells
-            yield from list(_reported(pod, reader)) or _suspicious(pod, reader)
+        mistakes: list[Answer] = []
         with suppress(ForbiddenError):
-            yield from policy_check.of_pod(pod, reader)
+            mistakes += policy_check.of_pod(pod, reader)
+        if not any(is_looping(each, reader.now) for each in statuses):  # else its own answer tells
+            for each in list(_reported(pod, reader)) or _suspicious(pod, reader):
+                yield _without_new_policy(each, mistakes)
+        yield from mistakes
         yield from _stale(ref, pod, reader)
         if reader.may_ask("recent output"):
             yield from storage.check(pod, reader)
@@ -88,6 +91,14 @@ def check(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     yield from _mixed_images(ref, pods)
     if kind not in (k.POD, k.JOB):
         yield from _replaced(ref, pods, reader)
+
+
+def _without_new_policy(hint: Answer, mistakes: Sequence[Answer]) -> Answer:
+    """Drop a remedy that adds a NetworkPolicy, if a wrong port in an existing one is to be mended."""
+    adds = hint.fix and hint.fix.writes[0].about.kind == k.NETWORK_POLICY
+    if adds and any(each.reason == "ServicePortInPolicy" for each in mistakes):
+        return replace(hint, helps="", fix=None)
+    return hint
 
 
 def _warned(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
