@@ -323,6 +323,7 @@ def test_a_link_outlives_its_masters_and_the_restart_of_its_gateways(sides):
     for side in sides:
         side.lab("start", "master-1", "apiserver")
     for side in sides:
+        until(lambda s=side: s.kubectl.printed("get", "--raw=/readyz") == "ok", "the API server")
         if "dead" in side.lab("status"):  # a process that has lost its Lease ends
             for process in re.findall(r"master-1 +(\S+) .*dead", side.lab("status")):
                 side.lab("start", "master-1", process)
