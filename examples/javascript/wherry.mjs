@@ -2,7 +2,7 @@
 //
 //   wherry test -- node --test
 //
-// Wherry's docs/any-language.md describes the calls.
+// Wherry's docs/kit-reference.md describes the calls.
 import net from 'node:net';
 import readline from 'node:readline';
 import { once } from 'node:events';

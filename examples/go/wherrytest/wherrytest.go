@@ -4,7 +4,7 @@
 //	wherry test -- go test ./...
 //
 // Every method but Call ends the test if it fails, so call them from the test's goroutine.
-// Wherry's docs/any-language.md describes the calls.
+// Wherry's docs/kit-reference.md describes the calls.
 package wherrytest
 
 import (

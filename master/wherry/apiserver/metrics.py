@@ -100,7 +100,10 @@ class Metrics(Collector):
         answers.total_s += seconds
 
     def certified(self, left_s: float) -> None:
-        """Record the remaining lifetime, in seconds, of a request's client certificate."""
+        """Record the remaining lifetime, in seconds, of a request's client certificate.
+
+        Only requests over REST count, and not the first of a connection.
+        """
         self._lifetimes[bisect_left(_LIFETIMES, left_s)] += 1
         self._lifetimes_s += left_s
 

@@ -2,6 +2,8 @@
 
 The documents are made from what the last check of each server found, so a server that is down never
 delays discovery: its version is listed as `Stale`.
+
+Built-in and custom groups come before the aggregated ones, whatever the priorities of APIServices.
 """
 
 from collections.abc import Callable, Sequence

@@ -16,6 +16,8 @@ other. A new leader therefore gives every node a whole grace period.
 When *no* node is ready it still is probably us who are cut off: then nobody is evicted and
 no Service loses its endpoints.
 
+If the agent itself reports Ready=False, its pods keep their readiness, which it still reports.
+
 A new Node has the taint not-ready:NoSchedule from admission, and loses it here when it says that
 it is ready: the scheduler puts no pod on a node whose network does not exist yet.
 Source: kubernetes `pkg/controller/nodelifecycle`.

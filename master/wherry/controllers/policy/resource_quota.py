@@ -5,6 +5,8 @@ and counts again when something is gone, ended or changed. It reads the objects 
 after the quota: whatever is created meanwhile changes the quota's resourceVersion, so that the
 write fails and the count is repeated. A deletion meanwhile only leaves the count too high until
 the next one.
+
+A pod that is resized to less frees its quota at once, before its node has resized it.
 Source: kubernetes `pkg/controller/resourcequota`.
 """
 

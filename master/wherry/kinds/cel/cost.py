@@ -3,6 +3,8 @@
 `PRICES` is used twice. When a CustomResourceDefinition is written, `estimate` prices its rules for
 the largest values that the schema allows. When an expression runs, it pays for the actual sizes
 before each operation. Source: cel-go `checker/cost.go`, kubernetes `pkg/cel/library/cost.go`.
+
+At run time, a nested list or map counts only by its outermost length.
 """
 
 from collections.abc import Callable, Sequence

@@ -8,6 +8,9 @@ a `make` above them sees Ctrl-C. Signals are handled as follows:
     SIGINT or SIGQUIT from `kill`    passed on
     SIGTERM or SIGHUP                passed on, and SIGKILL follows after `GRACE_S`
     any, while no child runs         `Interrupted` is raised
+
+A signal for the whole process group, as from `kill %1`, reaches the child twice: directly, and
+passed on. A signal for the pid of `wherry test` reaches it once.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""The calls on the socket of `wherry test`; docs/any-language.md describes them. Pure.
+"""The calls on the socket of `wherry test`; docs/kit-reference.md describes them. Pure.
 
     client   {"call": "advance", "seconds": 60}
     server   {"result": null}   or   {"error": TEXT, "reason": "NotFound"}

@@ -86,7 +86,8 @@ class Faults:
             fault: `conflict`, `throttle`, `timeout`, `lost-reply`, `crash`, `late-watch`,
                 `cut-watch` or `expired-watch`.
             verb: As RBAC names it; by default every write.
-            resource: A subresource must be named: `deployments/status`.
+            resource: A subresource must be named: `deployments/status`. So must Events and Leases.
+                Dry runs get no faults.
             name: Of the object.
             namespace: Of the object.
             nth: The fault begins after `nth` - 1 matching requests have succeeded.

@@ -34,7 +34,18 @@ _TEXT: Final = re.compile(
 class Effect(StrEnum):
     """The kinds of API fault that can be injected.
 
-    docs/faults.md says when each occurs in Kubernetes.
+    docs/kit-reference.md describes them. In Kubernetes they have these causes:
+
+        crash, downtime             an OOM kill or a lost node; an upgrade or a drain
+        conflict, concurrent-edit   another client wrote first
+        throttle, timeout           API Priority and Fairness; an overloaded API server
+        lost-reply                  etcd committed after the deadline
+        late-watch, cut-watch       an informer lags; a load balancer drops the connection
+        expired-watch               a broken connection outlasts the watch history
+        stale-read                  the operator connects to an API server whose cache is behind
+        slow-delete, late-gc        a grace period or a finalizer; the garbage collector is behind
+
+    `rebuild` and `teardown` find bugs that every run has, which no comparison of runs would show.
     """
 
     CRASH = "crash"
