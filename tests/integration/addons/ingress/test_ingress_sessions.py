@@ -6,6 +6,7 @@ from collections import Counter
 from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import count
 
 import pytest
 
@@ -15,6 +16,7 @@ from support.waiting import eventually
 from wherry.api.kinds import ENDPOINT_SLICE
 
 pytestmark = pytest.mark.needs("haproxy")
+MARKS = count()
 
 
 @pytest.fixture(scope="module")
@@ -54,13 +56,18 @@ def rule(weights: dict[str, int], path: str = "/", **session: object) -> dict:
 
 
 async def route(rig: Rig, host: str, *rules: dict) -> None:
-    """Write a route, and wait until HAProxy serves it, as a rule for a new path shows."""
-    path = f"/{CLOCK.monotonic()}"
-    mark = {"matches": [{"path": {"value": path}}], "backendRefs": [{"name": "a", "port": 80}]}
+    """Write a route, and wait until HAProxy serves it, as a rule for a new path shows.
+
+    That rule's Service is new too, since each kind has its own watch, and any may be behind.
+    """
+    name = f"mark{next(MARKS)}"
+    path = f"/{name}"
+    await rig.backend(name, name)
+    mark = {"matches": [{"path": {"value": path}}], "backendRefs": [{"name": name, "port": 80}]}
     spec = {"parentRefs": [{"name": "web"}], "hostnames": [host], "rules": [mark, *rules]}
     await rig.put("HTTPRoute", host, spec=spec)
     async with asyncio.timeout(DEADLINE_S):
-        while (await rig.ask(host + path)).get("to") != "a":
+        while (await rig.ask(host + path)).get("to") != name:
             await asyncio.sleep(0.02)
 
 
