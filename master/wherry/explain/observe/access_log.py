@@ -62,7 +62,7 @@ class Log:
 
     Attributes:
         requests: By owner: HAProxy's `Ingress_NAMESPACE_NAME`, or nginx's `NAMESPACE-SERVICE-PORT`.
-        is_cut: The controller has logged more within `SPAN_S` than was read.
+        is_cut: Requests may be missing, since a log reached a limit or a pod's was not read.
     """
 
     requests: Mapping[str, Sequence[Request]]
