@@ -71,8 +71,9 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
         assert "majority" in restore(made, "m4").stderr
         made.stop("m1")
         made.stop("m2")
-        # m3 knows. For a moment it may still lead, and the refusal is then that of a majority.
-        until(lambda: f"'wherry rotate {credential}'" in restore(made, "m4").stderr, "m3's answer")
+        # For a moment m3 may still follow its leader, and the refusal is then that of a majority.
+        until(lambda: "still has a majority" not in restore(made, "m4").stderr, "no majority")
+        assert f"'wherry rotate {credential}'" in restore(made, "m4").stderr  # m3 knows
         assert not (made.data("m4") / "store").exists()
         made.stop("m3")
         assert "--keep-credentials" in restore(made, "m1").stderr

@@ -3,7 +3,7 @@
 import asyncio
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from itertools import product
 from pathlib import Path
 from random import SystemRandom
@@ -12,12 +12,11 @@ from wherry.api.errors import ConfigError, WherryError
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import at
-from wherry.pki.tls import TlsFiles, client_context
+from wherry.pki.tls import TlsFiles
 from wherry.store import retired
 from wherry.store.retired import Fingerprints
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Sockets
-from wherry.store.rpc.probe import ANSWER_S, Found, NotFound
+from wherry.store.rpc.probe import Found, NotFound
 from wherry.store.tools import old_cluster
 
 
@@ -39,7 +38,8 @@ def ask_old_masters(directory: Path, saved: Mapping[str, bytes]) -> Fingerprints
     They are asked with the certificates of both the backup and the directory.
 
     Raises:
-        ConfigError: a majority of them answers, or one has an authority that neither knows.
+        ConfigError: a majority of them answers, one has an authority that neither knows, or one
+            stops answering.
     """
     lists = [parse_cluster_file(saved.get(FILE_NAME, b"")) or ClusterFile(())]
     if (directory / FILE_NAME).is_file():
@@ -63,14 +63,19 @@ def ask_old_masters(directory: Path, saved: Mapping[str, bytes]) -> Fingerprints
 
 async def _retired_at(endpoints: Sequence[str], certificates: Sequence[TlsFiles]) -> Fingerprints:
     found: Fingerprints = {}
-    for endpoint, files in product(endpoints, certificates):
-        with suppress(WherryError):  # the other certificate is the right one
-            network = Sockets(client_tls=client_context(files, check_hostname=False))
-            store = StoreClient([endpoint], network, SystemRandom(), timeout_s=ANSWER_S)
-            try:
-                found |= await retired.read(store, serializable=True)
-            finally:
-                await store.close()
+    for endpoint, network in product(endpoints, old_cluster.networks_of(certificates)):
+        if not isinstance(await old_cluster.probe_patiently(endpoint, network), Found):
+            continue  # the other certificate is the right one
+        store = StoreClient([endpoint], network, SystemRandom(), timeout_s=old_cluster.PATIENCE_S)
+        try:
+            found |= await retired.read(store, serializable=True)
+        except WherryError as error:
+            raise ConfigError(
+                f"cannot ask the master at {endpoint} for revoked credentials: {error}; nothing "
+                "was changed. Try again, or stop that master"
+            ) from error
+        finally:
+            await store.close()
     return found
 
 

@@ -23,6 +23,8 @@ from wherry.store.rpc.probe import ANSWER_S, Found, NotFound, probe
 FORCE_HELP: Final = "Even if a majority of the old cluster answers."
 _STRANGERS: Final = (NotFound.REFUSED, NotFound.OTHER_AUTHORITY)
 """A store that shows another authority may be the old cluster after `wherry rotate ca`."""
+PATIENCE_S: Final = 30.0
+"""How long a store that accepts connections may be silent, as while its disk stalls."""
 Answers = Mapping[str, Found | NotFound]
 """What probing each store found, by endpoint."""
 
@@ -63,27 +65,45 @@ def refusal(majority: str) -> ConfigError:
     )
 
 
-async def ask(endpoints: Collection[str], certificates: Sequence[TlsFiles]) -> Answers:
-    """Probe the store at each endpoint, trying `certificates` in turn; return the results."""
+def networks_of(certificates: Sequence[TlsFiles]) -> list[Network]:
+    """Return a network for each of the certificates that can be read."""
     networks: list[Network] = []
     for files in certificates:
         try:
             networks.append(Sockets(client_tls=client_context(files, check_hostname=False)))
         except ConfigError:
             continue  # missing or damaged, which may be the reason for the restore
+    return networks
+
+
+async def ask(endpoints: Collection[str], certificates: Sequence[TlsFiles]) -> Answers:
+    """Probe the store at each endpoint, trying `certificates` in turn; return the results."""
+    networks = networks_of(certificates)
 
     async def one(endpoint: str) -> Found | NotFound:
         if not networks:
             return await _listens(endpoint)
         failures = set()
         for network in networks:
-            answer = await probe(endpoint, network)
+            answer = await probe_patiently(endpoint, network)
             if isinstance(answer, Found) or answer is NotFound.SILENT:
                 return answer
             failures.add(answer)
         return NotFound.REFUSED if NotFound.REFUSED in failures else NotFound.OTHER_AUTHORITY
 
     return dict(zip(endpoints, await asyncio.gather(*map(one, endpoints)), strict=True))
+
+
+async def probe_patiently(endpoint: str, network: Network) -> Found | NotFound:
+    """Probe a store, and again after a timeout while its port is open: it is slow, and not dead."""
+    now = asyncio.get_running_loop().time
+    deadline = now() + PATIENCE_S
+    while True:
+        began = now()
+        answer = await probe(endpoint, network)
+        timed_out = answer is NotFound.SILENT and now() - began > ANSWER_S / 2
+        if not timed_out or now() > deadline or await _listens(endpoint) is NotFound.SILENT:
+            return answer
 
 
 async def _listens(endpoint: str) -> NotFound:

@@ -1,0 +1,34 @@
+"""Before a restore, a store that stalls is not taken for a dead one."""
+
+import asyncio
+import signal
+
+from support.store.real.process import cluster
+from wherry.store.rpc.probe import NotFound, probe
+from wherry.store.tools import old_cluster
+
+
+def test_a_store_that_stalls_is_asked_again_and_a_dead_one_is_not(monkeypatch) -> None:
+    async def main() -> None:
+        async with cluster(1) as processes:
+            seen = []
+
+            async def probe_and_thaw(endpoint, network):
+                seen.append(await probe(endpoint, network))
+                if len(seen) == 1:
+                    processes.send("m1", signal.SIGCONT)
+                return seen[-1]
+
+            async def majority() -> str:
+                answers = await old_cluster.ask([processes.rpc("m1")], [processes.tls("admin")])
+                return old_cluster.majority_in(answers, 1)
+
+            monkeypatch.setattr(old_cluster, "probe", probe_and_thaw)
+            processes.send("m1", signal.SIGSTOP)
+            assert "still has a majority" in await majority()
+            assert seen[0] is NotFound.SILENT
+            asked = len(seen)
+            processes.kill("m1")
+            assert (await majority(), len(seen)) == ("", asked + 1)
+
+    asyncio.run(main())
