@@ -2,11 +2,9 @@
 
 import re
 import secrets
-import shlex
 import socket
 import urllib.parse
 import urllib.request
-from dataclasses import replace
 
 import pytest
 
@@ -267,11 +265,11 @@ services:
     assert spec["progressDeadlineSeconds"] == 630
 
 
-def test_the_remedy_for_a_users_name(deploy):
+def test_the_remedy_for_a_users_name(deploy, run, tmp_path):
     text = "services: {a: {image: busybox, init: true, command: sleep 3600, user: '%s'}}"
-    command = re.search("kubectl (run .*)", deploy(text % "nobody", code=2))[1]
-    printed = replace(deploy.kubectl, namespace="default")(*shlex.split(command))
-    deploy(text % re.search(r"\d+", printed)[0])
+    command = re.search("kubectl run .*", deploy(text % "nobody", code=2))[0]
+    run(f"({command}) > {tmp_path}/printed")
+    deploy(text % re.search(r"\d+", (tmp_path / "printed").read_text())[0])
     assert deploy.kubectl("exec", "deploy/a", "--", "id", "-un") == "nobody\n"
 
 
