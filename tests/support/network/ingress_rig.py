@@ -3,7 +3,9 @@
 import asyncio
 import base64
 import json
+import re
 import ssl
+import subprocess
 import tempfile
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -189,8 +191,8 @@ class Rig:
         with closing(await self.connect(number, name if tls else None)) as connection:
             return await connection.ask(host, f"/{path}", method, headers)
 
-    async def switch(self, backend: str) -> None:
-        """Point the Ingress `switch` at a backend, and wait until requests get there."""
+    async def switch(self, backend: str, *, alone: bool = True) -> None:
+        """Point the Ingress `switch` at a backend; wait until requests get there, and `alone`."""
         to = {"service": {"name": backend, "port": {"number": 80}}}
         rule = {
             "host": "switch",
@@ -200,6 +202,18 @@ class Rig:
         async with asyncio.timeout(DEADLINE_S):
             while (await self.ask("switch/")).get("to") != backend:
                 await asyncio.sleep(0.02)
+        if alone:
+            await self.handed_over()
+
+    async def handed_over(self) -> None:
+        """Wait for the end of a reload, during which the old HAProxy accepts connections too."""
+
+        async def one_listens() -> bool:
+            ss = ["ss", "-Hltnp", f"sport = :{self.ports[80]}"]
+            listed = await asyncio.to_thread(subprocess.check_output, ss, text=True)
+            return len(set(re.findall(r"pid=(\d+)", listed))) == 1
+
+        await eventually(one_listens)
 
 
 def _place(kind: str, key: str) -> tuple[str, str]:
@@ -253,6 +267,6 @@ async def change_under_load(rig: Rig, changes: int, per_s: float) -> tuple[Count
         for number in range(20):
             tasks.create_task(client(number))
         for change in range(changes):
-            await rig.switch("ba"[change % 2])
+            await rig.switch("ba"[change % 2], alone=change == changes - 1)
         done.set()
     return outcomes, CLOCK.monotonic() - began_s

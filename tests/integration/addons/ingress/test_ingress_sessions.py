@@ -69,6 +69,7 @@ async def route(rig: Rig, host: str, *rules: dict) -> None:
     async with asyncio.timeout(DEADLINE_S):
         while (await rig.ask(host + path)).get("to") != name:
             await asyncio.sleep(0.02)
+    await rig.handed_over()
 
 
 @dataclass
