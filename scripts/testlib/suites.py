@@ -51,6 +51,8 @@ SUITES: Final = (
     _tests("loopback-apiserver", "integration/apiserver/"),
     _tests("loopback-store", "integration/store/"),
     _tests("loopback-testing", "integration/testing/"),
+    _tests("loopback-sweep", "integration/testing/test_testing_sweep"),
+    _tests("loopback-faults", "integration/testing/test_testing_faults"),
     _tests("hosts", "netns/"),
     _tests("hosts-store", "netns/store/"),
     _tests("hosts-masters", "netns/machine/"),
