@@ -22,6 +22,7 @@ from support.systems.drill import (
     BACKUP,
     CHECK,
     NODE,
+    PHOTOS,
     REHEARSE,
     RESTORE,
     SETUP,
@@ -63,15 +64,6 @@ spec:
             - while sleep 0.2; do psql -h postgres -U postgres -qAt 2>/dev/null
               -c 'create table if not exists rows (id uuid)'
               -c 'insert into rows values (gen_random_uuid()) returning id'; done
-"""
-PHOTOS = """
-services:
-  web:
-    image: busybox
-    command: httpd -f -p 8000 -h /uploads
-    init: true
-    volumes: [uploads:/uploads]
-volumes: {uploads: {}}
 """
 MOVES = re.compile(r"(PersistentVolume|SubnetLease) /|ConfigMap kube-system/wherry-")
 """Objects that name a machine, or the time of the last backup."""

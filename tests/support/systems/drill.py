@@ -22,6 +22,15 @@ ENABLE, EXPORT, SETUP, ANNOTATE, BACKUP, RESTORE, REHEARSE, CHECK, *STOCK = step
         "backup-reference.md#with-stock-restic",
     )
 )
+PHOTOS = """
+services:
+  web:
+    image: busybox
+    command: httpd -f -p 8000 -h /uploads
+    init: true
+    volumes: [uploads:/uploads]
+volumes: {uploads: {}}
+"""
 LISTING = "cd /uploads; find . | sort | while read -r f; do stat -c '%N %u:%g %a %h' \"$f\"; done"
 PASSING = re.compile(
     r"(componentstatuses|events|leases|pods|endpoints|endpointslices|backuptasks|nodes)(\.|$)"
