@@ -3,7 +3,11 @@
 import asyncio
 import signal
 
+import pytest
+
 from support.store.real.process import cluster
+from wherry.api.errors import ConfigError
+from wherry.machine.backup import old_masters
 from wherry.store.rpc.probe import NotFound, probe
 from wherry.store.tools import old_cluster
 
@@ -30,5 +34,24 @@ def test_a_store_that_stalls_is_asked_again_and_a_dead_one_is_not(monkeypatch) -
             asked = len(seen)
             processes.kill("m1")
             assert (await majority(), len(seen)) == ("", asked + 1)
+
+    asyncio.run(main())
+
+
+def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(monkeypatch) -> None:
+    async def main() -> None:
+        async with cluster(1) as processes:
+
+            async def probe_and_kill(endpoint, network):
+                found = await probe(endpoint, network)
+                processes.kill("m1")
+                monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)
+                return found
+
+            asked = [processes.rpc("m1")], [processes.tls("admin")]
+            assert await old_masters._retired_at(*asked) == {}
+            monkeypatch.setattr(old_cluster, "probe", probe_and_kill)
+            with pytest.raises(ConfigError, match="for revoked credentials: the store does not"):
+                await old_masters._retired_at(*asked)
 
     asyncio.run(main())
