@@ -346,6 +346,7 @@ def test_backup(machines: Machines) -> None:
     page.type(m1, "wherry install")
     page.type(node, "wherry install --apiserver", NEW="192.168.56.21")
     m1.kubectl("cordon", "m1")
+    m1.kubectl("delete", "node", "m2", "--ignore-not-found")  # gone, but perhaps still Ready
     run_pod(m1, "on-the-node")
     page.check(PIPX)
 
