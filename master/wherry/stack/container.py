@@ -214,11 +214,12 @@ def _number(service: Keys, key: str, name: str | int, database: str) -> int:
     Any other name refuses the stack, since only the image's /etc/`database` could resolve it.
     """
     if name != "root" and not re.fullmatch(r"[0-9]+", str(name)):
-        run = ["kubectl", "run", "ids", "--attach", "--quiet", "--restart=Never"]
+        pod = "wherry-stack-ids"  # not a name of the user's, since the command deletes it
+        run = ["kubectl", "run", pod, "--attach", "--quiet", "--restart=Never"]
         run += [f"--image={service.values.get('image')}", "--command", "--"]
         run += ["grep", f"^{name}:", f"/etc/{database}"]
         # --attach only waits for the pod: it misses what was printed before it connected.
-        command = f"{shlex.join(run)} >/dev/null; kubectl logs ids; kubectl delete pod ids"
+        command = f"{shlex.join(run)} >/dev/null; kubectl logs {pod}; kubectl delete pod {pod}"
         service.refuse(key, f"a pod needs a number for {name!r}; write the first one of: {command}")
         return 0
     return 0 if name == "root" else int(name)
