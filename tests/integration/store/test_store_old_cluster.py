@@ -41,16 +41,10 @@ def test_a_store_that_stalls_is_asked_again_and_a_dead_one_is_not(monkeypatch) -
 def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(monkeypatch) -> None:
     async def main() -> None:
         async with cluster(1) as processes:
-
-            async def probe_and_kill(endpoint, network):
-                found = await probe(endpoint, network)
-                processes.kill("m1")
-                monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)
-                return found
-
-            asked = [processes.rpc("m1")], [processes.tls("admin")]
+            asked = [processes.rpc("m1")], [processes.tls("admin")] * 2
             assert await old_masters._retired_at(*asked) == {}
-            monkeypatch.setattr(old_cluster, "probe", probe_and_kill)
+            processes.kill("m1")
+            monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)
             with pytest.raises(ConfigError, match="for revoked credentials: the store does not"):
                 await old_masters._retired_at(*asked)
 

@@ -4,7 +4,6 @@ import asyncio
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from itertools import product
 from pathlib import Path
 from random import SystemRandom
 
@@ -63,9 +62,11 @@ def ask_old_masters(directory: Path, saved: Mapping[str, bytes]) -> Fingerprints
 
 async def _retired_at(endpoints: Sequence[str], certificates: Sequence[TlsFiles]) -> Fingerprints:
     found: Fingerprints = {}
-    for endpoint, network in product(endpoints, old_cluster.networks_of(certificates)):
-        if not isinstance(await old_cluster.probe_patiently(endpoint, network), Found):
-            continue  # the other certificate is the right one
+    for endpoint in endpoints:
+        *others, network = old_cluster.networks_of(certificates)
+        for other in others:
+            if isinstance(await old_cluster.probe_patiently(endpoint, other), Found):
+                network = other  # its certificate is accepted
         store = StoreClient([endpoint], network, SystemRandom(), timeout_s=old_cluster.PATIENCE_S)
         try:
             found |= await retired.read(store, serializable=True)
