@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from support.store.real import recorder
 from support.store.real.powerloss import Image, disks, left_behind, small_memory_disk
 from support.store.real.process import Processes
 from support.store.real.recorder import leader, recording
 from wherry.api.errors import UnavailableError
-from wherry.store.kv import Put
+from wherry.store.kv import NoSpaceError, Put
 
 FLAGS = ("--snapshot-count", "400")
 
@@ -42,8 +43,10 @@ def test_power_loss_of_the_leader_then_of_all(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_full_disk_stops_its_member_alone(tmp_path: Path) -> None:
+def test_a_full_disk_stops_its_member_alone(tmp_path: Path, monkeypatch) -> None:
     """It says what is full and ends; the others go on; with room again it comes back."""
+    # While another member lags, the majority needs the full one, and writes are refused.
+    monkeypatch.setattr(recorder, "UNANSWERED", (*recorder.UNANSWERED, NoSpaceError))
 
     async def main() -> None:
         processes = Processes(3, flags=FLAGS)

@@ -28,7 +28,6 @@ from wherry.store.kv import (
     DeleteRange,
     DeleteResult,
     KeyValue,
-    NoSpaceError,
     Put,
     Range,
     Store,
@@ -41,8 +40,7 @@ REGISTERS: Final = 5
 _PAUSE_S: Final = 0.02  # the most between two requests of a client: tests share two cores
 _WRITES: Final = (b"/w/", b"/w0")
 _SETTLE_S: Final = 90.0
-_UNANSWERED: Final = (UnavailableError, SessionExpiredError, NoSpaceError)
-"""A full disk refuses writes while the majority needs its member, as when another one lags."""
+UNANSWERED = (UnavailableError, SessionExpiredError)
 ELECTION_PAUSE_S: Final = 0.2
 """A pause of the machine that may cause an election if it hits the leader and then a follower."""
 
@@ -105,7 +103,7 @@ class Client:
         self._history.append(called)
         try:
             result = await self.ask(called)
-        except _UNANSWERED:
+        except UNANSWERED:
             return  # it may happen yet, or never
         self._answered(called.call)
         self._history[place] = replace(called, end=self._now(), result=result)
@@ -138,7 +136,7 @@ class Client:
     async def _write_once(self) -> None:
         key = f"/w/{self.name}-{self._count}".encode()
         called = self._now()
-        with contextlib.suppress(*_UNANSWERED):
+        with contextlib.suppress(*UNANSWERED):
             await self._store.txn([], [Put(key, key * 8)])
             self.written.append(key)
             self._answered(called)
