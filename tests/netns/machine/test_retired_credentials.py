@@ -47,7 +47,12 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
         owner = Owner(made)
         accepted = steal(made, credential)
         assert all(map(accepted, MASTERS))
+        # As just after m3 has joined: the store knows it before cluster.yaml does.
+        listing = made.data("m1") / "cluster.yaml"
+        listed = until(lambda: "m3:" in (text := listing.read_text()) and text, "m3 in the list")
+        listing.write_text(re.sub(r" +m3: .*\n", "", listed))
         made.done("m1", "backup", str(made.data("old.tar")), "--data-dir", str(made.data("m1")))
+        listing.write_text(listed)
         made.stop("m3")
         shutil.copytree(made.data("m3"), tmp_path / "copy", ignore=shutil.ignore_patterns("*.sock"))
         owner.start("m3")

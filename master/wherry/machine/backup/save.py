@@ -23,8 +23,16 @@ from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.start import cluster_id, has_objects, read_order
 from wherry.machine.directory import service_of
+from wherry.machine.layout import Host
 from wherry.machine.life_cycle import refuse_unusable
+from wherry.machine.masters.cluster_file import (
+    FILE_NAME,
+    ClusterFile,
+    format_cluster,
+    parse_cluster_file,
+)
 from wherry.machine.masters.lists import read_masters
+from wherry.machine.masters.membership import masters_of
 from wherry.machine.remedy import Stop
 from wherry.machine.settings.last_start import known_start, last_settings, read_last_start
 from wherry.pki.request import belongs
@@ -148,10 +156,12 @@ def _collect(file: Path, directory: Path, include: Sequence[Path], warn: Warn) -
 async def _write(
     file: Path, directory: Path, found: Collection, now_s: int, warn: Warn
 ) -> Contents:
+    files = found.files
     if datastore := read_masters(directory).datastore:
         name, parts = last_settings(directory).name, {SNAPSHOT: _of_etcd(datastore, directory)}
     elif in_use(directory / "store"):
-        name, parts = await _running(directory, file, warn)
+        name, masters, parts = await _running(directory, file, warn)
+        files = _with_masters(files, masters)
     else:
         name, parts = _stopped(directory, warn)
     addresses = {master.name: master.address for master in read_masters(directory).masters}
@@ -174,13 +184,27 @@ async def _write(
     encrypted: set[str] = set()
     if not any(b"EncryptionConfiguration" in data for data in found.files.values()):
         parts = {name: _noting(pieces, name, encrypted) for name, pieces in parts.items()}
-    await write_archive(file, contents, found.files, parts)
+    await write_archive(file, contents, files, parts)
     if encrypted:
         warn(
             "the store holds encrypted objects, and the backup no key for them: save it again with "
             "--include and the file of --encryption-provider-config"
         )
     return contents
+
+
+def _with_masters(files: dict[str, bytes], masters: Sequence[Host]) -> dict[str, bytes]:
+    """Return `files` with the `masters` added that its `cluster.yaml` does not list yet.
+
+    That file follows the store with a delay, and a restore asks only the masters that it lists.
+    """
+    listed = parse_cluster_file(files.get(FILE_NAME, b""))
+    if listed is None:
+        return files
+    known = {word for one in listed.masters for word in (one.name, one.address)}
+    new = [one for one in masters if not {one.name, one.address} & known]
+    whole = ClusterFile((*listed.masters, *new), listed.flags)
+    return {**files, FILE_NAME: format_cluster(whole)} if new else files
 
 
 def _check_keys(directory: Path, files: Mapping[str, bytes], warn: Warn) -> None:
@@ -228,12 +252,13 @@ async def _stream(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
         raise ConfigError(f"cannot read the store: {error}; no older backup changed") from error
 
 
-async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, _Parts]:
-    """Return the running store member's name, and a byte stream of a snapshot fetched from it."""
+async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, Sequence[Host], _Parts]:
+    """Return the running store member's name, the masters that it knows, and its snapshot."""
     endpoint, network, rng = f"unix://{directory / 'store.sock'}", Sockets(), SystemRandom()
     client = StoreClient([endpoint], network, rng)
     try:
         name = (await client.status()).name
+        masters = masters_of(await client.members(serializable=True))
     except UnavailableError as error:
         raise UnavailableError(
             f"the store of {directory} runs and does not answer ({error}): try again when it has "
@@ -247,7 +272,7 @@ async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, _Parts
     with suppress(FileNotFoundError):  # `write_archive` says so
         if file.parent.stat().st_dev == (directory / "store").stat().st_dev:
             pieces = _leaving_room(pieces, file)
-    return name, {SNAPSHOT: pieces}
+    return name, masters, {SNAPSHOT: pieces}
 
 
 async def _leaving_room(pieces: AsyncIterator[bytes], file: Path) -> AsyncIterator[bytes]:
