@@ -18,7 +18,7 @@ NOISE = 1.5
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/soak aged", description=__doc__)
     parser.add_argument("--scale", type=int, default=10, help="times 90 MB and 100 definitions")
     scale = parser.parse_args().scale
     top = Path(tempfile.mkdtemp(prefix="wherry-aged-"))

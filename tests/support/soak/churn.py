@@ -199,7 +199,7 @@ async def soak(cluster: HollowCluster, minutes: int) -> list[str]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/soak churn", description=__doc__)
     parser.add_argument("--minutes", type=int, default=60, help="3 or more")
     minutes = max(3, parser.parse_args().minutes)
     top, port = Path(tempfile.mkdtemp(prefix="wherry-churn-")), first_port()

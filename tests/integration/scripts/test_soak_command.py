@@ -1,0 +1,16 @@
+"""Each soak starts from `scripts/soak`, whose import path is not that of pytest."""
+
+import subprocess
+
+import pytest
+
+from support import ROOT
+
+SOAKS = sorted(path.stem for path in ROOT.glob("tests/support/soak/[a-z]*.py"))
+
+
+@pytest.mark.parametrize("name", SOAKS)
+def test_a_soak_starts(name):
+    argv = [ROOT / "scripts/soak", name, "--help"]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert done.stdout.startswith(f"usage: scripts/soak {name} "), done.stderr
