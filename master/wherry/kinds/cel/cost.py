@@ -22,6 +22,10 @@ PER_MATCH: Final = 2_500_000
 """The CEL cost budget for all `matchConditions` of one webhook or policy."""
 REQUEST_BYTES: Final = 3 * 1024 * 1024
 LOOP: Final = "loop"
+COLLECT: Final = "collect"
+"""A loop that builds a list. The engine copies the list in each iteration, and frees no copy."""
+SHORT: Final = 512
+"""Up to so many elements, those copies are free of charge: they take 4 MB."""
 
 _Price = Callable[[int, int, int], int]
 _ROWS: Final[dict[str, _Price]] = {
@@ -38,6 +42,7 @@ _ROWS: Final[dict[str, _Price]] = {
     "isSorted sum min max sort lists.range": lambda a, _, __: a,
     "distinct": lambda a, _, __: a * a,
     f"sets.contains sets.equivalent sets.intersects {LOOP}": lambda a, b, _: a * b,
+    COLLECT: lambda a, b, _: a * b + (a * a // 8 if a > SHORT else 0),
     "check": lambda *_: 350_000,
 }
 PRICES: Final = {name: price for names, price in _ROWS.items() for name in names.split()}

@@ -26,7 +26,7 @@ class CostError(ExpressionError):
 
 
 class IterationError(CostError):
-    """A CEL evaluation exceeded the engine's limit of 10,000 loop iterations."""
+    """A CEL evaluation exceeded the engine's limit of 10,000 iterations, or builds a long list."""
 
 
 class BudgetError(ExpressionError):

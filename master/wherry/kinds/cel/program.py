@@ -1,6 +1,7 @@
 """Evaluates type-checked CEL expressions within a cost budget. Pure."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, cached_property
@@ -8,7 +9,13 @@ from typing import Any, Final
 
 from wherry.kinds.cel import cost, engine, library, tree, unordered
 from wherry.kinds.cel.checker import Checked
-from wherry.kinds.cel.errors import BudgetError, CompileError, CostError, IterationError
+from wherry.kinds.cel.errors import (
+    BudgetError,
+    CompileError,
+    CostError,
+    ExpressionError,
+    IterationError,
+)
 from wherry.kinds.cel.library.function import HANDLE, Opaque
 from wherry.kinds.cel.rewrite import Rewriter
 from wherry.kinds.cel.types import Type
@@ -54,6 +61,9 @@ class _Evaluation:
     activation: Activation
     types: Sequence[Type]
     spent: int
+    is_long: bool = False
+    """It has met a long loop, and so has to run with unrolled loops."""
+    is_unrolled: bool = False
 
     def pay(self, units: int) -> None:
         self.spent += units
@@ -83,12 +93,11 @@ class Program:
 
     @cached_property
     def _unrolled(self) -> Any:
-        """The program with unrolled loops, for large inputs; None if it would nest too deeply."""
-        try:
-            with engine.compiling():
-                return _runtime().load(unrolled(self._tree))
-        except CompileError:
-            return None
+        """The program for large inputs, with its loops unrolled as far as nesting allows."""
+        for slices in (True, False):
+            with suppress(CompileError), engine.compiling():
+                return _runtime().load(unrolled(self._tree, slices=slices))
+        return self._loaded
 
     def evaluate(self, activation: Activation, budget: cost.Budget) -> Any:
         """Return the CEL expression's value, and subtract its cost from `budget`.
@@ -101,11 +110,14 @@ class Program:
         evaluation = _Evaluation(activation, self._types, self._least)
         token = _running.set(evaluation)
         try:
-            return engine.evaluate(self._loaded, activation.native)
-        except IterationError:
-            if self._unrolled is None:
-                raise
-            evaluation.spent = self._least
+            try:
+                value = engine.evaluate(self._loaded, activation.native)
+                if not evaluation.is_long:  # `long || true` swallows the error
+                    return value
+            except ExpressionError as error:
+                if not (evaluation.is_long or isinstance(error, IterationError)):
+                    raise
+            evaluation.spent, evaluation.is_unrolled = self._least, True
             return engine.evaluate(self._unrolled, activation.native)
         finally:
             _running.reset(token)
@@ -114,7 +126,11 @@ class Program:
 
 
 def _charge(function: str, sizes: Sequence[int]) -> bool:
-    _running.get().pay(cost.price(function, sizes))
+    evaluation = _running.get()
+    if function == cost.COLLECT and sizes[0] > cost.SHORT and not evaluation.is_unrolled:
+        evaluation.is_long = True
+        raise IterationError
+    evaluation.pay(cost.price(function, sizes))
     return True
 
 

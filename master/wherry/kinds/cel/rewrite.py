@@ -61,7 +61,7 @@ class Rewriter:
     def rewrite(self, checked: Checked) -> Expr:
         """Return the tree of `checked`, rewritten so that cel-cpp runs it as Kubernetes would."""
         root = self._tree(checked)
-        replace(root, _for_python("A", [checked.result]), A=root)
+        replace(root, for_python("A", [checked.result]), A=root)
         if not self._used:
             return root
         block = Expr()
@@ -86,9 +86,7 @@ class Rewriter:
             elif node.HasField("call"):
                 self._call(node, checked)
             elif node.id in bodies:
-                charge = f"__charge('{cost.LOOP}', [size(__0), {bodies[node.id]}])"
-                over = node.loop.iter_range
-                replace(over, f"cel.bind(__0, A, {charge} ? __0 : null)", A=over)
+                _charge_loop(node, bodies[node.id])
             elif node.create_struct.message_name:
                 node.create_struct.message_name = ""
                 for entry in node.create_struct.entries:
@@ -132,18 +130,32 @@ class Rewriter:
             return template
         if types and unordered.concerns(function, types[0]):
             self.types.append(types[0])
-            arguments = _for_python(f"[{len(self.types) - 1}, {names}]", types)
+            arguments = for_python(f"[{len(self.types) - 1}, {names}]", types)
             return f"__unordered('{function}', {arguments})"
         overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
         if not overloads:
             return IN_CEL.get(function, "NATIVE")
-        text = f"__call('{function}', {_for_python(f'[{names}]', types)})"
+        text = f"__call('{function}', {for_python(f'[{names}]', types)})"
         if function == "sum" and types[0].element.name in EMPTY_SUM:
             text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element.name]} : {text}"
         if function in SHARED:
             return f"type(__0) in [type([]), type({{}})] ? {text} : NATIVE"
         optional = overloads[0].gives.name == "optional_type"
         return f"optional.ofNonZeroValue({text})" if optional else text
+
+
+def _charge_loop(node: Expr, body: int) -> None:
+    """Make a loop pay for its elements before it runs; `body` is the cost of one."""
+    price = cost.COLLECT if tree.builds_list(node) else cost.LOOP
+    charge, over = f"__charge('{price}', [size(__0), {body}])", node.loop.iter_range
+    replace(over, f"cel.bind(__0, A, {charge} ? __0 : null)", A=over)
+
+
+def waive_copies(node: Expr) -> None:
+    """Price a loop of a rewritten tree as one that does not copy its result."""
+    for charge in node.loop.iter_range.loop.result.call.args[:1]:
+        if charge.call.function == "__charge":
+            charge.call.args[0].constant.string_value = cost.LOOP
 
 
 def _template(function: str, first: Type) -> str:
@@ -162,10 +174,11 @@ def _template(function: str, first: Type) -> str:
 
 def _write_containers(arguments: Expr, checked: Checked) -> None:
     """Turn the lists and maps among the arguments of `format` into the texts that cel-go gives."""
-    written = f"__call('@written', {_for_python('[__e]', [DYN])})"
+    written = f"__call('@written', {for_python('[__e]', [DYN])})"
     each = f"type(__e) in [type([]), type({{}})] ? {written} : __e"
     if not arguments.HasField("create_list"):
         replace(arguments, f"A.map(__e, {each})", A=arguments)
+        _charge_loop(arguments, 1)
         return
     for element in arguments.create_list.elements:
         name = checked.type_of(element).name
@@ -175,7 +188,7 @@ def _write_containers(arguments: Expr, checked: Checked) -> None:
             replace(element, "__call('@trimFraction', [string(A)])", A=element)
 
 
-def _for_python(value: str, types: list[Type]) -> str:
+def for_python(value: str, types: list[Type]) -> str:
     """Wrap the CEL text `value` so that it fails if its result contains an optional.
 
     Converting an optional to Python would crash the process.

@@ -46,6 +46,11 @@ def literal_size(node: Expr) -> int | None:
     return len(node.create_list.elements) if node.HasField("create_list") else None
 
 
+def builds_list(node: Expr) -> bool:
+    """Tell whether a loop builds a list, as those of `map` and `filter` do."""
+    return node.loop.accu_init.HasField("create_list")
+
+
 def is_accumulator(node: Expr) -> bool:
     """Tell whether `node` is the variable in which a CEL macro such as `map` builds its result."""
     return node.ident.name in ("@result", "__result__")

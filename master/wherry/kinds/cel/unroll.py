@@ -9,29 +9,46 @@ limit therefore runs again with its innermost loops unrolled:
 Each macro joins what its elements contribute by one associative operator. What an element
 contributes is the value of the loop's step for the initial accumulator: `true && p(x)`, or
 `p(x) ? 0 + 1 : 0`. The loop has already paid for its elements (`rewrite.py`).
+
+A loop that builds a list needs memory for the square of its iterations, 1.3 GB for 9,000. So a long
+one runs again too. If it is not innermost, it builds its list in slices:
+
+    a.map(x, f(x))      lists.range(size(a) / 128).map(i, a.slice(...).map(x, f(x))).flatten(1)
 """
 
 from typing import Final
 
 from wherry.kinds.cel import cost, tree
-from wherry.kinds.cel.rewrite import copy, replace
+from wherry.kinds.cel.rewrite import copy, for_python, replace, waive_copies
+from wherry.kinds.cel.types import DYN
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _WIDTH: Final = 32
+_SLICE: Final = 128
+_ELEMENTS: Final = (
+    f"cel.bind(__r, A, type(__r) == type([]) ? __r : size(__r) <= {_SLICE} ? __r.map(k, k)"
+    f" : __call('@keys', {for_python('[__r]', [DYN])}))"
+)
+"""The elements of the list `A`, or the keys of that map."""
 _OPERATORS: Final = {"_&&_": "&&", "_||_": "||", "_+_": "+"}
 
 
-def unrolled(root: Expr) -> Expr:
-    """Return a copy of a CEL tree with its innermost loops unrolled; the value is the same."""
+def unrolled(root: Expr, *, slices: bool) -> Expr:
+    """Return a copy of a CEL tree with its innermost loops unrolled; the value is the same.
+
+    With `slices`, the other loops build their lists in slices, and the tree nests more deeply.
+    """
     root = copy(root)
-    innermost = [
-        node
+    loops = [
+        (node, any(map(_iterates, tree.walk(node.loop.loop_step))))
         for node in tree.walk(root)
-        if _iterates(node) and not any(map(_iterates, tree.walk(node.loop.loop_step)))
+        if _iterates(node) and not node.loop.iter_var2
     ]
-    for node in innermost:
-        if not node.loop.iter_var2 and (operator := _operator(node.loop.loop_step)):
+    for node, is_outer in loops:
+        if not is_outer and (operator := _operator(node.loop.loop_step)):
             _unroll(node, operator)
+        elif slices and tree.builds_list(node):
+            _slice(node)
     return root
 
 
@@ -47,7 +64,18 @@ def _operator(step: Expr) -> str:
     return _OPERATORS[step.call.function] if joins else ""
 
 
+def _slice(node: Expr) -> None:
+    waive_copies(node)
+    inner, over = copy(node), copy(node.loop.iter_range)
+    end = f"(__i + 1) * {_SLICE}"
+    part = f"__all.slice(__i * {_SLICE}, {end} < size(__all) ? {end} : size(__all))"
+    replace(inner.loop.iter_range, part)
+    whole = f"lists.range((size(__all) + {_SLICE - 1}) / {_SLICE}).map(__i, L).flatten(1)"
+    replace(node, f"cel.bind(__all, {_ELEMENTS}, {whole})", A=over, L=inner)
+
+
 def _unroll(node: Expr, operator: str) -> None:
+    waive_copies(node)
     outer = copy(node)
     loop = outer.loop
     over, first, step = copy(loop.iter_range), copy(loop.accu_init), copy(loop.loop_step)
@@ -63,15 +91,16 @@ def _unroll(node: Expr, operator: str) -> None:
     ]
     while len(terms) > 1:  # a balanced tree, because the depth is limited too
         terms = [f"({a} {operator} {b})" for a, b in zip(terms[::2], terms[1::2], strict=True)]
-    replace(loop.loop_step, f"A {operator} {terms[0]}", A=accumulator, S=step, F=first)
+    added = f"[{terms[0]}]" if tree.builds_list(node) else terms[0]
+    replace(loop.loop_step, f"A {operator} {added}", A=accumulator, S=step, F=first)
     for each in tree.walk(loop.loop_step):
         if each.loop.accu_var == "__x":
             each.loop.accu_var = loop.iter_var
             each.loop.loop_step.ident.name = loop.iter_var
     loop.iter_var = "__i"
     indices = f"lists.range((size(__all) + {_WIDTH - 1}) / {_WIDTH})"
-    if first.HasField("create_list"):  # each iteration copies the result so far
+    if tree.builds_list(node):  # each iteration copies the list of the parts so far
+        replace(loop.result, "A.flatten(1)", A=accumulator)
         indices = f"__charge('{cost.LOOP}', [size(__all), size(__all) / 1000]) ? {indices} : null"
     replace(loop.iter_range, indices)
-    elements = "cel.bind(__r, A, type(__r) == type([]) ? __r : __r.map(k, k))"
-    replace(node, f"cel.bind(__all, {elements}, L)", A=over, L=outer)
+    replace(node, f"cel.bind(__all, {_ELEMENTS}, L)", A=over, L=outer)

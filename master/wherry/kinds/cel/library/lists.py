@@ -43,6 +43,7 @@ TABLE: Final[Table] = {
     "<[T]>.lastIndexOf(T) int": lambda items, item: (
         len(items) - 1 - items[::-1].index(item) if item in items else -1
     ),
+    "@keys({T}) [T]": list,
     # The engine expands `transformMap` and `transformMapEntry` to this function, and does not implement it.
     "cel.@mapInsert({T}, {T}) {T}": _insert,
     "cel.@mapInsert({T}, T, T) {T}": lambda entries, key, value: _insert(entries, {key: value}),
