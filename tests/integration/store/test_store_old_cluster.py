@@ -38,6 +38,19 @@ def test_a_store_that_stalls_is_asked_again_and_a_dead_one_is_not(monkeypatch) -
     asyncio.run(main())
 
 
+def test_a_majority_that_hangs_may_come_back(monkeypatch) -> None:
+    async def main() -> None:
+        async with cluster(1) as processes:
+            monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)
+            processes.send("m1", signal.SIGSTOP)
+            answers = await old_cluster.ask([processes.rpc("m1")], [processes.tls("admin")] * 2)
+            processes.kill("m1")
+            assert "it hangs and may come back" in old_cluster.majority_in(answers, 1)
+            assert old_cluster.majority_in(answers, 3) == ""
+
+    asyncio.run(main())
+
+
 def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(monkeypatch) -> None:
     async def main() -> None:
         async with cluster(1) as processes:

@@ -1,7 +1,7 @@
 """Asks the stores of the other masters whether they still belong to this master's cluster.
 
-A master that was restored, recovered or emptied runs a cluster of its own at the old address, and
-has no reason to think that anything is wrong. Only the masters that still list it can report it.
+A master that was restored, recovered or emptied runs a cluster of its own at the old address. The
+masters that still list it report that, and a restored master reports a majority of its former ones.
 They also report a learner that is down: it costs no majority, but no other master can join.
 """
 
@@ -13,6 +13,7 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.machine.layout import Host
+from wherry.machine.masters.former import former_majority
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import Machine, at
 from wherry.store.members.membership import MemberInfo
@@ -74,6 +75,7 @@ class Fellows:
         port: Where the stores serve API servers.
         others: Returns the other masters.
         network: Shows this master's certificate, as its files are at the time.
+        asks_former: Whether to ask the masters from before a restore too.
     """
 
     def __init__(
@@ -83,7 +85,9 @@ class Fellows:
         *,
         others: Callable[[], Sequence[Host]],
         network: Network,
+        asks_former: bool,
     ) -> None:
+        self._asks_former = asks_former
         self._socket = socket
         self._port = port
         self._others = others
@@ -95,12 +99,20 @@ class Fellows:
         before: Mapping[str, str] = {}
         while True:
             try:
-                found = await self._look()
+                found = {**await self._look(), **await self._look_back()}
             except (OSError, ConfigError):
                 found = before  # between two renames of a renewal
             self.problems = {name: why for name, why in found.items() if name in before}
             before = found
             await asyncio.sleep(LOOK_S)
+
+    async def _look_back(self) -> Mapping[str, str]:
+        majority = self._asks_former and await former_majority(self._socket.parent, self._network)
+        text = (
+            f"this master was restored, and its former masters run another cluster: {majority}; "
+            f"decide which cluster to keep (see {_JOIN_AGAIN})"
+        )
+        return {"former-masters": text} if majority else {}
 
     async def _look(self) -> Mapping[str, str]:
         others = self._others()
@@ -139,4 +151,5 @@ def fellows_of(machine: Machine, network: Network) -> Fellows:
         machine.ports["store-rpc"],
         others=others,
         network=network,
+        asks_former=not machine.api_address,  # otherwise `ApiAddress` asks and reports them
     )

@@ -33,6 +33,7 @@ class NotFound(Enum):
     """Why probing a store returned no status."""
 
     SILENT = "nothing answers"
+    HUNG = "it accepts connections, and stays silent"
     OTHER_AUTHORITY = "its certificate is of another authority"
     REFUSED = "it listens, but one side does not accept the other's certificate"
 

@@ -53,6 +53,12 @@ def majority_in(answers: Answers, size: int, new: str = "") -> str:
             f"the old cluster may still have a majority (something listens at {', '.join(unknown)}, "
             "and this machine has no certificate that it accepts, as after 'wherry rotate ca')"
         )
+    hung = sorted(where for where, one in answers.items() if one is NotFound.HUNG)
+    if hung and len(hung) + len(unknown) + others > size // 2:
+        return (
+            f"the old cluster may still have a majority (the store at {', '.join(hung)} accepts "
+            "connections and does not answer, so it hangs and may come back)"
+        )
     return ""
 
 
@@ -86,7 +92,7 @@ async def ask(endpoints: Collection[str], certificates: Sequence[TlsFiles]) -> A
         failures = set()
         for network in networks:
             answer = await probe_patiently(endpoint, network)
-            if isinstance(answer, Found) or answer is NotFound.SILENT:
+            if isinstance(answer, Found) or answer in (NotFound.SILENT, NotFound.HUNG):
                 return answer
             failures.add(answer)
         return NotFound.REFUSED if NotFound.REFUSED in failures else NotFound.OTHER_AUTHORITY
@@ -102,8 +108,10 @@ async def probe_patiently(endpoint: str, network: Network) -> Found | NotFound:
         began = now()
         answer = await probe(endpoint, network)
         timed_out = answer is NotFound.SILENT and now() - began > ANSWER_S / 2
-        if not timed_out or now() > deadline or await _listens(endpoint) is NotFound.SILENT:
+        if not timed_out or await _listens(endpoint) is NotFound.SILENT:
             return answer
+        if now() > deadline:
+            return NotFound.HUNG
 
 
 async def _listens(endpoint: str) -> NotFound:
