@@ -136,6 +136,7 @@ def test_a_restored_master_does_not_take_over(three: Machines, tmp_path: Path) -
     three.up("m1")
     assert not has(three, "m1", "newer")
     reported(three, "m2", "m1 (192.168.78.1) runs another cluster: its cluster id")
+    assert "answers: m2, m3" in reported(three, "m1", "its former masters run another cluster")
     store = int(re.findall(r"child=store pid=(\d+)", three.log("m2"))[-1])
     os.kill(store, signal.SIGSTOP)
     kill_child(three, "m2", "apiserver")  # it starts again without its own store
@@ -162,7 +163,8 @@ def test_the_others_rejoin_a_recovered_master_while_one_of_them_runs(three: Mach
     three.stop("m3")
     # For up to 2 s m2 still believes in a leader, and `recover` takes that for a majority.
     until(lambda: three.has_no_leader("m2"), "m2 notices that it is alone")
-    three.done("m3", "store", "recover", "--yes", "--data-dir", str(three.data("m3") / "store"))
+    store = str(three.data("m3") / "store")
+    assert "join them again" in three.done("m3", "store", "recover", "--yes", "--data-dir", store)
     three.up("m3")
     assert three.kubectl("m3", "create", "configmap", "after")
     reported(three, "m3", "m2 (192.168.78.2) runs another cluster")

@@ -138,6 +138,7 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
         (compared(m3={"leader": ""}), 1, "m3 has no leader"),
         (compared(m1=LEADERLESS, m2=LEADERLESS, m3=LEADERLESS), 2, "have no leader"),
         (compared(m1=LEADERLESS, m2=UNAWARE, m3=UNAWARE), 2, "have no leader"),
+        (compared(m1=LEADERLESS, m2=LEADERLESS, m3=SILENT), 2, "once all its members have started"),
         (
             compared(m2={"api_server": "etcd"}),
             1,
@@ -209,3 +210,8 @@ def test_json_has_the_keys_of_the_manual() -> None:
     keys = {*found, *found["checks"][0], *found["masters"][0], *found["lastExit"]}
     assert {key for key in keys if f"`{key}`" not in manual} == set()
     assert [one["lag"] for one in found["masters"]] == [0, 0, 9]
+
+
+def test_no_removal_is_advised_without_a_leader() -> None:
+    facts = replace(WELL, **compared(m1=LEADERLESS, m2=LEADERLESS, m3=SILENT))
+    assert "member remove" not in format_report("/d", judge(facts))

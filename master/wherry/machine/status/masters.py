@@ -153,11 +153,16 @@ def _voters(
         yield Row("members", Level.CRITICAL, text)
     elif silent:
         text = f"{count}: {ask}, or check the network"
-        if silent[0].member_id and any(one.name == here.name for one in voting):
+        if silent[0].member_id and _leads(voting) and any(one.name == here.name for one in voting):
             text += f"; if {silent[0].name} is lost for good, run {_remove(silent[0], here)}"
         yield Row("members", Level.WARNING, text)
     elif missing:
         yield Row("members", Level.WARNING, f"{count}: see the other lines")
+
+
+def _leads(voting: Sequence[Master]) -> bool:
+    # A follower keeps the name of a leader that it has lost, so only the leader's own word counts.
+    return any(one.leader in (one.name, None) for one in voting)
 
 
 def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
@@ -180,10 +185,13 @@ def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
 def _replication(voting: Sequence[Master], voters: int, here: Viewpoint) -> Iterator[Row]:
     """Yield status rows about voting store members that answer, but lag or have no leader."""
     port = f"open TCP port {here.peer_port} between the masters"
-    # A follower keeps the name of a leader that it has lost, so only the leader's own word counts.
-    leads = any(one.leader in (one.name, None) for one in voting)
-    if not leads and all(one.api_server for one in voting):
+    if not _leads(voting) and all(one.api_server for one in voting):
         text = f"{len(voting)} of {voters} voters answer, and have no leader: {port}"
+        if len(voting) < voters:
+            text += (
+                "; but a store that was just made or restored elects only once all its members have "
+                "started: start the others, or restore it again with an --initial-cluster without them"
+            )
         yield Row("members", Level.CRITICAL, text)
         return
     stuck = [one for one in voting if one.lag or one.leader == ""]

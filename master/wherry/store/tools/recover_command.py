@@ -227,7 +227,12 @@ def _recover(path: Path, member: str, peers: Mapping[str, str], bump: int) -> No
         "Start it with the flags that it had."
     )
     others = sorted(set(peers) - {member})
-    if others:
+    if others and old_cluster.is_masters(path):
+        click.echo(
+            f"Then stop {' and '.join(others)}, and join them again: see "
+            "'wherry docs emergencies#bring-the-other-masters-back'."
+        )
+    elif others:
         click.echo(
             f"Then, where {' and '.join(others)} ran: stop the store, if it still runs, and\n"
             "  wherry store rejoin --name NAME --data-dir DIR --initial-cluster "
