@@ -61,7 +61,7 @@ class Rewriter:
     def rewrite(self, checked: Checked) -> Expr:
         """Return the tree of `checked`, rewritten so that cel-cpp runs it as Kubernetes would."""
         root = self._tree(checked)
-        replace(root, for_python("A", [checked.result]), A=root)
+        replace(root, _for_python("A", [checked.result]), A=root)
         if not self._used:
             return root
         block = Expr()
@@ -130,12 +130,12 @@ class Rewriter:
             return template
         if types and unordered.concerns(function, types[0]):
             self.types.append(types[0])
-            arguments = for_python(f"[{len(self.types) - 1}, {names}]", types)
+            arguments = _for_python(f"[{len(self.types) - 1}, {names}]", types)
             return f"__unordered('{function}', {arguments})"
         overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
         if not overloads:
             return IN_CEL.get(function, "NATIVE")
-        text = f"__call('{function}', {for_python(f'[{names}]', types)})"
+        text = f"__call('{function}', {_for_python(f'[{names}]', types)})"
         if function == "sum" and types[0].element.name in EMPTY_SUM:
             text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element.name]} : {text}"
         if function in SHARED:
@@ -174,7 +174,7 @@ def _template(function: str, first: Type) -> str:
 
 def _write_containers(arguments: Expr, checked: Checked) -> None:
     """Turn the lists and maps among the arguments of `format` into the texts that cel-go gives."""
-    written = f"__call('@written', {for_python('[__e]', [DYN])})"
+    written = f"__call('@written', {_for_python('[__e]', [DYN])})"
     each = f"type(__e) in [type([]), type({{}})] ? {written} : __e"
     if not arguments.HasField("create_list"):
         replace(arguments, f"A.map(__e, {each})", A=arguments)
@@ -188,7 +188,7 @@ def _write_containers(arguments: Expr, checked: Checked) -> None:
             replace(element, "__call('@trimFraction', [string(A)])", A=element)
 
 
-def for_python(value: str, types: list[Type]) -> str:
+def _for_python(value: str, types: list[Type]) -> str:
     """Wrap the CEL text `value` so that it fails if its result contains an optional.
 
     Converting an optional to Python would crash the process.

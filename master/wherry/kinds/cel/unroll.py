@@ -19,17 +19,20 @@ one runs again too. If it is not innermost, it builds its list in slices:
 from typing import Final
 
 from wherry.kinds.cel import cost, tree
-from wherry.kinds.cel.rewrite import copy, for_python, replace, waive_copies
-from wherry.kinds.cel.types import DYN
+from wherry.kinds.cel.rewrite import copy, replace, waive_copies
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _WIDTH: Final = 32
 _SLICE: Final = 128
 _ELEMENTS: Final = (
     f"cel.bind(__r, A, type(__r) == type([]) ? __r : size(__r) <= {_SLICE} ? __r.map(k, k)"
-    f" : __call('@keys', {for_python('[__r]', [DYN])}))"
+    " : __charge('format', [size(bytes('%s'.format([__r])))]) ? __call('@keys', [__r]) : null)"
 )
-"""The elements of the list `A`, or the keys of that map."""
+"""The elements of the list `A`, or the keys of that map.
+
+Python gets a large map whole, so that is priced by its text. `format` also fails on an optional,
+which Python cannot receive.
+"""
 _OPERATORS: Final = {"_&&_": "&&", "_||_": "||", "_+_": "+"}
 
 

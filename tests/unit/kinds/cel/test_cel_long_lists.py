@@ -10,6 +10,7 @@ from wherry.kinds.cel.admission import ANYTHING, Compiler
 from wherry.kinds.cel.cost import Budget
 from wherry.kinds.cel.errors import CostError, ExpressionError
 from wherry.kinds.cel.program import Activation
+from wherry.kinds.cel.values import encode
 
 VALUES = {
     "object.l.map(x, [x, [x]])": lambda n: [[x, [x]] for x in range(n)],
@@ -45,6 +46,23 @@ def test_an_error_of_one_element_is_that_of_the_loop(body):
 
 def test_a_map_may_have_more_keys_than_the_engine_has_iterations():
     assert run("object.m.all(k, k != '')", 20_000)
+
+
+def test_a_large_map_in_an_inner_loop_pays_for_its_values():
+    program = Compiler({}).compile("object.l.all(x, object.m.all(k, k != ''))", ANYTHING)
+
+    def evaluated(value):
+        obj = {"l": list(range(100)), "m": {str(n): value for n in range(200)}}
+        return program.evaluate(Activation({"object": obj}), Budget())
+
+    assert evaluated(encode(b"\xff"))
+    with pytest.raises(CostError):
+        evaluated("a" * 10_000)
+
+
+def test_a_large_map_of_optionals_is_an_error_and_no_crash():
+    with pytest.raises(ExpressionError):
+        run("object.l.transformMap(i, x, optional.of(x)).map(k, k)", 600)
 
 
 def test_a_loop_with_two_variables_pays_for_its_copies():
