@@ -96,7 +96,7 @@ class Fellows:
 
     async def run(self) -> None:
         """Probe the other masters every `LOOK_S` seconds and update `problems`, until cancelled."""
-        before: Mapping[str, str] = {}
+        before: dict[str, str] = {}
         while True:
             try:
                 found = {**await self._look(), **await self._look_back()}
