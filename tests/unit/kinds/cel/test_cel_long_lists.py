@@ -48,6 +48,14 @@ def test_a_map_may_have_more_keys_than_the_engine_has_iterations():
     assert run("object.m.all(k, k != '')", 20_000)
 
 
+@pytest.mark.parametrize("value", [None, 1e308, 2**63 - 1, "ü\0%s", [[], {}], {"a": [None, True]}])
+def test_the_keys_of_a_large_map_do_not_depend_on_its_values(value):
+    keys = [f"ü%{n}" for n in range(600)]
+    program = Compiler({}).compile("object.map(k, k)", ANYTHING)
+    activation = Activation({"object": encode(dict.fromkeys(keys, value))})
+    assert sorted(program.evaluate(activation, Budget())) == sorted(keys)
+
+
 def test_a_large_map_in_an_inner_loop_pays_for_its_values():
     program = Compiler({}).compile("object.l.all(x, object.m.all(k, k != ''))", ANYTHING)
 
