@@ -13,7 +13,8 @@ FIRST = "487e1b78cd3392b4256a8c36459fede2f9b16a0d"
 SECOND = "8e0634afa372d78cee9c328f097be491f84eca95"
 THIRD = "1dd1378a15473c8f295bc0693d5a90e5c2c28b46"
 FOURTH = "e0bfec774d152e68e56a2f963753045b105d40ae"
-ALL = (FIRST, SECOND, THIRD, FOURTH)
+FIFTH = "89f01e14060553d5b66eeae10760d2f1826a8d65"
+ALL = (FIRST, SECOND, THIRD, FOURTH, FIFTH)
 """The releases whose programs and data must keep working, oldest first."""
 LAST = ALL[-1]
 """Moves with each release. A test that needs what one release did or lacked names that release."""
