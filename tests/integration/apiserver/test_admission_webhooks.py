@@ -323,7 +323,7 @@ async def test_the_failure_policy_decides_about_webhooks_that_are_down_or_lie(c:
     down: list[tuple[Json, str]] = [
         ({"url": f"https://127.0.0.1:{closed}", "caBundle": c.bundle}, "connection refused"),
         ({"url": url}, "failed to verify certificate"),
-        ({"url": f"https://localhost:{c.port}", "caBundle": c.bundle}, "Hostname mismatch"),
+        ({"url": f"https://localhost:{c.port}", "caBundle": c.bundle}, ", not localhost"),
         ({"url": url, "caBundle": "LS0t"}, "unable to load root certificates"),
         ({"service": SERVICE}, 'services "extension" not found'),
     ]

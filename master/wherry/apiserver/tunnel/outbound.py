@@ -25,6 +25,7 @@ from wherry.apiserver.tunnel.routes import Routes, Way
 from wherry.apiserver.verbs import User, Verbs
 from wherry.http.client import Answer, Connection, exchange
 from wherry.http.message import JSON
+from wherry.pki.server_trust import insecure_context, load_key_pair, verifying_context
 from wherry.pki.tls import modification_times
 
 Headers = Sequence[tuple[str, str]]
@@ -242,27 +243,18 @@ def tls_of(backend: Backend) -> ssl.SSLContext:
         return _context(backend.ca_bundle, backend.identity, written, insecure=backend.insecure)
     except OSError as error:
         raise UnavailableError(f"unable to load the client certificate: {error}") from error
+    except ValueError as error:
+        raise UnavailableError(str(error)) from error
 
 
 @lru_cache(256)
 def _context(
     ca_bundle: str, identity: tuple[Path, Path] | None, _written: object, *, insecure: bool
 ) -> ssl.SSLContext:
-    """Build a cached TLS client context; as in Go, each `ca_bundle` entry is a trust anchor."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    context.hostname_checks_common_name = False
     if insecure:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    elif not ca_bundle:
-        context.load_default_certs()
+        context = insecure_context()
     else:
-        try:
-            blocks = pem_certificates(base64.b64decode(ca_bundle).decode("latin-1"))
-            context.load_verify_locations(cadata="".join(blocks))
-        except (ssl.SSLError, ValueError) as error:
-            why = "unable to load root certificates: unable to parse bytes as PEM block"
-            raise UnavailableError(why) from error
+        context = verifying_context(base64.b64decode(ca_bundle) if ca_bundle else None)
     if identity is not None:
-        context.load_cert_chain(*identity)
+        load_key_pair(context, identity[0].read_bytes(), identity[1].read_bytes())
     return context
