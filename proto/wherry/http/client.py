@@ -6,8 +6,9 @@ ordinary response.
 
 import asyncio
 import re
+import ssl
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -19,6 +20,9 @@ HEAD_BYTES = 64 * 1024
 """The longest head of an answer, which is also the limit of a connection's reader."""
 _CHUNK = 64 * 1024
 _NAME = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
+_LENGTH = re.compile(rb"content-length:[ \t]*(\d+)[ \t]*", re.IGNORECASE)
+_CHUNKED = re.compile(rb"transfer-encoding:[ \t]*chunked[ \t]*", re.IGNORECASE)
+_SPACED_NAME = re.compile(rb"[-\w]+ [-\w ]*:")
 _WORDS = {
     asyncio.IncompleteReadError: "EOF",
     asyncio.LimitOverrunError: f"net/http: server response headers exceeded {HEAD_BYTES} bytes",
@@ -32,6 +36,23 @@ class Connection:
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
 
+    async def start_tls(
+        self, context: ssl.SSLContext, server_name: str | None, timeout_s: float | None = None
+    ) -> None:
+        """Shake hands as a client, also inside another TLS connection. A failure aborts it."""
+        transport = self.writer.transport
+        try:
+            await self.writer.start_tls(
+                context, server_hostname=server_name, ssl_handshake_timeout=timeout_s
+            )
+        except BaseException as error:
+            with suppress(AttributeError):  # of Python 3.11, if it has closed the transport twice
+                transport.abort()
+            # asyncio of Python 3.11.2 fails while it reports a refusal of TLS inside TLS.
+            if isinstance(error, TypeError) and isinstance(error.__context__, OSError):
+                raise error.__context__ from None
+            raise
+
     def close(self) -> None:
         """Close it unless it is closing: after a second `close`, Python 3.11 cannot abort TLS."""
         if not self.writer.is_closing():
@@ -40,7 +61,7 @@ class Connection:
 
 @dataclass(slots=True)
 class Answer:
-    """An HTTP response whose body is still unread; `head` is the raw status line and headers.
+    """An HTTP response whose body is still unread; `head` is the status line and headers.
 
     `head` includes the empty line that ends the headers.
     """
@@ -149,7 +170,7 @@ async def exchange(
     try:
         connection.writer.write(("\r\n".join(lines) + "\r\n\r\n").encode("latin-1") + body)
         while True:
-            head = await connection.reader.readuntil(b"\r\n\r\n")
+            head = _normalize_head(await _receive_head(connection.reader))
             status, answered = read_head(head)
             if status >= 200 or status == 101:
                 return Answer(connection, status, head, answered)
@@ -159,6 +180,41 @@ async def exchange(
     except BaseException:
         connection.writer.transport.abort()
         raise
+
+
+async def _receive_head(reader: asyncio.StreamReader) -> list[bytes]:
+    """Read the lines of a head. As in Go, a line may end without a carriage return."""
+    lines: list[bytes] = []
+    size = 0
+    while (line := await reader.readuntil(b"\n")) not in (b"\r\n", b"\n"):
+        if (size := size + len(line)) > HEAD_BYTES:
+            raise asyncio.LimitOverrunError("the head is too long", size)
+        lines.append(line[:-1].removesuffix(b"\r"))
+    return lines
+
+
+def _normalize_head(lines: list[bytes]) -> bytes:
+    """Rewrite what Go's client reads and httptools refuses.
+
+    Folded lines are joined. A Content-Length is dropped if it repeats another, or stands beside
+    chunks. Two different lengths remain an error. A header with a space in its name is dropped.
+    """
+    unfolded: list[bytes] = []
+    for line in lines:
+        if line[:1] in b" \t" and len(unfolded) > 1:
+            unfolded[-1] += b" " + line.strip()
+        else:
+            unfolded.append(line)
+    is_chunked = any(map(_CHUNKED.fullmatch, unfolded))
+    kept, lengths = [], set()
+    for line in unfolded:
+        if length := _LENGTH.fullmatch(line):
+            if is_chunked or length[1] in lengths:
+                continue
+            lengths.add(length[1])
+        if not _SPACED_NAME.match(line):
+            kept.append(line)
+    return b"\r\n".join(kept) + b"\r\n\r\n"
 
 
 def read_head(head: bytes) -> tuple[int, list[tuple[str, str]]]:

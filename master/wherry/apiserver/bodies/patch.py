@@ -137,9 +137,10 @@ class _MissingError(Exception):
 
 
 def _tokens(pointer: Any) -> list[str]:
-    if not isinstance(pointer, str) or not pointer.startswith("/"):
+    """Split a JSON pointer. Upstream's library ignores what stands before the first slash."""
+    if not isinstance(pointer, str) or "/" not in pointer:
         raise _MissingError
-    return [t.replace("~1", "/").replace("~0", "~") for t in pointer[1:].split("/")]
+    return [t.replace("~1", "/").replace("~0", "~") for t in pointer.split("/")[1:]]
 
 
 def _index(token: str, length: int) -> int:

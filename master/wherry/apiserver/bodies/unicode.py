@@ -1,8 +1,8 @@
 r"""Replaces invalid UTF-8 and lone surrogates by U+FFFD, as Go's decoders do. Pure.
 
 A Python or JavaScript client that cuts a string inside an emoji sends half a surrogate pair,
-`"\ud83d"`; a file saved as Latin-1 has bytes that are not UTF-8. Callers come here only after
-strict decoding has failed, so a clean body costs nothing.
+`"\ud83d"`; a file saved as Latin-1 has bytes that are not UTF-8. Clean ASCII is returned
+after one scan.
 """
 
 import re
@@ -25,6 +25,8 @@ def replaced(data: bytes) -> str:
 
 def repaired_json(data: bytes) -> bytes:
     """Return JSON text with U+FFFD for invalid UTF-8 and lone surrogates; positions are kept."""
+    if data.isascii() and b"\\u" not in data:
+        return data
     text = replaced(data)
     if _SURROGATE.search(text):
         text = _ESCAPES.sub(lambda found: r"\ufffd" if found["lone"] else found[0], text)

@@ -5,6 +5,7 @@ decoded.
 """
 
 import asyncio
+import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 from urllib.parse import parse_qs
@@ -293,12 +294,15 @@ def warning_headers(texts: Sequence[str]) -> list[tuple[str, str]]:
     return headers
 
 
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
+
+
 def warning_header(text: str) -> str:
     r"""Return a Warning header's value; quotes and backslashes are escaped, or Go drops it.
 
-    Header values are single lines; what is not printable ASCII is replaced.
+    The value is one line of UTF-8. Control characters are replaced, or Go drops it, too.
     """
-    clean = "".join(c if " " <= c <= "~" else " " if c.isspace() else "?" for c in text)
+    clean = _CONTROL.sub(lambda found: " " if found[0].isspace() else "?", text)
     escaped = clean.replace("\\", "\\\\").replace('"', '\\"')
     return f'299 - "{escaped}"'
 

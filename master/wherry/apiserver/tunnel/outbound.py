@@ -22,6 +22,7 @@ from wherry.api.errors import BadGatewayError, StatusError, UnavailableError
 from wherry.apiserver.tunnel.agent import AgentAddress, Dialer, TcpDialer
 from wherry.apiserver.tunnel.proxy.target import Asked
 from wherry.apiserver.tunnel.routes import Routes, Way
+from wherry.apiserver.tunnel.webhook_body import decompress, to_json
 from wherry.apiserver.verbs import User, Verbs
 from wherry.http.client import Answer, Connection, exchange
 from wherry.http.message import JSON
@@ -127,7 +128,7 @@ class Outbound:
                 connection.writer.transport.abort()
 
     async def post(self, client_config: Mapping[str, Any], body: bytes, *, timeout_s: int) -> bytes:
-        """Send JSON to a webhook and return the body of its successful answer."""
+        """Send JSON to a webhook and return its successful answer as JSON."""
         backend = Backend.of(client_config)
         target = f"{backend.path}?timeout={timeout_s}s"
         headers = [("Accept", JSON), ("Content-Type", JSON), ("Content-Length", str(len(body)))]
@@ -137,7 +138,7 @@ class Outbound:
         if not 200 <= status <= 206:
             text = answer[:200].decode(errors="replace").strip()
             raise UnavailableError(f"the server responded with the status code {status}: {text!r}")
-        return answer
+        return to_json(answer)
 
     async def fetch(
         self,
@@ -166,7 +167,8 @@ class Outbound:
                     way, connection = await self._open(backend, way, tls)
                     key = (way, backend.host, tls)
                     answer = await exchange(connection, method, target, headers, body)
-                return answer.status, await self._read(key, answer)
+                content = await self._read(key, answer)
+                return answer.status, decompress(content, answer.headers, _MAX_BYTES)
         except (UnavailableError, BadGatewayError, TimeoutError) as error:
             why = "context deadline exceeded" if isinstance(error, TimeoutError) else error
             url = f"https://{backend.authority}{target}"

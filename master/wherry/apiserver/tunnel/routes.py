@@ -139,19 +139,13 @@ class Routes:
             raise UnavailableError(error.message.removeprefix("error dialing backend: ")) from error
         if not way.secure:
             return connection
-        transport = connection.writer.transport
         try:
-            await connection.writer.start_tls(
-                tls, server_hostname=server_name, ssl_handshake_timeout=_HANDSHAKE_S
-            )
-        except BaseException as error:
-            transport.abort()
-            if isinstance(error, ssl.SSLCertVerificationError):
-                why = f"tls: failed to verify certificate: {error.verify_message}"
-                raise UnavailableError(why) from error
-            if isinstance(error, OSError | EOFError):
-                raise UnavailableError(dial_failure(error)) from error
-            raise
+            await connection.start_tls(tls, server_name, _HANDSHAKE_S)
+        except ssl.SSLCertVerificationError as error:
+            why = f"tls: failed to verify certificate: {error.verify_message}"
+            raise UnavailableError(why) from error
+        except (OSError, EOFError) as error:
+            raise UnavailableError(dial_failure(error)) from error
         return connection
 
     async def _dial(self, way: Way) -> Connection:

@@ -66,7 +66,7 @@ def test_patch_types() -> None:
 
 def test_warnings_survive_go() -> None:
     assert warning_header('unknown field "spec.x"\n\\') == r'299 - "unknown field \"spec.x\" \\"'
-    assert warning_header("ä") == '299 - "?"'
+    assert warning_header("ä\x1b\x9b\ud83d") == '299 - "ä???"'
 
 
 @pytest.mark.parametrize(

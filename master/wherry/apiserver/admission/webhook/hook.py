@@ -139,7 +139,7 @@ class Caller:
         response: Response | None = attempt.memory[question]
         if response is not None:
             for key, value in (response.audit_annotations or {}).items():
-                attempt.request.annotate(f"{hook.name}/{key}", value)
+                attempt.request.annotate(f"{hook.name}/{key}", value or "")
             for warning in response.bounded_warnings():
                 attempt.request.advise(warning)
             if not response.allowed:

@@ -1,11 +1,13 @@
 """Decodes and validates the AdmissionReview that a webhook responds with. Pure."""
 
+import json
 from base64 import b64decode
 from typing import Any, Final
 
 import msgspec
 
 from wherry.api.errors import Cause, StatusError, UnavailableError
+from wherry.apiserver.bodies.unicode import repaired_json
 from wherry.kinds.schema import scalar
 
 GROUP: Final = "admission.k8s.io"
@@ -23,7 +25,7 @@ class _Details(msgspec.Struct, rename="camel"):
     name: str | None = None
     group: str | None = None
     kind: str | None = None
-    causes: list[_Cause] | None = None
+    causes: list[_Cause | None] | None = None
     retry_after_seconds: int | None = None
 
 
@@ -35,15 +37,15 @@ class _Status(msgspec.Struct):
 
 
 class Response(msgspec.Struct, rename="camel"):
-    """An AdmissionResponse. Every field may be null, as Go's decoder allows."""
+    """An AdmissionResponse. Every field and item may be null, as Go's decoder allows."""
 
     uid: str | None = None
     allowed: bool | None = None
     status: _Status | None = None
-    patch: str | list[int] | None = None
+    patch: str | list[int | None] | None = None
     patch_type: str | None = None
-    audit_annotations: dict[str, str] | None = None
-    warnings: list[str] | None = None
+    audit_annotations: dict[str, str | None] | None = None
+    warnings: list[str | None] | None = None
 
     def operations(self) -> list[dict[str, Any]]:
         """Return the operations of the response's JSON patch, [] if there is no patch.
@@ -51,8 +53,12 @@ class Response(msgspec.Struct, rename="camel"):
         As in Go, `patch` may be base64 with line breaks, or a list of byte values.
         """
         sent = self.patch or ""
-        raw = b64decode(scalar.base64(sent)) if isinstance(sent, str) else bytes(sent)
-        return msgspec.json.decode(raw or b"[]", type=list[dict[str, Any]] | None) or []
+        raw = (
+            b64decode(scalar.base64(sent)) if isinstance(sent, str) else bytes(n or 0 for n in sent)
+        )
+        return (
+            msgspec.json.decode(repaired_json(raw) or b"[]", type=list[dict[str, Any]] | None) or []
+        )
 
     def bounded_warnings(self) -> list[str]:
         """Return the webhook's warnings, truncated to a size that clients accept in headers."""
@@ -81,15 +87,14 @@ class DeniedError(StatusError):
             status.message or status.reason,
             status.code or 0,
         )
+        causes = [each or _Cause() for each in details.causes or ()]
         denied = f'admission webhook "{webhook}" denied the request'
         super().__init__(
             f"{denied}: {why}" if why else f"{denied} without explanation",
             name=details.name or "",
             kind=details.kind or "",
             group=details.group or "",
-            causes=[
-                Cause(c.reason or "", c.message or "", c.field or "") for c in details.causes or ()
-            ],
+            causes=[Cause(c.reason or "", c.message or "", c.field or "") for c in causes],
             retry_after_s=min(max(details.retry_after_seconds or 0, 0), 2**31 - 1),
         )
         vars(self).update(code=code if 400 <= code < 600 else 400, reason=status.reason or "")
@@ -104,6 +109,8 @@ def read_response(body: bytes, uid: str, version: str, *, mutating: bool) -> Res
         UnavailableError: the response is invalid; the webhook's `failurePolicy` then applies.
     """
     try:
+        if body.count(b'"response"') > 1:
+            body = msgspec.json.encode(json.loads(body, object_pairs_hook=_merge_repeated))
         review = msgspec.json.decode(body, type=_Review)
         response = review.response
         if response is not None and response.allowed and mutating:
@@ -121,6 +128,17 @@ def read_response(body: bytes, uid: str, version: str, *, mutating: bool) -> Res
         raise _invalid(f"expected webhook response of {GROUP}/v1, Kind=AdmissionReview, got {got}")
     _check_patch(response, mutating=mutating)
     return response
+
+
+def _merge_repeated(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object as Go fills a struct: a repeated object adds to the earlier one."""
+    merged: dict[str, Any] = {}
+    for key, value in members:
+        if isinstance(value, dict) and isinstance(merged.get(key), dict):
+            merged[key].update(value)
+        else:
+            merged[key] = value
+    return merged
 
 
 def _check_patch(response: Response, *, mutating: bool) -> None:

@@ -44,6 +44,7 @@ from wherry.apiserver.tunnel.streams import relay
 from wherry.apiserver.verbs import ApiRequest, Attributes, Verbs
 from wherry.http.client import Answer, exchange
 from wherry.http.message import Reply, Request, Response, Stream, Tunnel, Upgrade
+from wherry.pki.server_trust import insecure_context
 
 _MAX_HELD = 64 << 20
 _NO_BODY = (204, 304)
@@ -194,7 +195,4 @@ async def _nothing() -> AsyncGenerator[bytes, None]:
 @cache
 def _trusting() -> ssl.SSLContext:
     """Return a TLS context that verifies no certificate, as Kubernetes' proxy does."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
+    return insecure_context()
