@@ -5,7 +5,10 @@ arguments, serial numbers and keys come from the system's generator.
 """
 
 import ipaddress
-from collections.abc import Sequence
+import warnings
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -27,6 +30,25 @@ CA_BACKDATE_DAYS: Final = 730
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
 """Types of public keys that can be certified; Wherry's own keys are EC P-256."""
+
+
+@dataclass(frozen=True, slots=True)
+class Extras:
+    """What a request names besides user, groups and hosts, such as an OU or a URI."""
+
+    attributes: tuple[tuple[x509.ObjectIdentifier, str], ...] = ()
+    names: tuple[x509.GeneralName, ...] = ()
+
+
+NO_EXTRAS: Final = Extras()
+
+
+@contextmanager
+def allow_long_names() -> Iterator[None]:
+    """Silence `cryptography` about common names over 64 characters, which Kubernetes allows."""
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "Attribute's length must be|Country names should be")
+        yield
 
 
 def create_ca(common_name: str, *, now_s: float, key_pem: bytes | None = None) -> KeyPair:
@@ -62,6 +84,7 @@ def sign(
     *,
     now_s: float,
     days: float = LEAF_DAYS,
+    extras: Extras = NO_EXTRAS,
 ) -> bytes:
     """Sign a public key for `subject`; returns the certificate, PEM."""
     ca_certificate = x509.load_pem_x509_certificate(ca.certificate)
@@ -73,8 +96,9 @@ def sign(
         uses.append(ExtendedKeyUsageOID.SERVER_AUTH)
     if subject.client:
         uses.append(ExtendedKeyUsageOID.CLIENT_AUTH)
+    name = distinguished_name(subject, extras)
     builder = (
-        _builder(ca_certificate.subject, distinguished_name(subject), public_key, now_s, days)
+        _builder(ca_certificate.subject, name, public_key, now_s, days)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(sign=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
@@ -82,8 +106,8 @@ def sign(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key()), critical=False
         )
     )
-    if subject.hosts:
-        names = x509.SubjectAlternativeName(alternative_names(subject.hosts))
+    if subject.hosts or extras.names:
+        names = x509.SubjectAlternativeName([*alternative_names(subject.hosts), *extras.names])
         builder = builder.add_extension(names, critical=False)
     return _pem(builder.sign(ca_key, hashes.SHA256()))
 
@@ -116,11 +140,15 @@ def has_key(certificate: bytes, key: bytes) -> bool:
 
 
 def identity(certificate: bytes) -> tuple[str, tuple[str, ...]]:
-    """Return (common name, organisations) of a PEM or DER certificate."""
-    subject = _load(certificate).subject
+    """Return (common name, organisations) of a PEM or DER certificate.
+
+    Of several common names the last counts, as in Go.
+    """
+    with allow_long_names():
+        subject = _load(certificate).subject
     names = [str(a.value) for a in subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     groups = tuple(str(a.value) for a in subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME))
-    return (names[0] if names else ""), groups
+    return (names[-1] if names else ""), groups
 
 
 def fingerprint(certificate: bytes) -> str:
@@ -174,10 +202,12 @@ def _builder(
     )
 
 
-def distinguished_name(subject: Subject) -> x509.Name:
+def distinguished_name(subject: Subject, extras: Extras = NO_EXTRAS) -> x509.Name:
     """Return the X.509 name of `subject`: its groups as O, and its user as CN."""
-    groups = [x509.NameAttribute(NameOID.ORGANIZATION_NAME, g) for g in subject.groups]
-    return x509.Name([*groups, x509.NameAttribute(NameOID.COMMON_NAME, subject.user)])
+    groups = [(NameOID.ORGANIZATION_NAME, group) for group in subject.groups]
+    pairs = [*extras.attributes, *groups, (NameOID.COMMON_NAME, subject.user)]
+    with allow_long_names():
+        return x509.Name([x509.NameAttribute(oid, text, _validate=False) for oid, text in pairs])
 
 
 def alternative_names(hosts: Sequence[str]) -> list[x509.GeneralName]:

@@ -15,10 +15,29 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.x509.oid import NameOID, SignatureAlgorithmOID
 
-from wherry.pki.certificates import PublicKey, alternative_names, distinguished_name
+from wherry.pki.certificates import (
+    NO_EXTRAS,
+    Extras,
+    PublicKey,
+    allow_long_names,
+    alternative_names,
+    distinguished_name,
+)
+from wherry.pki.pem import blocks, encode
 from wherry.pki.subject import Subject
 
 _BLOCK = b"-----BEGIN CERTIFICATE REQUEST-----"
+_KEPT_ATTRIBUTES = (
+    NameOID.COUNTRY_NAME,
+    NameOID.STATE_OR_PROVINCE_NAME,
+    NameOID.LOCALITY_NAME,
+    NameOID.STREET_ADDRESS,
+    NameOID.POSTAL_CODE,
+    NameOID.ORGANIZATIONAL_UNIT_NAME,
+    NameOID.SERIAL_NUMBER,
+)
+_KEPT_NAMES = (x509.RFC822Name, x509.UniformResourceIdentifier)
+"""What Kubernetes' signers copy from a request, besides user, groups and hosts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +50,7 @@ class Request:
     ips: tuple[str, ...]
     other: tuple[str, ...]
     public_key: PublicKey
+    extras: Extras = NO_EXTRAS
 
 
 def create_request(key: bytes, subject: Subject) -> bytes:
@@ -54,17 +74,22 @@ def parse_request(pem: bytes) -> Request:
         ValueError: the request is unreadable, or not signed by its own key. The messages follow
             those of Kubernetes.
     """
+    if first := next(blocks(pem), None):  # `openssl req -text` writes text before it
+        pem = encode(first.label, first.content)
     if not pem.lstrip().startswith(_BLOCK):
         raise ValueError("PEM block type must be CERTIFICATE REQUEST")
     try:
         request = x509.load_pem_x509_csr(pem)
         signed = request.is_signature_valid or _is_signed_with_sha1(request)
         key = request.public_key()
-        names = _alternative_names(request)
+        with allow_long_names():
+            subject, names = request.subject, _alternative_names(request)
     except (
         UnsupportedAlgorithm,
         x509.DuplicateExtension,
         x509.UnsupportedGeneralNameType,
+        x509.InvalidVersion,
+        KeyError,
         TypeError,
         ValueError,
     ) as error:
@@ -73,14 +98,18 @@ def parse_request(pem: bytes) -> Request:
         raise ValueError("the certificate request is not signed by its own key")
     if not isinstance(key, PublicKey):
         raise ValueError("unsupported kind of key in the certificate request")  # noqa: TRY004
-    users = _values(request.subject, NameOID.COMMON_NAME)
+    users = _values(subject, NameOID.COMMON_NAME)
     return Request(
         user=users[0] if len(users) == 1 else "",
-        groups=_values(request.subject, NameOID.ORGANIZATION_NAME),
+        groups=_values(subject, NameOID.ORGANIZATION_NAME),
         dns=tuple(n.value for n in names if isinstance(n, x509.DNSName)),
         ips=tuple(str(n.value) for n in names if isinstance(n, x509.IPAddress) and _is_host(n)),
         other=tuple(str(n.value) for n in names if not _is_host(n)),
         public_key=key,
+        extras=Extras(
+            tuple((oid, text) for oid in _KEPT_ATTRIBUTES for text in _values(subject, oid)),
+            tuple(name for name in names if isinstance(name, _KEPT_NAMES)),
+        ),
     )
 
 

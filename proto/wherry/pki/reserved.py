@@ -29,6 +29,11 @@ def canonical_host(host: str) -> str:
 
 
 def is_reserved(host: str, reserved: Collection[str]) -> bool:
-    """Tell whether `host` is in `reserved` (canonical names), directly or by a wildcard."""
+    """Tell whether `host` is in `reserved` (canonical names), directly or by a wildcard.
+
+    The wildcard may be on either side: `*.default.svc` covers `kubernetes.default.svc`.
+    """
     host = canonical_host(host)
+    if host.startswith("*."):
+        return any(name.partition(".")[2] == host[2:] for name in reserved)
     return host in reserved or f"*.{host.partition('.')[2]}" in reserved

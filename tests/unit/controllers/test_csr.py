@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import warnings
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
@@ -33,6 +34,7 @@ from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.views import SigningRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.layout import Host, identities
+from wherry.pki.bundle import subject_of
 from wherry.pki.certificates import create_ca, create_key, identity, issue
 from wherry.pki.certificates import hosts as hosts_of
 from wherry.pki.node import API_CLIENT, HELPERS, SIGNER, node_subject, usages
@@ -438,6 +440,109 @@ def test_what_a_signer_cannot_sign_fails_although_approved() -> None:
             assert "certificate" not in status
 
     in_world(run)
+
+
+def approved(subject: Subject, tmp_path: Path, **more: Any) -> bytes | str:
+    """Return the certificate of a request that waited for a person, or its Failed message."""
+    status = {}
+
+    async def run(w: World) -> None:
+        for name, ip in (("kubernetes", "10.96.0.1"), ("minio", "10.96.0.9")):
+            await w.create(
+                SERVICE, "default", name=name, spec={"clusterIP": ip, "ports": [{"port": 443}]}
+            )
+        async with managed(w):
+            await serve(w, "10.0.0.2", master(tmp_path, Host("m2", "10.0.0.2"), "*.lb.test"))
+            assert await answer(w, JOINING, subject, **more) == {}
+            obj = await w.get(CSR, "x")
+            obj["status"] = {"conditions": [{"type": "Approved", "status": "True"}]}
+            await w.api.update(CSR, "x", orjson.dumps(obj), subresource="approval")
+            await asyncio.sleep(2)
+            status.update((await w.get(CSR, "x"))["status"])
+
+    in_world(run)
+    if "certificate" in status:
+        return base64.b64decode(status["certificate"])
+    assert types(status) == ["Approved", "Failed"]
+    return status["conditions"][1]["message"]
+
+
+SERVING = "kubernetes.io/kubelet-serving"
+KUBELET = "kubernetes.io/kube-apiserver-client-kubelet"
+MINIO = Subject(
+    "system:node:*.minio-hl.default.svc",
+    ("system:nodes",),
+    ("minio.default.svc", "*.minio-hl.default.svc", "pool-{0...3}.minio-hl", "10.96.0.9"),
+    server=True,
+    client=False,
+)
+
+
+def test_kubelet_serving_signs_names_of_services_for_server_use_only(tmp_path: Path) -> None:
+    asked = replace(MINIO, hosts=(*MINIO.hosts, "*."))
+    assert subject_of(approved(asked, tmp_path, signer=SERVING)) == MINIO
+
+
+def test_kubelet_serving_signs_no_host_of_an_api_server(tmp_path: Path) -> None:
+    names = (
+        "Kubernetes.default.svc.",
+        "*.default.svc",
+        "*.DEFAULT",
+        "m2",
+        "a.lb.test",
+        "*.lb.test",
+    )
+    taken = (*names, "localhost", "10.96.0.1", "10.0.0.1", "10.0.0.2", "127.0.0.1")
+    why = approved(replace(MINIO, hosts=("minio", *taken)), tmp_path, signer=SERVING)
+    assert f"an API server at {', '.join(taken)}:" in why
+
+
+@pytest.mark.parametrize(
+    ("signer", "changes", "why"),
+    [
+        (SERVING, {"client": True}, "usages client auth are not possible"),
+        (SERVING, {"server": False}, "must include 'server auth'"),
+        (SERVING, {"hosts": ()}, "subjectAltName is required"),
+        (SERVING, {"hosts": ("::ffff:10.0.0.1",)}, "expect an API server"),
+        (SERVING, {"user": "system:store"}, "does not begin with system:node:"),
+        (SERVING, {"groups": ("system:nodes", "system:masters")}, "organization is not"),
+        *(
+            (SERVING, {"hosts": (name,)}, "invalid DNS names")
+            for name in ("*", "m*", "*.*.svc", ".svc", "m1\0.test", "m1..")
+        ),
+        (KUBELET, {}, "subjectAltNames are not allowed"),
+        (KUBELET, {"hosts": (), "client": True}, "usages server auth are not possible"),
+    ],
+)
+def test_the_kubelet_signers_say_why_they_refuse(signer: str, changes: Any, why: str) -> None:
+    assert why in order(seen(request(ADMIN, replace(MINIO, **changes), signer=signer)), RESERVED)
+
+
+def test_a_kubelets_client_certificate_is_signed_once_approved(tmp_path: Path) -> None:
+    kubelet = Subject("system:node:n1", ("system:nodes",))
+    assert subject_of(approved(kubelet, tmp_path, signer=KUBELET)) == kubelet
+
+
+def test_a_client_certificate_has_all_names_of_its_request(tmp_path: Path) -> None:
+    user, unit = "agent:" * 15, x509.NameAttribute(x509.OID_ORGANIZATIONAL_UNIT_NAME, "edge")
+    names = [x509.DNSName("a.b.svc"), x509.UniformResourceIdentifier("spiffe://a/b")]
+    with warnings.catch_warnings(action="ignore"):
+        name = x509.Name([unit, x509.NameAttribute(x509.OID_COMMON_NAME, user, _validate=False)])
+    made = (
+        x509.CertificateSigningRequestBuilder(name)
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
+        .sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())
+    )
+    pem = b"Certificate Request:\r\n    Data:\r\n" + made.public_bytes(Encoding.PEM)
+    certificate = approved(Subject(user), tmp_path, signer=API_CLIENT, pem=pem)
+    assert identity(certificate) == (user, ())
+    assert hosts_of(certificate) == ("a.b.svc", "spiffe://a/b")
+    assert name.public_bytes() in x509.load_pem_x509_certificate(certificate).tbs_certificate_bytes
+
+
+def test_a_request_that_cannot_be_encoded_fails(tmp_path: Path, monkeypatch: Any) -> None:
+    monkeypatch.setattr("wherry.controllers.certificates.policy._hosts", lambda _: ("ä",))
+    assert approved(MINIO, tmp_path, signer=SERVING).startswith("cannot sign: ")
 
 
 def test_without_an_authority_nothing_is_decided() -> None:

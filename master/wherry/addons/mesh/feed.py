@@ -8,12 +8,11 @@ from dataclasses import dataclass, field
 
 import grpc
 import grpc.aio
-from cryptography import x509
-from cryptography.x509 import NameOID
 
 from wherry.addons.mesh.encode import encode, version
 from wherry.addons.mesh.objects import Topic
 from wherry.addons.mesh.translate import Output
+from wherry.pki.certificates import identity
 from wherry.pki.node import NODE_PREFIX, NODES
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, DeltaDiscoveryResponse, Resource
 from wherry.xds import stream
@@ -129,11 +128,7 @@ class Feed:
 
 def _node_of(certificates: Iterable[bytes]) -> str:
     for pem in certificates:
-        subject = x509.load_pem_x509_certificate(pem).subject
-        groups = [each.value for each in subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)]
-        for user in (
-            str(each.value) for each in subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-        ):
-            if NODES in groups and user.startswith(NODE_PREFIX):
-                return user.removeprefix(NODE_PREFIX)
+        user, groups = identity(pem)
+        if NODES in groups and user.startswith(NODE_PREFIX):
+            return user.removeprefix(NODE_PREFIX)
     return ""

@@ -21,27 +21,32 @@ from wherry.control.framework import (
 from wherry.controllers.certificates.on_demand import CSR_SOURCES
 from wherry.controllers.certificates.policy import APPROVED, DENIED, asking_node, has, judge
 from wherry.controllers.views import SigningRequest
-from wherry.pki.node import SIGNER
+from wherry.pki.node import KUBELET_SERVING, LOCAL_NAMES, SERVICE_NAMES, SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, canonical_host
 
 _MASTERS = "default/kubernetes"
 
 
 async def reserved_hosts(csr: SigningRequest, env: Environment) -> frozenset[str]:
-    """Return the hosts of API servers and Services, which no node certificate may name.
+    """Return the hosts that the certificate of `csr` may not name.
 
-    The set is empty if `csr` is not for the node signer.
+    Those are the API servers' for `kubelet-serving`, also the Services' addresses for the node
+    signer, and none for signers of client certificates.
 
     A certificate cannot be revoked, so the API servers' names are read past the cache.
 
     Raises:
         NotFoundError: no API server has published its names yet; the request waits for that.
     """
-    if csr.spec.signer_name != SIGNER:
+    if csr.spec.signer_name not in (SIGNER, KUBELET_SERVING):
         return frozenset()
     published = await env.fetch_object(CONFIG_MAP, NAMES_CONFIG_MAP, NAMES_NAMESPACE)
     names = [host for text in published.get("data", {}).values() for host in text.split()]
-    return frozenset(map(canonical_host, (*names, *_addresses(env.caches))))
+    is_node = csr.spec.signer_name == SIGNER
+    names += _addresses(env.caches, all_services=is_node)
+    if not is_node:
+        names += (*SERVICE_NAMES, *LOCAL_NAMES, "::1")
+    return frozenset(map(canonical_host, names))
 
 
 async def own_hosts(csr: SigningRequest, env: Environment) -> list[str]:
@@ -53,10 +58,9 @@ async def own_hosts(csr: SigningRequest, env: Environment) -> list[str]:
     return []
 
 
-def _addresses(caches: Caches) -> set[str]:
-    found = {
-        ip for s in caches[SERVICE].values() for ip in (s.spec.cluster_ip, *s.spec.cluster_ips)
-    }
+def _addresses(caches: Caches, *, all_services: bool) -> set[str]:
+    services = caches[SERVICE].values() if all_services else [caches[SERVICE].get(_MASTERS)]
+    found = {ip for s in services if s for ip in (s.spec.cluster_ip, *s.spec.cluster_ips)}
     masters = caches[ENDPOINTS].get(_MASTERS)
     if masters is not None:
         found |= {a.ip for subset in masters.subsets for a in subset.addresses}

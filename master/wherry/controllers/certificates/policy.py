@@ -1,7 +1,7 @@
-"""Decides which node certificates may be issued. Pure.
+"""Decides which certificates may be issued. Pure.
 
     signer `wherry.io/node`      approved or denied here, by the tables below
-    signer `kubernetes.io/kube-apiserver-client`
+    signer `kubernetes.io/kube-apiserver-client`, `...-client-kubelet`, `.../kubelet-serving`
                                  left to a person (`kubectl certificate approve`), then signed
     every other signer           left to others altogether
 
@@ -12,26 +12,31 @@ Who may ask for a node's certificates:
                                  and addresses), any of a node's helpers
     system:node:NAME             the same node, any of a node's helpers
 
-Of all other requesters a person decides. Whoever approves, two rules hold (ADR 105):
+Of all other requesters a person decides. Whoever approves, three rules hold (ADR 105):
 
 * No certificate has a subject that the store trusts.
 * A node's certificate serves too, so it has no host at which clients expect an API server or a
   Service. Such a request is denied. Two kinds of hosts are left out of the certificate instead:
   `localhost` and 127.0.0.1, which every node asks for, and the name and addresses of a registered
   Node that renews. It would otherwise drop out of the cluster a year after a new `--tls-san`.
+* A certificate of `kubelet-serving` only serves. It may name Services, for which operators ask in
+  the name of a made-up node, but no host of an API server.
 """
 
 import ipaddress
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from wherry.controllers.views import SigningRequest
-from wherry.pki.certificates import PublicKey
+from wherry.pki.certificates import NO_EXTRAS, Extras, PublicKey
 from wherry.pki.node import (
     API_CLIENT,
     BOOTSTRAPPERS,
     HELPERS,
+    KUBELET_CLIENT,
+    KUBELET_SERVING,
     LOCAL_NAMES,
     MASTERS,
     NODE_PREFIX,
@@ -50,6 +55,12 @@ LEAST_S: Final = 600.0
 """No certificate is shorter than this (`expirationSeconds` has the same bound)."""
 _CLIENT_USAGES: Final = frozenset({"client auth", "digital signature", "key encipherment"})
 _NODE_USAGES: Final = _CLIENT_USAGES | {"server auth"}
+_SERVER_USAGES: Final = _NODE_USAGES - {"client auth"}
+_DNS_NAME: Final = re.compile(r"(\*\.)?([-\w{][-\w{}.]*(?<!\.\.))?", re.ASCII)
+"""No other wildcard than a whole first label: clients disagree on what `kube*.default.svc` covers.
+MinIO also names its pods as a range, `pool-{0...3}.minio`, which matches no host."""
+_EMPTY_NAMES: Final = ("", "*.")
+"""Left out of certificates. MinIO asks for the second if it has a single server."""
 _OF_SERVICES: Final = (".svc", ".svc.cluster.local")
 _REMEDY: Final = (
     "clients expect an API server or a Service there; choose another --name or --address, or remove "
@@ -73,6 +84,7 @@ class Order:
     subject: Subject
     public_key: PublicKey
     most_s: float | None
+    extras: Extras = NO_EXTRAS
 
 
 def has(csr: SigningRequest, *types: str) -> bool:
@@ -124,6 +136,8 @@ def why_not(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -
         return _client(request) or _usages(usages, _CLIENT_USAGES)
     if request.other:
         return f"names {', '.join(request.other)}: only DNS names and IP addresses are possible"
+    if csr.spec.signer_name in (KUBELET_CLIENT, KUBELET_SERVING):
+        return _kubelet(request, usages, reserved, serves=csr.spec.signer_name == KUBELET_SERVING)
     if request.user.startswith(NODE_PREFIX):
         return _node(request, reserved, own) or _usages(usages, _NODE_USAGES)
     for helper in HELPERS.values():
@@ -138,13 +152,17 @@ def order(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
     if why:
         return why
     request = parse_request(csr.spec.request)
+    hosts, extras = _hosts(request), request.extras
+    if csr.spec.signer_name == SIGNER:  # nobody has looked at the request
+        hosts, extras = tuple(h for h in hosts if not _is_taken(h, reserved)), NO_EXTRAS
     subject = Subject(
         request.user,
         request.groups,
-        hosts=tuple(h for h in (*request.dns, *request.ips) if not _is_taken(h, reserved)),
+        hosts=hosts,
         server="server auth" in csr.spec.usages,
+        client="client auth" in csr.spec.usages,
     )
-    return Order(subject, request.public_key, csr.spec.expiration_seconds)
+    return Order(subject, request.public_key, csr.spec.expiration_seconds, extras)
 
 
 def lifetime_s(wanted_s: float | None, most_s: float, ca_left_s: float) -> float:
@@ -159,12 +177,41 @@ def lifetime_s(wanted_s: float | None, most_s: float, ca_left_s: float) -> float
     return min(asked_s, ca_left_s)
 
 
+def _hosts(request: Request) -> tuple[str, ...]:
+    return tuple(host for host in (*request.dns, *request.ips) if host not in _EMPTY_NAMES)
+
+
 def _client(request: Request) -> str:
     if not request.user:
         return "the subject must have exactly one common name"
     if request.user in TRUSTED_USERS:
         return f"the user {request.user} is reserved for the masters' own certificates"
     return f"the group {MASTERS} is not allowed" if MASTERS in request.groups else ""
+
+
+def _kubelet(
+    request: Request, usages: frozenset[str], reserved: frozenset[str], *, serves: bool
+) -> str:
+    if request.groups != (NODES,):
+        return f"subject organization is not {NODES}"
+    if not request.user.startswith(NODE_PREFIX):
+        return f"subject common name does not begin with {NODE_PREFIX}"
+    if serves:
+        return _serving_hosts(request, reserved) or _usages(usages, _SERVER_USAGES, "server auth")
+    if request.dns or request.ips:
+        return "DNS and IP subjectAltNames are not allowed"
+    return _usages(usages, _CLIENT_USAGES)
+
+
+def _serving_hosts(request: Request, reserved: frozenset[str]) -> str:
+    hosts = _hosts(request)
+    if not hosts:
+        return "DNS or IP subjectAltName is required"
+    if invalid := [repr(name) for name in request.dns if not _DNS_NAME.fullmatch(name)]:
+        return f"invalid DNS names: {_list(invalid)}"
+    if taken := [host for host in hosts if is_reserved(host, reserved)]:
+        return f"clients expect an API server at {_list(taken)}: remove that from the request"
+    return ""
 
 
 def _node(request: Request, reserved: frozenset[str], own: Sequence[str]) -> str:
@@ -203,10 +250,10 @@ def _helper(request: Request, helper: Subject) -> str:
     return ""
 
 
-def _usages(usages: frozenset[str], allowed: frozenset[str]) -> str:
+def _usages(usages: frozenset[str], allowed: frozenset[str], required: str = "client auth") -> str:
     if surplus := usages - allowed:
         return f"usages {_list(sorted(surplus))} are not possible here"
-    return "" if "client auth" in usages else "usages must include 'client auth'"
+    return "" if required in usages else f"usages must include {required!r}"
 
 
 def _list(words: Sequence[str]) -> str:

@@ -34,13 +34,13 @@ from wherry.controllers.certificates.policy import (
 )
 from wherry.controllers.views import SigningRequest
 from wherry.pki.certificates import sign
-from wherry.pki.node import API_CLIENT, SIGNER
+from wherry.pki.node import API_CLIENT, KUBELET_CLIENT, KUBELET_SERVING, SIGNER
 from wherry.pki.request import validity
 from wherry.pki.subject import KeyPair
 
 log = logging.getLogger(__name__)
 _DAY_S: Final = 86_400.0
-_SIGNERS: Final = (SIGNER, API_CLIENT)
+_SIGNERS: Final = (SIGNER, API_CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
 
 
 class CSRSigningController:
@@ -77,12 +77,20 @@ class CSRSigningController:
         if left_s <= 0:
             why = "the cluster's authority has expired"
             return self._failed(csr, "AuthorityExpired", why, env.now)
-        return Result([self._signed(csr, wanted, left_s, env.now)])
+        try:
+            return Result([self._signed(csr, wanted, left_s, env.now)])
+        except (TypeError, ValueError) as error:  # another attempt would fail alike
+            return self._failed(csr, "SigningFailure", f"cannot sign: {error}", env.now)
 
     def _signed(self, csr: SigningRequest, wanted: Order, left_s: float, now: float) -> Patch:
         seconds = lifetime_s(wanted.most_s, self._most_s, left_s)
         certificate = sign(
-            self._ca, wanted.subject, wanted.public_key, now_s=now, days=seconds / _DAY_S
+            self._ca,
+            wanted.subject,
+            wanted.public_key,
+            now_s=now,
+            days=seconds / _DAY_S,
+            extras=wanted.extras,
         )
         log.info("signed", extra={"csr": csr.metadata.name, "user": wanted.subject.user})
         return Patch(

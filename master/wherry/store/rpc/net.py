@@ -269,7 +269,7 @@ def _identity(certificate: dict[str, Any] | None) -> Identity | None:
     users = [value for name, value in subject if name == "commonName"]
     groups = tuple(value for name, value in subject if name == "organizationName")
     hosts = frozenset(value for _, value in certificate.get("subjectAltName", ()))
-    return Identity(users[0] if users else "", groups, hosts)
+    return Identity(users[-1] if users else "", groups, hosts)
 
 
 @dataclass(frozen=True, slots=True)

@@ -88,7 +88,7 @@ class Access:
         peer = request.peer
         if peer.certificate:
             pairs = [pair for part in peer.subject for pair in part]
-            name = next((value for key, value in pairs if key == "commonName"), "")
+            name = dict(pairs).get("commonName", "")  # of several, the last
             groups = [value for key, value in pairs if key == "organizationName"]
             return {"user": name, "groups": [*groups, "system:authenticated"]}
         match request.headers.get("authorization", "").split():
