@@ -102,3 +102,13 @@ def test_until_they_are_written_clients_are_told_to_retry() -> None:
         assert not any(gate.checks().values())
 
     in_world(run)
+
+
+def test_viewers_read_metrics_without_the_role_of_metrics_servers_manifest() -> None:
+    assert any(
+        (rule["apiGroups"], rule["resources"]) == (["metrics.k8s.io"], ["pods"])
+        for role in default_objects()
+        if role["metadata"]["name"] != "system:aggregated-metrics-reader"
+        and "rbac.authorization.k8s.io/aggregate-to-view" in role["metadata"]["labels"]
+        for rule in role["rules"]
+    )

@@ -204,14 +204,9 @@ _OWN_ROLES: Final = {
 }
 """The subjects and rules of Wherry's own default roles, by `name` or `namespace/name`."""
 
-_METRICS_READER: Final = {
-    "metadata": {
-        "name": "system:aggregated-metrics-reader",
-        "labels": {f"{GROUP}/aggregate-to-{role}": "true" for role in ("view", "edit", "admin")},
-    },
-    "rules": [_rule("get list watch", f"{each}.metrics.k8s.io") for each in ("pods", "nodes")],
-}
-"""metrics-server's role, by which `kubectl top` works for those who may view."""
+_METRICS_READERS: Final = ("system:aggregated-metrics-reader", "wherry:metrics-reader")
+"""The roles by which `kubectl top` works for those who may view. The first has the name of
+metrics-server's role, and so is deleted with that program's manifest."""
 
 
 def default_objects() -> Iterator[Object]:
@@ -227,7 +222,10 @@ def default_objects() -> Iterator[Object]:
         yield from _bound(role, [_account(account)])
     for key, (subjects, rules) in _OWN_ROLES.items():
         yield from _bound({"metadata": _metadata(key), "rules": rules}, subjects)
-    yield from _bound(_METRICS_READER, None)
+    for name in _METRICS_READERS:
+        labels = {f"{GROUP}/aggregate-to-{role}": "true" for role in ("view", "edit", "admin")}
+        reads = [_rule("get list watch", f"{each}.metrics.k8s.io") for each in ("pods", "nodes")]
+        yield from _bound({"metadata": {"name": name, "labels": labels}, "rules": reads}, None)
     for key, name, subjects in _OTHER_BINDINGS:
         yield _binding(_metadata(key), name, subjects)
 
