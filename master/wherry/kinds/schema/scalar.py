@@ -137,7 +137,10 @@ def _parsed(text: str, layout: str = _LAYOUT) -> datetime:
     strict = len(text) >= 20 and text[10] == "T" and text[4] == text[7] == "-"
     if moment is None or moment.tzinfo is None or not strict:
         raise ValueError(_time_error(text, layout))
-    return moment.astimezone(UTC) if moment.year > 1 else moment
+    try:
+        return moment.astimezone(UTC) if moment.year > 1 else moment
+    except OverflowError:  # no client could read the year 10000 back
+        raise ValueError(f'parsing time "{text}": year out of range in UTC') from None
 
 
 def _time_error(text: str, layout: str) -> str:
