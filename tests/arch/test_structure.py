@@ -139,6 +139,25 @@ def test_pysyncobj_is_imported_in_one_place() -> None:
     assert all("wherry/store/raft/" in p for p in importing), importing
 
 
+OWN_TLS_CONTEXTS = {
+    "pki/server_trust.py": "decides whom clients trust",
+    "pki/tls.py": "between Wherry's own processes, with the cluster's CA",
+    "machine/recovery/volumes.py": "asks whether a node of this cluster is up, and sends nothing",
+    "machine/certificates/watch.py": "reads the certificates that this machine serves",
+    "alerts/destinations.py": "calls a public service, for which no bundle can be given",
+}
+
+
+def test_tls_clients_get_their_context_from_one_module() -> None:
+    """OpenSSL's verdict on an owner's certificate is not Go's (ADR 167)."""
+    builds = re.compile(
+        r"SSLContext\((?!ssl\.PROTOCOL_TLS_SERVER)|create_(default|unverified|stdlib)_context"
+        r"|CERT_NONE|\bssl=True|HTTPSConnection|urlopen\(|ssl(object|socket)_class"
+    )
+    found = [p.relative_to(ROOT) for p in SOURCES if builds.search(p.read_text())]
+    assert {"/".join(path.parts[2:]) for path in found} == set(OWN_TLS_CONTEXTS)
+
+
 def test_no_pickle() -> None:
     """Whoever unpickles bytes from a socket gives a shell away."""
     guilty = [p for p in SOURCES if re.search(r"^\s*(import|from) pickle", p.read_text(), re.M)]

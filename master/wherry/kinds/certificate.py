@@ -285,6 +285,6 @@ ROWS = (
         short_names=("csr",),
         subresources=(STATUS, Subresource("approval")),
         field_selectors=("spec.signerName",),
-        effect="signed for `wherry.io/node` and `kubernetes.io/kube-apiserver-client`",
+        effect="signed for [four signers](tls.md#signers)",
     ),
 )

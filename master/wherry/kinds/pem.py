@@ -5,45 +5,15 @@ certificate, so it is imported by the first function that needs it. Source: cert
 `validateCertificate`.
 """
 
-import base64
-import binascii
 from collections.abc import Iterator
-from dataclasses import dataclass
-from typing import Final
 
-_BEGIN: Final = b"-----BEGIN "
-_DASHES: Final = b"-----"
-
-
-@dataclass(frozen=True, slots=True)
-class Block:
-    """A PEM block: its label, such as CERTIFICATE, and its decoded content."""
-
-    label: str
-    has_headers: bool
-    content: bytes
+from wherry.pki import pem as strict
+from wherry.pki.pem import Block, normalize_key
 
 
 def blocks(data: bytes) -> Iterator[Block]:
-    """Yield the PEM blocks in `data`, skipping other text and invalid base64, as Go does."""
-    label: bytes | None = None
-    lines: list[bytes] = []
-    for line in map(bytes.strip, data.splitlines()):
-        if line.startswith(_BEGIN) and line.endswith(_DASHES):
-            label, lines = line.removeprefix(_BEGIN).removesuffix(_DASHES), []
-        elif label is not None and line == b"-----END %b-----" % label:
-            text = b"".join(each for each in lines if b":" not in each)
-            try:
-                content = base64.b64decode(text, validate=True)
-            except binascii.Error:
-                label = None
-                continue
-            yield Block(
-                label.decode(errors="replace"), any(b":" in each for each in lines), content
-            )
-            label = None
-        elif label is not None:
-            lines.append(line)
+    """Yield the PEM blocks in `data`; also indented ones, which stored objects may have."""
+    return strict.blocks(b"\n".join(map(bytes.strip, data.splitlines())))
 
 
 def certificates_fault(data: bytes) -> str:
@@ -86,7 +56,7 @@ def key_pair_warnings(certificate: bytes, key: bytes) -> list[str]:
             return [f"tls: failed to find any PEM data in {what} input"]
     try:
         of_certificate = x509.load_pem_x509_certificate(certificate).public_key()
-        of_key = serialization.load_pem_private_key(key, None).public_key()
+        of_key = serialization.load_pem_private_key(normalize_key(key), None).public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm):
         return []
     if of_certificate == of_key:

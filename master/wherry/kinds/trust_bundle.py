@@ -9,10 +9,11 @@ from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.certificate import check_signer
 from wherry.kinds.columns import NONE, columns
-from wherry.kinds.pem import Block, blocks
+from wherry.kinds.pem import blocks
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.strategy import Strategy
+from wherry.pki.pem import Block
 
 _MAX_BYTES: Final = 1 << 20
 _PATH: Final = "spec.trustBundle"

@@ -21,6 +21,7 @@ from wherry.api.errors import UnavailableError
 from wherry.api.families import family_of
 from wherry.host.thread import HostError
 from wherry.http.client import Connection, exchange
+from wherry.pki.server_trust import insecure_context
 from wherry.proxy.absence import Absences
 from wherry.proxy.conntrack import Conntrack
 from wherry.proxy.portal import Backend, Portal
@@ -112,6 +113,4 @@ async def readyz(server: Backend) -> int | None:
 @cache
 def _unverified() -> ssl.SSLContext:
     """Return a context that accepts any certificate: the probe sends no credentials."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
+    return insecure_context()

@@ -10,8 +10,8 @@ import os
 import re
 import socket
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
-from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Final
 from urllib.parse import quote, urlsplit
 
@@ -20,6 +20,7 @@ from wherry.client.credentials import Credential, read_pem
 from wherry.client.kubeconfig import ClientConfig
 from wherry.http.client import HEAD_BYTES, Answer, Connection, exchange
 from wherry.http.forward_proxy import open_tunnel, parse_proxy
+from wherry.pki.server_trust import Legacy, insecure_context, load_key_pair, verifying_context
 
 Headers = Sequence[tuple[str, str]]
 _MAX_IDLE: Final = 25
@@ -28,11 +29,10 @@ _KEEPALIVE: Final = {"TCP_KEEPIDLE": 5, "TCP_KEEPINTVL": 2, "TCP_USER_TIMEOUT": 
 power."""
 _AS_GIVEN: Final = "/?&=%:@!$'()*+,;[]"
 _HEADER_NAME: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
-_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----")
 
 
 class UntrustedError(UnavailableError):
-    """The server's certificate was refused; `code` and `reason` are OpenSSL's."""
+    """The server's certificate was refused; `code` is one of OpenSSL's `X509_V_ERR_*`."""
 
     def __init__(self, server: str, error: ssl.SSLCertVerificationError) -> None:
         self.code, self.reason = error.verify_code, error.verify_message
@@ -228,7 +228,7 @@ class Transport:
             return Connection(*streams)
         connection = await open_tunnel(self._proxy, self._host, self._port)
         if tls:  # a failure closes the connection
-            await connection.writer.start_tls(tls, server_hostname=name)
+            await connection.start_tls(tls, name)
         return connection
 
     def _unreachable(self, error: BaseException, text: str) -> UnavailableError:
@@ -269,33 +269,14 @@ def _drop(connection: Connection) -> None:
 def _context(
     ca: bytes, certificate: bytes, key: bytes, *, insecure: bool, least: ssl.TLSVersion
 ) -> ssl.SSLContext:
-    """Return a context that verifies as Go does: every certificate of `ca` is a trust anchor."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = least
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         if insecure:
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        elif ca:
-            blocks = b"\n".join(_CERTIFICATE.findall(ca)) or ca
-            context.load_verify_locations(cadata=blocks.decode("ascii"))
+            context = insecure_context()
         else:
-            context.load_default_certs()
+            context = verifying_context(ca or None, legacy=Legacy.KUBECONFIG)
         if certificate:
-            with _pipe(certificate) as first, _pipe(key) as second:
-                context.load_cert_chain(first, second, password=b"")  # never prompt
+            load_key_pair(context, certificate, key)
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot use a certificate of the kubeconfig: {error}") from error
+    context.minimum_version = least
     return context
-
-
-@contextmanager
-def _pipe(content: bytes) -> Iterator[str]:
-    """Yield the path of a pipe with this content: `ssl` takes a key from a path only."""
-    read_end, write_end = os.pipe()
-    with os.fdopen(read_end, "rb"):
-        with os.fdopen(write_end, "wb", buffering=0) as pipe:
-            os.set_blocking(write_end, False)
-            if pipe.write(content) != len(content):
-                raise ValueError(f"{len(content)} bytes are too many")
-        yield f"/dev/fd/{read_end}"

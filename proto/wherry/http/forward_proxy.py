@@ -2,7 +2,6 @@
 
 import asyncio
 import base64
-import ssl
 from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
@@ -11,6 +10,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.http.client import HEAD_BYTES, Connection, exchange
+from wherry.pki.server_trust import Legacy, verifying_context
 
 _PORTS: Final = {"http": 80, "https": 443, "socks5": 1080, "socks5h": 1080}
 
@@ -58,7 +58,7 @@ async def open_tunnel(proxy: SplitResult, host: str, port: int) -> Connection:
     Raises:
         UnavailableError: the proxy cannot be reached, or refuses.
     """
-    tls = ssl.create_default_context() if proxy.scheme == "https" else None
+    tls = verifying_context(None, legacy=Legacy.KUBECONFIG) if proxy.scheme == "https" else None
     login = (unquote(proxy.username or ""), unquote(proxy.password or ""))
     try:
         streams = await asyncio.open_connection(

@@ -129,11 +129,15 @@ class _VerifyingSocket(ssl.SSLSocket):
 
     _is_verified = False
 
-    def do_handshake(self, block: bool = False) -> None:
-        if vars(self).get("_sslobj") is None:  # after a refused `connect`, `send` would be plain
+    def do_handshake(self, block: bool = False) -> None:  # noqa: FBT001, FBT002
+        if vars(self).get("_sslobj") is None:  # `send` would not encrypt
             raise ssl.SSLError(ssl.SSL_ERROR_SSL, "the socket has no TLS connection")
         super().do_handshake(block)
-        _verify_connection(self)
+        try:
+            _verify_connection(self)
+        except ssl.SSLError:
+            self.close()  # a failed `connect` would leave a plain socket
+            raise
         self._is_verified = True
 
     def read(self, *args: Any, **kwargs: Any) -> bytes:

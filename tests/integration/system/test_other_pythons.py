@@ -74,6 +74,12 @@ def test_the_hollow_cluster_runs_a_pod(programs: Path, tmp_path: Path) -> None:
     assert not [name for name, tail in cluster.logs().items() if "Traceback" in tail]
 
 
+def test_tls_clients_verify_their_servers(programs: Path) -> None:
+    """The verification uses parts of `ssl` that differ between versions."""
+    alone = ("-c", os.devnull, "--noconftest", "-pno:cacheprovider", f"-opythonpath={ROOT}/tests")
+    run(programs / "pytest", *alone, "tests/integration/pki/test_server_trust.py")
+
+
 def test_the_kit_runs_a_pod_in_each_fork(programs: Path, tmp_path: Path) -> None:
     (tmp_path / "test_pod.py").write_text(KIT)
     assert "2 passed in" in run(programs / "pytest", "-q", cwd=tmp_path)

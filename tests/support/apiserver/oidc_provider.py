@@ -24,6 +24,9 @@ class Provider:
         key = {"none": None, "HS256": "k" * 32}.get(algorithm, self._key)
         return jwt.api_jws.encode(payload, key, algorithm, {"kid": self._key_id})
 
+    def sign(self, payload: bytes, **header: Any) -> str:
+        return jwt.api_jws.encode(payload, self._key, "RS256", {"kid": self._key_id} | header)
+
     async def fetch(self, url: str) -> bytes:
         self.asked += 1
         if self.down:

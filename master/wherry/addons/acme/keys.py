@@ -17,6 +17,8 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
+from wherry.pki.pem import normalize_key
+
 _UNREADABLE: Final = (
     ValueError,
     TypeError,  # a key with a password
@@ -86,7 +88,7 @@ def parse_leaf(chain: bytes, key: bytes) -> Leaf | None:
     try:
         leaf = x509.load_pem_x509_certificate(chain)
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        if load_pem_private_key(key, None).public_key() != leaf.public_key():
+        if load_pem_private_key(normalize_key(key), None).public_key() != leaf.public_key():
             return None
     except _UNREADABLE:
         return None

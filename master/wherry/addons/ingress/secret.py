@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from wherry.addons.ingress.views import SecretData
+from wherry.pki.pem import normalize_chain, normalize_key
 from wherry.system.text import decode
 
 _USER: Final = re.compile(
@@ -35,18 +36,17 @@ def key_and_chain(data: SecretData) -> str:
         ValueError: certificate or key is unreadable, too weak for OpenSSL, or they do not match.
     """
     try:
-        chain = x509.load_pem_x509_certificates(_text(data.certificate).encode())
+        chain = x509.load_pem_x509_certificates(normalize_chain(_text(data.certificate).encode()))
         public = chain[0].public_key()
-        chain[1:] = (
-            each for each in chain[1:] if each.issuer != each.subject
-        )  # clients have roots
+        # Clients have the roots.
+        chain[1:] = (each for each in chain[1:] if each.issuer != each.subject)
         weakness = next(filter(None, map(_weakness, chain)), "")
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
         raise ValueError("tls.crt is not a PEM certificate") from error
     if weakness:
         raise ValueError(f"tls.crt has {weakness}")
     try:
-        key = serialization.load_pem_private_key(_text(data.key).encode(), None)
+        key = serialization.load_pem_private_key(normalize_key(_text(data.key).encode()), None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
         raise ValueError("tls.key is not a PEM key without a password") from error
     if key.public_key() != public:

@@ -20,7 +20,8 @@ from wherry.api.errors import BadRequestError, ConfigError
 from wherry.apiserver.tunnel.outbound import pem_certificates
 from wherry.apiserver.verbs import User
 from wherry.pki.request import validity
-from wherry.pki.tls import TlsFiles, client_context
+from wherry.pki.server_trust import load_key_pair, verifying_context
+from wherry.pki.tls import TlsFiles
 from wherry.process.flags import FILE, Flag
 from wherry.system.text import read_text
 
@@ -64,7 +65,13 @@ class FrontProxyFlags:
                 "give all of --proxy-client-cert-file, --proxy-client-key-file and "
                 "--requestheader-client-ca-file"
             )
-        client_context(TlsFiles(cert, key, self.requestheader_client_ca_file))
+        ca = self.requestheader_client_ca_file
+        TlsFiles(cert, key, ca).check()
+        try:
+            context = verifying_context(read_text(ca).encode())
+            load_key_pair(context, cert.read_bytes(), key.read_bytes())
+        except ValueError as error:
+            raise ConfigError(f"{cert}, {key} and {ca} do not belong together: {error}") from error
         return cert, key
 
     def published(self, client_ca: str) -> dict[str, str]:

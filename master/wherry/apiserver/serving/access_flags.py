@@ -15,6 +15,7 @@ from wherry.apiserver.access.authentication.authenticator import Authenticator, 
 from wherry.apiserver.access.authentication.oidc import ALGORITHMS, Oidc, OidcConfig, fetch
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
+from wherry.pki.server_trust import Legacy, verifying_context
 from wherry.pki.trust import Authorities
 from wherry.process.flags import FILE, Flag
 from wherry.process.reload import Reload
@@ -139,11 +140,8 @@ def _is_issuer(url: str) -> bool:
 
 
 def _tls(ca_file: Path | None) -> ssl.SSLContext:
-    if ca_file is None:
-        return ssl.create_default_context()
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    bundle = None if ca_file is None else read_text(ca_file).encode()
     try:
-        context.load_verify_locations(cadata=read_text(ca_file).encode("ascii", "ignore").decode())
-    except (ssl.SSLError, ValueError) as error:
+        return verifying_context(bundle, legacy=Legacy.OIDC)
+    except ValueError as error:
         raise ConfigError(f"cannot use --oidc-ca-file {ca_file}: {error}") from error
-    return context

@@ -29,6 +29,7 @@ from wherry.api.clock import Clock
 from wherry.api.dialing import dial_failure
 from wherry.api.errors import UnavailableError
 from wherry.client.grpc_failure import NO_RETRIES
+from wherry.pki.server_trust import insecure_context
 
 MAX_OUTPUT: Final = 10 * 1024
 MAX_REQUESTS: Final = 10
@@ -272,9 +273,7 @@ async def _ask(
 ) -> tuple[int, str]:
     request, context = _request(url, headers, purpose), None
     if url.scheme == "https":  # a probe checks that the server is up, not its identity
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
+        context = insecure_context()
     port = url.port or (443 if context else 80)
     reader, writer = await dialer.connect(url.hostname, port, context)
     try:

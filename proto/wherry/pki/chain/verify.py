@@ -22,6 +22,8 @@ Path = tuple[Certificate, ...]
 _MAX_CANDIDATES: Final = 100
 _MAX_COMPARISONS: Final = 250_000
 """Bounds on the issuers tried and on names times constraints: the server chooses its chain."""
+_BYTES_PER_NAME: Final = 256
+"""A longer name counts as several."""
 _UNKNOWN_AUTHORITY: Final = "certificate signed by unknown authority"
 
 
@@ -130,7 +132,9 @@ class _Search:
                     self._check_names(below, ca)
 
     def _check_names(self, below: Certificate, ca: Certificate) -> None:
-        self._comparisons_left -= len(below.names) * (1 + len(ca.permitted) + len(ca.excluded))
+        names = len(below.names) + len(below.encoded_names) // _BYTES_PER_NAME
+        limits = len(ca.permitted) + len(ca.excluded) + len(ca.encoded) // _BYTES_PER_NAME
+        self._comparisons_left -= names * (1 + limits)
         if self._comparisons_left < 0:
             raise ChainError(Reason.REJECTED, "too many names and name constraints")
         try:

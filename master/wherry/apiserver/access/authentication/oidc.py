@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
-from urllib.parse import urlsplit
+from urllib.parse import quote, urljoin, urlsplit
 
 import jwt
 import msgspec
@@ -23,8 +23,9 @@ from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError, WherryError
 from wherry.apiserver.access.authentication.certified import AUTHENTICATED, CREDENTIAL
 from wherry.apiserver.access.authentication.tokens import InvalidTokenError
+from wherry.apiserver.bodies.unicode import repaired_json
 from wherry.apiserver.verbs import User
-from wherry.http.client import Connection, exchange
+from wherry.http.client import Answer, Connection, exchange
 
 log = logging.getLogger(__name__)
 ALGORITHMS: Final = tuple(f"{a}{bits}" for a in ("RS", "ES", "PS") for bits in (256, 384, 512))
@@ -38,6 +39,8 @@ _KEYS_S: Final = 3600.0
 _LEEWAY_S: Final = 300.0
 """How far the provider's clock may be ahead."""
 _MAX_BYTES: Final = 1 << 20
+_REDIRECTS: Final = (301, 302, 303, 307, 308)
+_MAX_REQUESTS: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,9 +69,9 @@ class _KeySet(msgspec.Struct):
 class _Registered(msgspec.Struct):
     iss: str
     aud: str | list[str]
-    exp: float
-    nbf: float = 0.0
-    jti: str = ""
+    exp: float | str
+    nbf: float | str | None = None
+    jti: Any = None
 
 
 def user_of(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
@@ -81,11 +84,12 @@ def user_of(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
         token = msgspec.convert(claims, _Registered)
         listed = claims.get(config.groups_claim) if config.groups_claim else None
         groups = msgspec.convert(_list(listed or []), list[str])
-    except msgspec.ValidationError as error:
+        begin_s, end_s = 0.0 if token.nbf is None else _seconds(token.nbf), _seconds(token.exp)
+    except msgspec.DecodeError as error:
         raise InvalidTokenError(f"oidc: parse claims: {error}") from error
     if token.iss != config.issuer or config.client_id not in _list(token.aud):
         raise InvalidTokenError(f'oidc: expected audience "{config.client_id}" of {config.issuer}')
-    if not token.nbf - _LEEWAY_S <= now < token.exp:
+    if not begin_s - _LEEWAY_S <= now < end_s:
         raise InvalidTokenError("oidc: token is expired or not valid yet")
     name = claims.get(config.username_claim)
     if not isinstance(name, str) or not name:
@@ -95,11 +99,21 @@ def user_of(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
     for claim, value in config.required_claims.items():
         if claims.get(claim) != value:
             raise InvalidTokenError(f"oidc: required claim {claim} value does not match")
+    has_id = isinstance(token.jti, str) and token.jti
     return User(
         config.username_prefix + name,
         (*(config.groups_prefix + group for group in groups), AUTHENTICATED),
-        extra={CREDENTIAL: [f"JTI={token.jti}"]} if token.jti else {},
+        extra={CREDENTIAL: [f"JTI={token.jti}"]} if has_id else {},
     )
+
+
+def _seconds(time: float | str) -> float:
+    """Return a time claim's value: some providers send the number in a string."""
+    if not isinstance(time, str):
+        return time
+    if time != time.strip():
+        raise msgspec.DecodeError(f"invalid number {time!r}")
+    return msgspec.json.decode(time, type=float)
 
 
 def _list(value: Any) -> Any:
@@ -139,9 +153,9 @@ class Oidc:
         for key in self._keys:
             # TypeError: the key is of another type than the token's algorithm needs.
             with suppress(jwt.PyJWTError, TypeError, msgspec.DecodeError):
-                if jwt.get_unverified_header(token).get("kid") in (None, key.key_id):
+                if jwt.get_unverified_header(token).get("kid") in (None, "", key.key_id):
                     payload = jwt.api_jws.decode(token, key.key, list(self.config.algorithms))
-                    return msgspec.json.decode(payload, type=dict[str, Any])
+                    return msgspec.json.decode(repaired_json(payload), type=dict[str, Any])
         return None
 
     async def _refresh(self) -> None:
@@ -172,10 +186,22 @@ class Oidc:
 
 
 async def fetch(context: ssl.SSLContext, url: str) -> bytes:
-    """Return the body of an HTTPS GET of `url`, without following redirects.
+    """Return the body of an HTTPS GET of `url`, following redirects to HTTPS URLs.
 
     With `context` bound, the function is a `Fetch` for `Oidc`.
     """
+    for _ in range(_MAX_REQUESTS):
+        answer, body = await _get(context, url)
+        if answer.status == 200:
+            return body
+        location = next((v for name, v in answer.headers if name.lower() == "location"), "")
+        if answer.status not in _REDIRECTS or not location:
+            raise UnavailableError(f"{url}: status {answer.status}")
+        url = urljoin(url, quote(location, safe="/?#&=%:@!$'()*+,;[]"))
+    raise UnavailableError(f"{url}: stopped after {_MAX_REQUESTS} redirects")
+
+
+async def _get(context: ssl.SSLContext, url: str) -> tuple[Answer, bytes]:
     parts = urlsplit(url)
     if parts.scheme != "https" or not parts.hostname:
         raise ValueError(f"{url!r} is no https URL")
@@ -189,6 +215,4 @@ async def fetch(context: ssl.SSLContext, url: str) -> bytes:
             body += piece
             if len(body) > _MAX_BYTES:
                 raise UnavailableError(f"{url}: more than {_MAX_BYTES} bytes")
-    if answer.status != 200:
-        raise UnavailableError(f"{url}: status {answer.status}")
-    return body
+    return answer, body

@@ -28,6 +28,7 @@ from jwt.algorithms import ECAlgorithm
 
 from wherry.api import secret_token
 from wherry.api.errors import ConfigError
+from wherry.apiserver.bodies.unicode import repaired_json
 from wherry.pki.bundle import entries
 
 ALGORITHM = "ES256"
@@ -252,7 +253,7 @@ def _key_id(key: ec.EllipticCurvePublicKey) -> str:
 def issuer_of(token: str) -> str:
     """Return the unverified issuer of a JSON web token; "" if the token cannot be read."""
     try:
-        issuer = orjson.loads(urlsafe_b64decode(token.split(".")[1] + "=="))["iss"]
+        issuer = orjson.loads(repaired_json(urlsafe_b64decode(token.split(".")[1] + "==")))["iss"]
     except (ValueError, LookupError, TypeError):
         return ""
     return issuer if isinstance(issuer, str) else ""

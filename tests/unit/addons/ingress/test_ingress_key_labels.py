@@ -1,0 +1,18 @@
+"""A TLS Secret's key is read by its content, as `kubectl create secret tls` reads it."""
+
+from base64 import b64encode
+
+import pytest
+
+from support.pki import drafts
+from wherry.addons.ingress.secret import key_and_chain
+from wherry.addons.ingress.views import SecretData
+
+
+@pytest.mark.parametrize("label", [b"RSA PRIVATE", b"EC PRIVATE", b"ECDSA PRIVATE"])
+def test_haproxy_gets_the_key_under_its_right_label(label):
+    own = drafts.leaf(None)
+    certificate, key = own.sign(), drafts.key_pem(own.key)
+    mislabelled = b64encode(key.replace(b"PRIVATE", label)).decode()
+    data = SecretData(certificate=b64encode(certificate).decode(), key=mislabelled)
+    assert key_and_chain(data).encode() == certificate + key
