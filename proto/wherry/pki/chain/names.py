@@ -136,7 +136,9 @@ def check_constraints(names: Names, permitted: Names, excluded: Names) -> None:
         matches = partial(_in_mail_domain, email)
         _check(f"email address {email!r}", matches, permitted.emails, excluded.emails)
     for ip in names.ips:
-        _check(f"IP address {ip_address(ip)}", partial(_in_range, ip), permitted.ips, excluded.ips)
+        is_sole = sum(len(each) == 2 * len(ip) for each in permitted.ips) == 1
+        in_range = partial(_in_range, ip, is_sole=is_sole)
+        _check(f"IP address {ip_address(ip)}", in_range, permitted.ips, excluded.ips)
 
 
 def _check(
@@ -169,7 +171,7 @@ def _in_mail_domain(email: str, constraint: str) -> bool | None:
     return _in_domain(domain, constraint)
 
 
-def _in_range(ip: bytes, network: bytes) -> bool | None:
+def _in_range(ip: bytes, network: bytes, *, is_sole: bool) -> bool | None:
     if len(network) != 2 * len(ip):
         return False
     if ip.startswith(_MAPPED_IPV4) or network.startswith(_MAPPED_IPV4):
@@ -177,5 +179,5 @@ def _in_range(ip: bytes, network: bytes) -> bool | None:
     address, base, mask = map(int.from_bytes, (ip, network[: len(ip)], network[len(ip) :]))
     if address & mask != base & mask:
         return False
-    # Go searches sorted ranges, and may miss 10.0.0.1 in one that is written as 10.0.0.5/8.
-    return True if address >= base else None
+    # Among several ranges, Go's binary search may miss 10.0.0.1 in one written as 10.0.0.5/8.
+    return True if is_sole or address >= base else None

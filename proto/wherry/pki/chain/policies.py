@@ -17,7 +17,7 @@ def has_valid_policies(path: Sequence[Certificate]) -> bool:
     """Check a path from the server's certificate to the root, whose own policies do not count."""
     if len(path) == 1:
         return True
-    expected = {_ANY}
+    expected, has_tree = {_ANY}, True
     # How many more certificates may lack a policy, map policies, and use anyPolicy.
     optional = mapping = wildcard = len(path)
     for ca in reversed(path[1:-1]):
@@ -25,7 +25,8 @@ def has_valid_policies(path: Sequence[Certificate]) -> bool:
         valid = _continued(expected, ca, allow_any=wildcard > 0 or step == 0)
         mapped = ca.policy_mappings
         expected = valid - mapped.keys()
-        if mapping > 0 and ca.policies:
+        has_tree = has_tree and bool(ca.policies)
+        if mapping > 0 and has_tree:
             if any(_ANY in (source, *targets) for source, targets in mapped.items()):
                 return False
             expected.update(*(mapped[each] for each in mapped if valid & {each, _ANY}))
