@@ -190,7 +190,7 @@ FAILURES = {
     "HTML": (b"<html>",),
     "cut off": (denial()[:-9],),
     "two lengths": (denial(), with_header(b"Content-Length: 1")),
-    "damaged gzip": (denial(), with_header(b"Content-Encoding: gzip")),
+    "damaged gzip": (b"\x1f\x8b" + denial(), with_header(b"Content-Encoding: gzip")),
     "status 403": (denial(), PLAIN.replace(b"200", b"403")),
 }
 

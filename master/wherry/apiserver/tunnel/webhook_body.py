@@ -26,7 +26,8 @@ def decompress(body: bytes, headers: Sequence[tuple[str, str]], most_bytes: int)
     Raises:
         BadGatewayError: the data is damaged, or expands to more than `most_bytes`.
     """
-    if not any((k.lower(), v.lower()) == ("content-encoding", "gzip") for k, v in headers):
+    is_labelled = any((k.lower(), v.lower()) == ("content-encoding", "gzip") for k, v in headers)
+    if not (is_labelled and body.startswith(b"\x1f\x8b")):
         return body
     try:
         plain = gzip.GzipFile(fileobj=io.BytesIO(body)).read(most_bytes + 1)
