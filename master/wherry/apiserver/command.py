@@ -85,8 +85,15 @@ class Flags:
         "repeat for several.",
         Flag(metavar="IP"),
     ] = ()
-    secure_port: Annotated[int, PORT, "Kubernetes REST over HTTPS."] = 6443
-    grpc_port: Annotated[int, PORT, "Port of the native gRPC API."] = 6444
+    secure_port: Annotated[int, PORT, "Kubernetes REST over HTTPS, and gRPC for users."] = 6443
+    grpc_port: Annotated[
+        int, PORT, "gRPC for Wherry's own processes; needs a client certificate."
+    ] = 6444
+    public_grpc: Annotated[
+        bool,
+        "Serve gRPC on --secure-port too, where a bearer token is enough.",
+        Flag(is_flag=False, flag_value=True, type=click.BOOL, metavar="[true|false]"),
+    ] = True
     store: Annotated[
         tuple[str, ...],
         (
@@ -134,7 +141,7 @@ class Flags:
     tls_cert_file: Annotated[Path, FILE, "Serving certificate."]
     tls_private_key_file: Annotated[Path, FILE, "Its key."]
     tls_min_version: Annotated[
-        str, click.Choice(list(_TLS_VERSIONS)), "Of the REST listener; gRPC always uses TLS 1.3."
+        str, click.Choice(list(_TLS_VERSIONS)), "Of --secure-port; --grpc-port always uses TLS 1.3."
     ] = "VersionTLS12"
     client_ca_file: Annotated[Path, FILE, "Authority of clients."]
     cors_allowed_origins: Annotated[
@@ -345,6 +352,7 @@ async def assembled(
             ],
             secure_port=flags.secure_port,
             grpc_port=flags.grpc_port,
+            public_grpc=flags.public_grpc,
             advertise_address=flags.advertise_address,
             reuse_port=flags.workers > 1,
             limits=Limits(

@@ -160,8 +160,8 @@ class ListOptions:
     """The options of a list: selectors as text, paging, and resourceVersion.
 
     `revision` is "" (linearizable), "0" (whatever the cache has) or a number; `revision_match` is
-    "", NotOlderThan or Exact. With `most_bytes`, a page also ends at the object with which it
-    reaches that size, whatever `limit` is.
+    "", NotOlderThan or Exact. With `most_bytes`, a page also ends before the object with which it
+    would exceed that size, whatever `limit` is; it has at least one object.
     """
 
     labels: str = ""

@@ -28,7 +28,7 @@ class Port:
 
 
 TCP: Final = (
-    Port("secure", 6443, "apiserver", "users, pods", "the API: kubectl, client libraries"),
+    Port("secure", 6443, "apiserver", "users, pods", "the API: kubectl, client libraries, gRPC"),
     Port("grpc", 6444, "apiserver", "nodes", "the API for agents, overlay, proxies, DNS"),
     Port("etcd", 2379, "store"),
     Port("peer", 2380, "store", "masters", "replication of the store"),

@@ -26,7 +26,7 @@ import copy
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Any, Self
 
 import grpc
 import grpc.aio
@@ -41,7 +41,7 @@ from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 from wherry.client.backoff import Backoff
 from wherry.client.grpc_batching import Outcome, WriteBatcher, outcomes
 from wherry.client.grpc_channel import PING_S, Files, Link, Server
-from wherry.client.grpc_failure import LostError, translate, was_too_slow
+from wherry.client.grpc_failure import LARGE_ERRORS, LostError, translate, was_too_slow
 from wherry.client.servers import Servers
 from wherry.wire.v1 import cluster_pb2 as pb
 
@@ -58,6 +58,8 @@ _EVENT_TYPES = {
 class GrpcApi:
     """Implements `wherry.client.api.Api` over gRPC, with failover between API servers.
 
+    `wherry.client.AsyncClient` adds a kubeconfig, discovery, and watches that resume.
+
     Args:
         endpoints: `host:port` of the servers' gRPC listeners, or `file:///path` with a line for each,
             which is read again when a server fails. Which one is used first is drawn by `rng`,
@@ -65,7 +67,8 @@ class GrpcApi:
         ca: The cluster's authority, PEM.
         cert: Our certificate, PEM.
         key: Its key, PEM.
-        token: A bearer token; it then says who we are instead of the certificate.
+        token: A bearer token. It is enough on the HTTPS port. Port 6444 needs a certificate too,
+            and the token then names the user.
         rng: For the first endpoint and jitter.
         timeout_s: How long a call may take, with all its attempts.
         batch_writes: Whether concurrent writes may share a call (`grpc_batching`).
@@ -74,22 +77,33 @@ class GrpcApi:
 
     def __init__(
         self,
-        endpoints: Sequence[str],
+        endpoints: str | Sequence[str],
         *,
-        ca: Path,
-        cert: Path | None = None,
-        key: Path | None = None,
+        ca: Path | str,
+        cert: Path | str | None = None,
+        key: Path | str | None = None,
         token: str | None = None,
-        rng: Random,
+        rng: Random | None = None,
         timeout_s: float = 10.0,
         batch_writes: bool = False,
         ping_s: float = PING_S,
     ) -> None:
-        self._servers = Servers(endpoints, lambda at: Server(at, Files(ca, cert, key), ping_s), rng)
-        self._rng = rng
+        self._files = Path(ca), Path(cert) if cert else None, Path(key) if key else None
+        self._ping_s = ping_s
+        self._rng = rng or Random()  # noqa: S311  # for jitter
+        listed = [endpoints] if isinstance(endpoints, str) else endpoints
+        self._servers = Servers(listed, self._make_server, self._rng)
         self._timeout_s = timeout_s
-        self._metadata: _Metadata = (("authorization", f"Bearer {token}"),) if token else ()
+        self._metadata: _Metadata = (LARGE_ERRORS,)
+        if token:
+            self._metadata += (("authorization", f"Bearer {token}"),)
         self._batches = WriteBatcher(self._write_many) if batch_writes else None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
 
     @property
     def server(self) -> str:
@@ -299,6 +313,12 @@ class GrpcApi:
 
     # Fail-over
 
+    def _make_server(self, address: str) -> Server:
+        return Server(address, Files(*self._files), self._ping_s)
+
+    def _check_hopeless(self, error: LostError) -> None:
+        """Let a subclass raise for a failure that no further attempt can mend."""
+
     async def _read(self, method: str, request: Any) -> Any:
         return await self._call(method, request, again=True)
 
@@ -341,6 +361,9 @@ class GrpcApi:
                     continue
                 if not isinstance(error, LostError):
                     raise error from failure
+                # It refers to the call, which would keep a closed channel reconnecting.
+                failure.__traceback__ = None
+                self._check_hopeless(error)
                 if was_too_slow(failure):
                     await server.allow_more_time(link)
                 await self._servers.leave(server)

@@ -9,9 +9,11 @@ informers continue over the new link. client-go cuts all of them.
 
 import asyncio
 import logging
+import os
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
+from weakref import WeakSet
 
 import grpc
 import grpc.aio
@@ -55,6 +57,25 @@ _OPTIONS: Final = (
     ("grpc.enable_channelz", 0),
     ("grpc.use_local_subchannel_pool", 1),
 )
+_OPEN_LINKS: Final["WeakSet[Link]"] = WeakSet()
+_INHERITED_LINKS: Final[list["Link"]] = []
+"""The parent's, in a fork. They are kept, since freeing one would wait for the parent's threads."""
+if hasattr(os, "register_at_fork"):  # not on Windows
+    os.register_at_fork(after_in_child=lambda: _INHERITED_LINKS.extend(_OPEN_LINKS))
+_FORKED: Final = (
+    "this process was forked while a gRPC client was open, and gRPC would hang in it: close the "
+    "client before the fork, or use multiprocessing's start method 'spawn'"
+)
+
+
+class Certificates(Protocol):
+    """The source of a channel's CA, certificate and key."""
+
+    def renewed(self) -> bool:
+        """Tell whether `credentials` would return other ones than at its last call."""
+        ...
+
+    def credentials(self) -> grpc.ChannelCredentials: ...
 
 
 class Files:
@@ -118,6 +139,8 @@ class Link:
         self.stub: ClusterAsyncStub = ClusterStub(channel)
         self._renewals = Renewals(self.stub)
         self.given_up = False
+        self.loop = asyncio.get_running_loop()
+        _OPEN_LINKS.add(self)
 
     @property
     def busy(self) -> bool:
@@ -152,13 +175,18 @@ class Link:
 
     async def close(self) -> None:
         """Close the channel; calls under way are cancelled."""
-        await self._channel.close(None)
+        if self not in _INHERITED_LINKS:
+            _OPEN_LINKS.discard(self)
+            await self._channel.close(None)
 
 
 class Server:
     """The gRPC channel to one API server, opened on demand and replaced for new certificates."""
 
-    def __init__(self, address: str, files: Files, ping_s: float = PING_S) -> None:
+    def __init__(
+        self, address: str, files: Certificates, ping_s: float = PING_S, server_name: str = ""
+    ) -> None:
+        self._name_options = [("grpc.ssl_target_name_override", server_name)] if server_name else []
         self._ping_s = ping_s
         self.address = address
         self._files = files
@@ -172,10 +200,14 @@ class Server:
         """Return this server's channel for one call, opening it if needed; `release` it after.
 
         Raises:
-            ConfigError: a file cannot be read.
+            ConfigError: a file cannot be read, or this process is a fork in which gRPC cannot work.
         """
         await self.look()
+        if self._link is not None and self._link.loop is not asyncio.get_running_loop():
+            await self.close()  # that of an earlier `asyncio.run`
         if self._link is None:
+            if _INHERITED_LINKS:
+                raise ConfigError(_FORKED)
             credentials = self._files.credentials()
             connect = ("grpc.min_reconnect_backoff_ms", int(self._connect_s * 1000))
             ping = ("grpc.keepalive_time_ms", int(self._ping_s * 1000))
@@ -183,6 +215,7 @@ class Server:
                 *_OPTIONS,
                 connect,
                 ping,
+                *self._name_options,
                 *((o, int(self._pong_s * 1000)) for o in _PONG_OPTIONS),
             )
             self._link = Link(grpc.aio.secure_channel(self.address, credentials, options=options))

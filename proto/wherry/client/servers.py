@@ -41,6 +41,12 @@ class Servers:
         for server in self._servers:
             await server.close()
 
+    async def update(self, endpoints: Sequence[str]) -> None:
+        """Replace the list of API servers; the one in use stays so if it is listed."""
+        self._endpoints = tuple(endpoints)
+        for gone in self._look():
+            await gone.give_up()
+
     async def leave(self, server: Server, *, silent: bool = False) -> None:
         """Fail over from `server` to the next API server, unless another call has done so.
 

@@ -1,12 +1,12 @@
 """The gRPC API: `wherry.wire.v1.Cluster` on grpc.aio, over the same verbs as REST.
 
-TLS with a client certificate is required: gRPC for Python can require one or ignore it, but not
-leave it to the client (ADR 0020). A bearer token in the metadata takes precedence over the
-certificate. Refusals carry the Kubernetes Status in the trailing metadata. Server reflection and
-`grpc.health.v1` are on.
+One service has two listeners. `server` is port 6444, for Wherry's own processes: it requires a client
+certificate, and a bearer token takes precedence over that. `public` shares REST's port, and takes
+either. Both have server reflection and `grpc.health.v1`.
 
-`service` implements the methods, `message` converts their messages, `unreadable` refuses messages
-that cannot be decoded, and `server` listens.
+`service` implements the methods, with `discovery` and `logs`. `calls` takes each request through the
+filters. `message` and `structs` convert messages, `errors` converts refusals, and `unreadable`
+refuses messages that cannot be decoded.
 """
 
 from wherry.apiserver.grpc.server import GrpcServer

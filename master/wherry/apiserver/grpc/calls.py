@@ -2,7 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote, unquote, urlencode
 
@@ -10,15 +11,34 @@ import grpc.aio
 from msgspec.structs import replace
 
 from wherry.api.clock import Clock
-from wherry.api.errors import InternalError, NotFoundError, StatusError, TimeoutStatusError
+from wherry.api.errors import (
+    InternalError,
+    MethodNotAllowedError,
+    NotFoundError,
+    StatusError,
+    TimeoutStatusError,
+    TooManyRequestsError,
+    UnauthorizedError,
+)
 from wherry.apiserver.access.gate import Gate, bearer, selected
 from wherry.apiserver.aggregation.adapters import ADAPTER, adapter_request
 from wherry.apiserver.aggregation.aggregator import AGGREGATED, Aggregator
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.filters import Filters
+from wherry.apiserver.grpc import structs
 from wherry.apiserver.grpc.message import check_asked, manager
 from wherry.apiserver.metrics import NO_RESOURCE, Metrics, address_of
-from wherry.apiserver.verbs import ApiRequest, Attributes, check_segment, check_served, not_allowed
+from wherry.apiserver.verbs import (
+    ApiRequest,
+    Attributes,
+    User,
+    check_segment,
+    check_served,
+    not_allowed,
+)
+from wherry.http.bounds import Flight
+from wherry.http.connection import OUT_OF_TIME
+from wherry.http.message import Limits
 from wherry.kinds.catalogue import Catalogue
 
 log = logging.getLogger(__name__)
@@ -26,8 +46,26 @@ log = logging.getLogger(__name__)
 _LISTENER = "wherry.io/listener"
 _BUG = "an internal error occurred; see the server's log"
 _SELECTING = ("list", "watch", "deletecollection")
+_READS = ("get", "list")
+_UNBOUNDED = nullcontext()
+_NO_CREDENTIALS = "Unauthorized: send the metadata 'authorization: Bearer TOKEN', or a certificate"
+_ELSEWHERE = {
+    "log": "a pod's log is a stream: use the method Log",
+    "exec": "exec is not served over gRPC: use the REST API, or 'kubectl exec'",
+    "attach": "attach is not served over gRPC: use the REST API, or 'kubectl attach'",
+    "portforward": "portforward is not served over gRPC: use the REST API, or 'kubectl port-forward'",
+    "proxy": "proxy is not served over gRPC: use the REST API, or 'kubectl get --raw'",
+}
 T = TypeVar("T")
 Call = grpc.aio.ServicerContext[Any, Any]
+
+
+class Bounds(NamedTuple):
+    """REST's limits, which hold for the calls on its port too."""
+
+    limits: Limits
+    flight: Flight
+    watch_s: Callable[[], float | None]
 
 
 class Caller(NamedTuple):
@@ -36,21 +74,34 @@ class Caller(NamedTuple):
     certificate: bytes | None
     token: str
     metadata: Sequence[tuple[str, str]]
-    peer: str
-    """The client's address, such as `ipv4:10.0.0.1:40312`."""
+    address: str
+    """The client's IP address."""
+    bounds: Bounds | None = None
+    """None on port 6444."""
+
+
+def metadata_and_token(call: Call) -> tuple[list[tuple[str, str]], str]:
+    """Return a call's metadata without binary values, and its bearer token or ""."""
+    metadata = [(k, v) for k, v in call.invocation_metadata() or () if isinstance(v, str)]
+    return metadata, bearer(dict(metadata).get("authorization", ""))
 
 
 def caller_of(call: Call) -> Caller:
-    """Return a gRPC call's credentials: its bearer token, or else the client certificate.
+    """Return a gRPC call's credentials.
 
-    The token takes precedence because every connection has a certificate.
+    On the HTTPS port, `public/guard.py` has found them. On port 6444 a token takes precedence,
+    because every connection has a certificate.
     """
-    metadata = [(k, v) for k, v in call.invocation_metadata() or () if isinstance(v, str)]
-    if token := bearer(dict(metadata).get("authorization", "")):
-        return Caller(None, token, metadata, call.peer())
+    known: Caller | None = getattr(call, "caller", None)
+    if known is not None:
+        return known
+    metadata, token = metadata_and_token(call)
+    address = unquote(call.peer()).partition(":")[2].rpartition(":")[0].strip("[]")
+    if token:
+        return Caller(None, token, metadata, address)
     properties = call.auth_context()
     own, others = (properties.get(name) or () for name in ("x509_pem_cert", "x509_pem_cert_chain"))
-    return Caller(b"".join((*own, *others)), "", metadata, call.peer())
+    return Caller(b"".join((*own, *others)), "", metadata, address)
 
 
 class Calls:
@@ -84,8 +135,12 @@ class Calls:
         verb: str,
         message: Any,
         perform: Callable[[ApiRequest], Awaitable[T]],
+        *,
+        streams: bool = False,
     ) -> T:
         """Authenticate and authorize a gRPC request, then return the result of `perform`.
+
+        A request that `streams` is a watch or a log, and has no time limit.
 
         Raises:
             StatusError: the request is refused or fails; a bug ends as InternalError.
@@ -105,12 +160,21 @@ class Calls:
                 check_asked(message.labels, message.fields, getattr(message, "continue_token", ""))
                 record.asked = selected(record.asked, message.fields)
             self._filters.authorize(record, record.asked)
-            request = _checked(request, message)  # as over REST, 403 comes before 404 and 405
-            if verb == "watch":
+            # As over REST, 403 comes before 404 and 405.
+            request = _checked(request, message, streams=streams)
+            if streams:
                 record.code = 200
                 self._filters.log(record, "ResponseStarted")
             request.field_manager = manager(user, message)
-            reply = await perform(request)
+            with_structs = structs.wants_struct(message)
+            async with _UNBOUNDED if streams else _within(caller.bounds, verb):
+                if with_structs:
+                    record.body = await structs.convert_request(message)
+                reply = await perform(request)
+                if self._filters.audited:
+                    record.answer = getattr(reply, "object", b"")
+                if with_structs:
+                    await structs.convert_reply(reply, written=verb not in _READS)
         except StatusError as error:
             record.code, record.status = error.code, error.to_status()
             raise
@@ -123,8 +187,6 @@ class Calls:
             raise InternalError(_BUG) from bug
         else:
             record.code = 200
-            if self._filters.audited:
-                record.answer = getattr(reply, "object", b"")
             return reply
         finally:
             self._filters.leave(seat)
@@ -134,8 +196,36 @@ class Calls:
             address = NO_RESOURCE if unknown else address_of(record.asked)
             self._metrics.count("grpc", verb, address, record.code, self._clock.monotonic() - began)
 
-    async def accept(self, caller: Caller, method: str) -> None:
-        """Authenticate a Batch or WriteMany call before any of its writes is read.
+    async def discover(self, caller: Caller, perform: Callable[[User], Awaitable[T]]) -> T:
+        """Return the result of `perform` for a caller who may `GET /apis`.
+
+        Raises:
+            StatusError: the request is refused or fails.
+        """
+        record = Record(Attributes("get", path="/apis"), uri="/apis")
+        _describe(record, caller)
+        began, seat = self._clock.monotonic(), None
+        try:
+            user = await self._gate.authenticate(caller.certificate, caller.token)
+            seat = await self._filters.enter(record, user, caller.metadata, None)
+            self._filters.authorize(record, record.asked)
+            async with _within(caller.bounds, "get"):
+                reply = await perform(record.acts_as)
+        except StatusError as error:
+            record.code, record.status = error.code, error.to_status()
+            raise
+        else:
+            record.code = 200
+            return reply
+        finally:
+            record.code = record.code or TimeoutStatusError.code
+            self._filters.leave(seat)
+            self._filters.log(record, "ResponseComplete")
+            seconds = self._clock.monotonic() - began
+            self._metrics.count("grpc", "get", NO_RESOURCE, record.code, seconds)
+
+    async def authenticate(self, caller: Caller, path: str) -> None:
+        """Authenticate a call of the method at `path` before its requests are read.
 
         Raises:
             StatusError: the credentials name no user.
@@ -143,11 +233,13 @@ class Calls:
         try:
             await self._gate.authenticate(caller.certificate, caller.token)
         except StatusError as error:
-            path = f"/wherry.wire.v1.Cluster/{method}"
             asked = Attributes("post", path=path)
             record = Record(asked, uri=path, code=error.code, status=error.to_status())
             _describe(record, caller)
             self._filters.log(record, "ResponseComplete")
+            self._metrics.count("grpc", "post", NO_RESOURCE, error.code, 0.0)
+            if not (caller.certificate or caller.token):
+                raise UnauthorizedError(_NO_CREDENTIALS) from error
             raise
 
     def _parse(self, verb: str, message: Any) -> ApiRequest | None:
@@ -169,10 +261,32 @@ class Calls:
         return ApiRequest(verb, resource, namespace, getattr(message, "name", ""), subresource)
 
 
-def _checked(request: ApiRequest | None, message: Any) -> ApiRequest:
+def _within(bounds: Bounds | None, verb: str) -> AbstractAsyncContextManager[None]:
+    return _UNBOUNDED if bounds is None else _in_flight(bounds, verb)
+
+
+@asynccontextmanager
+async def _in_flight(bounds: Bounds, verb: str) -> AsyncIterator[None]:
+    """Count a request among REST's requests in flight, and end it at `--request-timeout`."""
+    lane = bounds.flight.reads if verb in _READS else bounds.flight.writes
+    if lane.full:
+        raise TooManyRequestsError("Too many requests, please try again later.", retry_after_s=1)
+    lane.count += 1
+    try:
+        async with asyncio.timeout(bounds.limits.request_s):
+            yield
+    except TimeoutError as error:
+        raise TimeoutStatusError(OUT_OF_TIME) from error
+    finally:
+        lane.count -= 1
+
+
+def _checked(request: ApiRequest | None, message: Any, *, streams: bool) -> ApiRequest:
     """Return a gRPC request, or raise if REST would refuse it or could not express it."""
     if request is None:
         raise NotFoundError("the server could not find the requested resource")
+    if request.subresource in _ELSEWHERE and not streams:
+        raise MethodNotAllowedError(_ELSEWHERE[request.subresource])
     check_segment("Namespace", message.namespace)
     check_segment("Name", request.name)
     check_served(request)
@@ -206,7 +320,7 @@ def _describe(record: Record, caller: Caller) -> None:
         metadata.get("audit-id", ""),
         metadata.get("user-agent", ""),
     )
-    record.source_ips = [unquote(caller.peer).partition(":")[2].rpartition(":")[0].strip("[]")]
+    record.source_ips = [caller.address]
     record.annotations[_LISTENER] = "grpc"
 
 

@@ -3,32 +3,14 @@
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-import grpc
-import orjson
-
-from wherry.api.errors import StatusError, TooLargeError, UnsupportedMediaError
+from wherry.api.errors import TooLargeError, UnsupportedMediaError
 from wherry.apiserver.bodies.decode import decode_body, decode_object
+from wherry.apiserver.grpc import structs
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.http.message import DEFAULT_LIMITS
 from wherry.wire.v1 import cluster_pb2 as pb
 
-_CODES = {
-    400: grpc.StatusCode.INVALID_ARGUMENT,
-    401: grpc.StatusCode.UNAUTHENTICATED,
-    403: grpc.StatusCode.PERMISSION_DENIED,
-    404: grpc.StatusCode.NOT_FOUND,
-    405: grpc.StatusCode.UNIMPLEMENTED,
-    409: grpc.StatusCode.ABORTED,
-    410: grpc.StatusCode.OUT_OF_RANGE,
-    413: grpc.StatusCode.RESOURCE_EXHAUSTED,
-    415: grpc.StatusCode.INVALID_ARGUMENT,
-    422: grpc.StatusCode.INVALID_ARGUMENT,
-    429: grpc.StatusCode.RESOURCE_EXHAUSTED,
-    503: grpc.StatusCode.UNAVAILABLE,
-    504: grpc.StatusCode.DEADLINE_EXCEEDED,
-    507: grpc.StatusCode.RESOURCE_EXHAUSTED,
-}
 _EVENT_TYPES = {
     EventType.ADDED: pb.Event.ADDED,
     EventType.MODIFIED: pb.Event.MODIFIED,
@@ -37,8 +19,9 @@ _EVENT_TYPES = {
 }
 _BATCH_EVENTS = 100
 BATCH_BYTES = 64 * 1024
-_STATUS_BYTES = 32 * 1024
-_STATUS_TEXT = 1024
+_PUBLIC_PAGE_BYTES = 2 << 20
+"""Half of what gRPC clients accept by default: a conversion to another version may enlarge it."""
+_PATCH_TYPES = {name: each for each in PatchType for name in (each.name.lower(), each.value)}
 JSON = "application/json"
 
 
@@ -111,31 +94,36 @@ def manager(user: User, message: Any) -> str:
 
     A server-side apply has no default.
     """
-    if isinstance(message, pb.PatchRequest) and message.patch_type == PatchType.APPLY:
+    if (
+        isinstance(message, pb.PatchRequest)
+        and _PATCH_TYPES.get(message.patch_type) is PatchType.APPLY
+    ):
         return ""
     return user.component
 
 
 def patch_type(text: str) -> PatchType:
-    """Return the `PatchType` for a patch's media type.
+    """Return the `PatchType` for a media type, or for a short name such as `merge`.
 
     Raises:
-        UnsupportedMediaError: the media type is unknown.
+        UnsupportedMediaError: the type is unknown.
     """
-    try:
-        return PatchType(text)
-    except ValueError as error:
-        raise UnsupportedMediaError(f"unknown patch type {text!r}") from error
+    if text not in _PATCH_TYPES:
+        raise UnsupportedMediaError(
+            f"unknown patch type {text!r}: expected merge, strategic, json or apply"
+        )
+    return _PATCH_TYPES[text]
 
 
-def refusal(error: StatusError) -> tuple[grpc.StatusCode, str, bytes]:
-    """Return the gRPC status code, message and JSON Status for an API error.
+def page_bytes(message: pb.ListRequest, *, public: bool) -> int:
+    """Return how many bytes of JSON a page may have; 0 for no limit.
 
-    The Status travels in metadata of limited size, so a large one is sent without its causes.
+    Port 6444 has no default, because its earlier clients take a list without `limit` for whole.
     """
-    status = orjson.dumps(error.to_status())
-    if len(status) > _STATUS_BYTES:
-        short = type(error)(error.message[:_STATUS_TEXT], name=error.name, kind=error.kind)
-        status = orjson.dumps(short.to_status())
-    code = _CODES.get(error.code, grpc.StatusCode.INTERNAL)
-    return code, error.message[:_STATUS_TEXT], status
+    if message.max_bytes <= 0:
+        if structs.wants_struct(message):
+            return structs.PAGE_BYTES
+        return _PUBLIC_PAGE_BYTES if public else 0
+    if structs.wants_struct(message):
+        return min(structs.PAGE_BYTES, message.max_bytes // 6 + 1)
+    return message.max_bytes - message.max_bytes // 32  # room for the framing and the token

@@ -17,11 +17,11 @@ from wherry.store.rpc.renewal import server_credentials
 from wherry.wire.v1.cluster_pb2_grpc import add_ClusterServicer_to_server
 
 SERVICE: Final = "wherry.wire.v1.Cluster"
-_BODY_BYTES = 4 << 20
-_DRAIN_S = 5.0
+MAX_MESSAGE_BYTES = 4 << 20
+DRAIN_S = 5.0
 _SWEEP_S: Final = 1.0
-_OPTIONS = (
-    ("grpc.max_receive_message_length", _BODY_BYTES),
+OPTIONS = (
+    ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", -1),
     ("grpc.enable_channelz", 0),
     ("grpc.max_metadata_size", 64 * 1024),
@@ -64,7 +64,7 @@ class GrpcServer:
         reuse_port: bool = False,
         accepted: Callable[[], None] = lambda: None,
     ) -> None:
-        self._service = service
+        self.service = service
         self._interceptors = [_Accepted(accepted), UnreadableInterceptor(SERVICE)]
         self._host = host
         self._tls = tls
@@ -80,14 +80,18 @@ class GrpcServer:
         for name in ("", SERVICE):
             await self._health.set(name, state)
 
-    async def run(self) -> None:
-        """Serve until cancelled."""
-        options = [*_OPTIONS, ("grpc.so_reuseport", int(self._reuse_port))]
-        server = grpc.aio.server(options=options, interceptors=self._interceptors)
-        add_ClusterServicer_to_server(self._service, server)
+    def add_services(self, server: grpc.aio.Server) -> None:
+        """Let a grpcio server serve `Cluster`, health and reflection."""
+        add_ClusterServicer_to_server(self.service, server)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, server)
         names = (SERVICE, health.SERVICE_NAME, reflection.SERVICE_NAME)
         reflection.enable_server_reflection(names, server)
+
+    async def run(self) -> None:
+        """Serve until cancelled."""
+        options = [*OPTIONS, ("grpc.so_reuseport", int(self._reuse_port))]
+        server = grpc.aio.server(options=options, interceptors=self._interceptors)
+        self.add_services(server)
         try:
             self.port = server.add_secure_port(f"{self._host}:{self.port}", self._credentials())
         except RuntimeError as error:
@@ -99,11 +103,11 @@ class GrpcServer:
         try:
             while True:
                 await asyncio.sleep(_SWEEP_S)
-                self._service.turnover.sweep()
+                self.service.turnover.sweep()
         finally:
             await self._health.enter_graceful_shutdown()
-            self._service.drain()
-            await server.stop(_DRAIN_S)
+            self.service.drain()
+            await server.stop(DRAIN_S)
 
     def _credentials(self) -> grpc.ServerCredentials:
         try:

@@ -3,35 +3,43 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
-from typing import Any, NoReturn, TypeVar
+from typing import Any, TypeVar
 
 import grpc.aio
 import orjson
 
 from wherry.api.clock import Clock
-from wherry.api.errors import BadRequestError, StatusError
+from wherry.api.errors import BadRequestError, ServiceUnavailableError, StatusError
 from wherry.apiserver.access.gate import Gate
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.forwarder import Forwarder
+from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.filters import Filters
+from wherry.apiserver.grpc import structs
 from wherry.apiserver.grpc.calls import Call, Caller, Calls, caller_of
+from wherry.apiserver.grpc.discovery import list_masters, list_resources
+from wherry.apiserver.grpc.errors import abort
 from wherry.apiserver.grpc.gather import GATHER_S, Gatherer
+from wherry.apiserver.grpc.logs import as_get, read_log
 from wherry.apiserver.grpc.message import (
     BATCH_BYTES,
     batches,
     object_of,
+    page_bytes,
     patch_of,
     patch_type,
-    refusal,
 )
 from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
+from wherry.apiserver.tunnel.streams import PodStreams
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
     ListOptions,
+    User,
     Verbs,
     WatchOptions,
     Written,
@@ -41,7 +49,6 @@ from wherry.apiserver.verbs import (
 )
 from wherry.client.api import WatchEvent
 from wherry.client.grpc_batching import MAX_WRITES
-from wherry.client.grpc_failure import STATUS_KEY
 from wherry.kinds.catalogue import Catalogue, normalize
 from wherry.system.memory import Turnover
 from wherry.wire.v1 import cluster_pb2 as pb
@@ -52,6 +59,7 @@ _BATCH_WRITES = 32
 _STREAM_BYTES = 4 * BATCH_BYTES
 """The estimated memory of a watch whose client does not read: one batch as objects, bytes and
 frames."""
+_WATCH_ENDED = "the watch has ended: watch again from the last revision"
 T = TypeVar("T")
 
 
@@ -69,13 +77,17 @@ class ClusterService(ClusterServicer):
         usage: NodeUsage | None = None,
         aggregator: Aggregator | None = None,
         filters: Filters | None = None,
+        dialer: Dialer | None = None,
+        discovery: Discovery | None = None,
     ) -> None:
+        self._pods = PodStreams(verbs, dialer or TcpDialer(), metrics, gate)
+        self._discovery = discovery or Discovery(catalogue)
         self._verbs: Verbs = verbs if aggregator is None else Forwarder(verbs, aggregator)
         self._usage = usage
         self._aggregator = aggregator
         self._reviews = Reviews(gate, clock)
         self._metrics = metrics
-        self._calls = Calls(
+        self.calls = Calls(
             gate,
             filters or Filters(gate),
             catalogue,
@@ -89,10 +101,24 @@ class ClusterService(ClusterServicer):
         self.turnover = Turnover()
 
     def drain(self) -> None:
-        """End all Watch and Batch streams at shutdown, so that clients go to another server."""
+        """End all streams at shutdown, so that clients go to another server."""
         self._draining = True
         for task in self._streams:
             task.cancel()
+
+    async def Discover(self, message: pb.DiscoverRequest, context: Call) -> pb.DiscoverReply:
+        """Return the masters' addresses and the served resources."""
+
+        async def perform(user: User) -> pb.DiscoverReply:
+            return pb.DiscoverReply(
+                masters=await list_masters(self._verbs, user),
+                resources=() if message.masters_only else list_resources(self._discovery),
+            )
+
+        try:
+            return await self.calls.discover(caller_of(context), perform)
+        except StatusError as error:
+            await abort(context, error)
 
     async def Get(self, message: pb.GetRequest, context: Call) -> pb.ObjectReply:
         """Return one object by resource, namespace and name."""
@@ -113,7 +139,7 @@ class ClusterService(ClusterServicer):
                 limit=max(0, message.limit),  # as over REST
                 continue_token=message.continue_token,
                 revision="0" if message.cached and not message.continue_token else "",
-                most_bytes=max(0, message.max_bytes),
+                most_bytes=page_bytes(message, public=caller_of(context).bounds is not None),
             )
             if request.resource.answered_by == ADAPTER and self._aggregator is not None:
                 page = await list_metric(self._aggregator, request, options)
@@ -161,6 +187,7 @@ class ClusterService(ClusterServicer):
         self, message: pb.WatchRequest, context: Call
     ) -> None:
         """Stream watch events until the client disconnects or this server shuts down."""
+        bounds = caller_of(context).bounds
 
         async def perform(request: ApiRequest) -> None:
             options = WatchOptions(
@@ -168,13 +195,30 @@ class ClusterService(ClusterServicer):
                 fields=message.fields,
                 revision=str(message.revision),
                 bookmarks=True,
+                timeout_s=bounds.watch_s() if bounds else None,
             )
             events = self._verbs.watch(request, options)
             with suppress(grpc.aio.InternalError):  # the client went away during a write
                 await context.send_initial_metadata(())
-                await self._stream(context, events)
+                await self._stream(context, self._watch_batches(events, message))
 
-        await self._call(context, "watch", message, perform)
+        await self._call(context, "watch", message, perform, streams=True)
+        if bounds is not None:  # a loop that simply ends looks like success
+            await abort(context, ServiceUnavailableError(_WATCH_ENDED))
+
+    async def Log(  # type: ignore[override]  # as Watch
+        self, message: pb.LogRequest, context: Call
+    ) -> None:
+        """Stream a container's log; only a complete one ends with OK."""
+
+        async def perform(request: ApiRequest) -> None:
+            with suppress(grpc.aio.InternalError):  # as in Watch
+                await context.send_initial_metadata(())
+                await self._stream(context, read_log(self._pods, request, message))
+
+        await self._call(context, "get", as_get(message), perform, streams=True)
+        if self._draining:
+            await abort(context, ServiceUnavailableError("the API server is shutting down"))
 
     async def Batch(  # type: ignore[override]  # as Watch
         self, request_iterator: AsyncIterator[pb.BatchRequest], context: Call
@@ -217,7 +261,7 @@ class ClusterService(ClusterServicer):
         """Authenticate a Batch or WriteMany call and return its credentials, or abort it."""
         caller = caller_of(context)
         try:
-            await self._calls.accept(caller, method)
+            await self.calls.authenticate(caller, f"/wherry.wire.v1.Cluster/{method}")
         except StatusError as error:
             await abort(context, error)
         return caller
@@ -229,10 +273,13 @@ class ClusterService(ClusterServicer):
             return pb.BatchReply(id=message.id, status=orjson.dumps(status))
         write = getattr(message, verb)
         try:
-            reply = await self._calls.answer(caller, verb, write, self._writer(write))
+            reply = await self.calls.answer(caller, verb, write, self._writer(write))
         except StatusError as error:
             return pb.BatchReply(id=message.id, status=orjson.dumps(error.to_status()))
-        return pb.BatchReply(id=message.id, object=reply.object, warnings=reply.warnings)
+        value = reply.value if reply.HasField("value") else None
+        return pb.BatchReply(
+            id=message.id, object=reply.object, warnings=reply.warnings, value=value
+        )
 
     # How a call is carried out
 
@@ -241,26 +288,39 @@ class ClusterService(ClusterServicer):
         measured = request.resource.answered_by == "metrics"
         return self._usage if measured and self._usage is not None else self._verbs
 
-    async def _stream(self, context: Call, events: AsyncIterator[Sequence[WatchEvent]]) -> None:
-        task = asyncio.current_task()
-        if task is None or self._is_draining():
-            return  # nothing to end: the client finds another server
-        self._streams.add(task)
-        self._metrics.opened("grpc")
+    async def _watch_batches(
+        self, events: AsyncIterator[Sequence[WatchEvent]], message: pb.WatchRequest
+    ) -> AsyncGenerator[pb.WatchBatch, None]:
         gatherer, loop = Gatherer(), asyncio.get_running_loop()
+        with_structs = structs.wants_struct(message)
+        self._metrics.opened("grpc")
         try:
             async with aclosing(_closable(events)) as source:
                 async for some in source:
                     for batch in batches(some):
-                        await context.write(batch)
+                        if with_structs:
+                            await structs.convert_reply(batch)
+                        yield batch
                     if gatherer.waits_after(len(some), loop.time()):
                         await asyncio.sleep(GATHER_S)
+        finally:
+            self._metrics.closed("grpc")
+
+    async def _stream(self, context: Call, replies: AsyncGenerator[Any, None]) -> None:
+        """Send replies until they end, or this server drains."""
+        task = asyncio.current_task()
+        if task is None or self._is_draining():
+            return  # nothing to end: the client finds another server
+        self._streams.add(task)
+        try:
+            async with aclosing(replies):
+                async for reply in replies:
+                    await context.write(reply)
         except asyncio.CancelledError:
             if not self._is_draining():
                 raise
             task.uncancel()
         finally:
-            self._metrics.closed("grpc")
             self._streams.discard(task)
             self.turnover.let_go(_STREAM_BYTES)
 
@@ -308,9 +368,13 @@ class ClusterService(ClusterServicer):
         verb: str,
         message: Any,
         perform: Callable[[ApiRequest], Awaitable[T]],
+        *,
+        streams: bool = False,
     ) -> T:
         try:
-            return await self._calls.answer(caller_of(context), verb, message, perform)
+            return await self.calls.answer(
+                caller_of(context), verb, message, perform, streams=streams
+            )
         except StatusError as error:
             await abort(context, error)
 
@@ -330,9 +394,3 @@ async def _closable(events: AsyncIterator[T]) -> AsyncGenerator[T, None]:
         close = getattr(events, "aclose", None)
         if close is not None:
             await close()
-
-
-async def abort(context: Call, error: StatusError) -> NoReturn:
-    """Abort a gRPC call with an API error; the Status goes into the trailing metadata."""
-    code, details, status = refusal(error)
-    await context.abort(code, details, ((STATUS_KEY, status),))

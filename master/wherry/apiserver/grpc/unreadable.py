@@ -12,8 +12,9 @@ import grpc.aio
 from google.protobuf.message import DecodeError
 
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.grpc.service import abort
+from wherry.apiserver.grpc.errors import abort
 
+UNREADABLE = "the message cannot be read as protobuf"
 Handler = Any
 """A `grpc.RpcMethodHandler`; its type stubs lack the fields that are needed here."""
 
@@ -95,4 +96,4 @@ class UnreadableInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-ar
 
 
 async def _refuse(context: Any) -> NoReturn:
-    await abort(context, BadRequestError("the message cannot be read as protobuf"))
+    await abort(context, BadRequestError(UNREADABLE))

@@ -251,8 +251,8 @@ class Reader:
                 found += selected
                 size += sum(len(e.object) for e in selected)
                 unread = page.count - len(page.kvs)
-                before_last = size - len(found[-1].object) if found else 0
-                if 0 < options.limit < len(found) or 0 < options.most_bytes <= before_last:
+                too_large = len(found) > 1 and 0 < options.most_bytes < size
+                if 0 < options.limit < len(found) or too_large:
                     break  # the next page has its first key
         return _page(found, selection, revision, options, len(found) + unread)
 
@@ -361,8 +361,9 @@ def _page(
     found = list(islice(selected, options.limit + 1 if options.limit else None))
     fit = options.limit or len(found)
     if options.most_bytes:
-        sizes = enumerate(accumulate(len(e.object) for e in found), 1)
-        fit = min(fit, next((taken for taken, size in sizes if size >= options.most_bytes), fit))
+        sizes = accumulate(len(e.object) for e in found)
+        within = next((taken for taken, size in enumerate(sizes) if size > options.most_bytes), fit)
+        fit = min(fit, max(1, within))
     if len(found) <= fit:
         return Page([e.object for e in found], revision)
     token = encode_token(revision, found[fit].key)

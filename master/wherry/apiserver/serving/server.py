@@ -39,10 +39,11 @@ from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.rest.history import OwnRoutes
 from wherry.apiserver.rest.info import is_long_running
 from wherry.apiserver.serving.in_process import InProcessApi
+from wherry.apiserver.serving.shared_port import PROTOCOLS, SharedPortServer
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import User, Verbs
-from wherry.http import HttpServer, Limits
+from wherry.http import Limits
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.reload import CertificateReload, Reload
 from wherry.store.kv import Range, Store
@@ -72,6 +73,7 @@ class ServerConfig:
         bind_address: The address that both listeners bind.
         secure_port: The REST port; 0 lets the system choose.
         grpc_port: The gRPC port; 0 lets the system choose.
+        public_grpc: Serve gRPC on the REST port too, where a token is enough.
         limits: The limits of the REST listener.
         advertise_address: The address at which clients reach the server; "" is `bind_address`.
         reuse_port: Share both ports with other processes: see `--workers`.
@@ -90,6 +92,7 @@ class ServerConfig:
     bind_address: str = "0.0.0.0"  # noqa: S104  # both listeners require TLS and an identity
     secure_port: int = 6443
     grpc_port: int = 6444
+    public_grpc: bool = True
     limits: Limits = field(default_factory=Limits)
     advertise_address: str = ""
     reuse_port: bool = False
@@ -174,8 +177,9 @@ class ApiServer:
         tokens = registry.config.tokens
         catalogue = registry.catalogue
         self._aggregator = Aggregator(registry, config.front_proxy, clock)
+        self._discovery = MergedDiscovery(catalogue, self._aggregator.discovered)
         self._documents = documents = Documents(
-            MergedDiscovery(catalogue, self._aggregator.discovered),
+            self._discovery,
             MergedOpenApi(catalogue, self._aggregator.discovered),
             clock=clock,
             checks=self.checks,
@@ -186,7 +190,8 @@ class ApiServer:
         )
         agents = config.agent_tls
         self._verbs = verbs = Versions(registry, clock=clock)
-        dialer = dialer or TlsDialer(AgentTls(agents))
+        self._watch_s = partial(_watch_s, config.min_request_timeout_s, rng)
+        self._dialer = dialer = dialer or TlsDialer(AgentTls(agents))
         registry.outbound.use_agents(dialer)
         self._flows, limits = _flow_control(config, registry, clock)
         self._filters = filters = Filters(gate, audit, self._flows)
@@ -198,7 +203,7 @@ class ApiServer:
             dialer=dialer,
             clock=clock,
             metrics=metrics,
-            watch_s=partial(_watch_s, config.min_request_timeout_s, rng),
+            watch_s=self._watch_s,
             filters=filters,
             admit_connect=registry.admit_connect,
             aggregator=self._aggregator,
@@ -206,7 +211,7 @@ class ApiServer:
             rng=rng,
         )
         self._tls = _optional_client(config.tls, config.tls_min_version)
-        self.http = HttpServer(
+        self.http = SharedPortServer(
             Cors(handler, config.origins) if config.origins else handler,
             host=config.bind_address,
             port=config.secure_port,
@@ -239,6 +244,8 @@ class ApiServer:
             usage=self._usage,
             aggregator=self._aggregator,
             filters=self._filters,
+            dialer=self._dialer,
+            discovery=self._discovery,
         )
         return GrpcServer(
             service,
@@ -298,11 +305,22 @@ class ApiServer:
                     await asyncio.Event().wait()
                 else:
                     async with asyncio.TaskGroup() as listeners:
+                        if self._config.public_grpc:
+                            listeners.create_task(self._serve_public_grpc(rpc))
                         listeners.create_task(self.http.run())
                         listeners.create_task(rpc.run())
             finally:
                 for task in tasks:
                     task.cancel()
+
+    async def _serve_public_grpc(self, rpc: "GrpcServer") -> None:
+        from wherry.apiserver.grpc.public.server import PublicGrpcServer
+
+        accepted = self._filters.pace.call_accepted
+        public = PublicGrpcServer(rpc, self.http, watch_s=self._watch_s, accepted=accepted)
+        self.http.http2 = public.protocol
+        self._tls.set_alpn_protocols(PROTOCOLS)
+        await public.run()
 
     async def _record(self, recorder: Recorder) -> None:
         await self._registry.synced.wait()  # the caches go first
@@ -365,7 +383,7 @@ def _watch_s(least_s: float, rng: Random | None) -> float | None:
 
 
 def _optional_client(files: TlsFiles, least: TLSVersion) -> SSLContext:
-    """Return the REST listener's TLS context: client certificates optional, HTTP/1.1 only."""
+    """Return the REST listener's TLS context: client certificates optional, HTTP/1.1."""
     context = server_context(files, require_client=False)
     context.minimum_version = least
     context.set_alpn_protocols(["http/1.1"])

@@ -22,55 +22,68 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from google.protobuf import struct_pb2 as google_dot_protobuf_dot_struct__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cwherry/wire/v1/cluster.proto\x12\x0ewherry.wire.v1\":\n\x08Resource\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\t\x12\x0e\n\x06plural\x18\x03 \x01(\t\"_\n\x0cWriteOptions\x12\x0f\n\x07\x64ry_run\x18\x01 \x01(\x08\x12\x15\n\rfield_manager\x18\x02 \x01(\t\x12\x18\n\x10\x66ield_validation\x18\x03 \x01(\t\x12\r\n\x05\x66orce\x18\x04 \x01(\x08\"n\n\nGetRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0bsubresource\x18\x04 \x01(\t\"/\n\x0bObjectReply\x12\x0e\n\x06object\x18\x01 \x01(\x0c\x12\x10\n\x08warnings\x18\x02 \x03(\t\"\xb6\x01\n\x0bListRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0e\n\x06labels\x18\x03 \x01(\t\x12\x0e\n\x06\x66ields\x18\x04 \x01(\t\x12\r\n\x05limit\x18\x05 \x01(\x03\x12\x16\n\x0e\x63ontinue_token\x18\x06 \x01(\t\x12\x0e\n\x06\x63\x61\x63hed\x18\x07 \x01(\x08\x12\x11\n\tmax_bytes\x18\x08 \x01(\x03\"D\n\tListReply\x12\r\n\x05items\x18\x01 \x03(\x0c\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\x16\n\x0e\x63ontinue_token\x18\x03 \x01(\t\"\xb0\x01\n\rCreateRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0bsubresource\x18\x04 \x01(\t\x12\x0e\n\x06object\x18\x05 \x01(\x0c\x12-\n\x07options\x18\x06 \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptions\"\xb0\x01\n\rUpdateRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0bsubresource\x18\x04 \x01(\t\x12\x0e\n\x06object\x18\x05 \x01(\x0c\x12-\n\x07options\x18\x06 \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptions\"\xc2\x01\n\x0cPatchRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0bsubresource\x18\x04 \x01(\t\x12\r\n\x05patch\x18\x05 \x01(\x0c\x12\x12\n\npatch_type\x18\x06 \x01(\t\x12-\n\x07options\x18\x07 \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptions\"\xf5\x01\n\rDeleteRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0b\n\x03uid\x18\x04 \x01(\t\x12\x1a\n\rgrace_seconds\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12\x13\n\x0bpropagation\x18\x06 \x01(\t\x12-\n\x07options\x18\x07 \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptions\x12\x18\n\x10resource_version\x18\x08 \x01(\tB\x10\n\x0e_grace_seconds\"\x91\x02\n\x17\x44\x65leteCollectionRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0e\n\x06labels\x18\x03 \x01(\t\x12\x0e\n\x06\x66ields\x18\x04 \x01(\t\x12\r\n\x05limit\x18\x05 \x01(\x03\x12\x16\n\x0e\x63ontinue_token\x18\x06 \x01(\t\x12\x1a\n\rgrace_seconds\x18\x07 \x01(\x03H\x00\x88\x01\x01\x12\x13\n\x0bpropagation\x18\x08 \x01(\t\x12-\n\x07options\x18\t \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptionsB\x10\n\x0e_grace_seconds\"/\n\x15\x44\x65leteCollectionReply\x12\x16\n\x0e\x63ontinue_token\x18\x01 \x01(\t\"\x7f\n\x0cWatchRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0e\n\x06labels\x18\x03 \x01(\t\x12\x0e\n\x06\x66ields\x18\x04 \x01(\t\x12\x10\n\x08revision\x18\x05 \x01(\x03\"3\n\nWatchBatch\x12%\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x15.wherry.wire.v1.Event\"\x8f\x01\n\x05\x45vent\x12(\n\x04type\x18\x01 \x01(\x0e\x32\x1a.wherry.wire.v1.Event.Type\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\x0e\n\x06object\x18\x03 \x01(\x0c\":\n\x04Type\x12\t\n\x05\x41\x44\x44\x45\x44\x10\x00\x12\x0c\n\x08MODIFIED\x10\x01\x12\x0b\n\x07\x44\x45LETED\x10\x02\x12\x0c\n\x08\x42OOKMARK\x10\x03\"\xe7\x01\n\x0c\x42\x61tchRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12/\n\x06\x63reate\x18\x02 \x01(\x0b\x32\x1d.wherry.wire.v1.CreateRequestH\x00\x12/\n\x06update\x18\x03 \x01(\x0b\x32\x1d.wherry.wire.v1.UpdateRequestH\x00\x12-\n\x05patch\x18\x04 \x01(\x0b\x32\x1c.wherry.wire.v1.PatchRequestH\x00\x12/\n\x06\x64\x65lete\x18\x05 \x01(\x0b\x32\x1d.wherry.wire.v1.DeleteRequestH\x00\x42\t\n\x07request\"J\n\nBatchReply\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06object\x18\x02 \x01(\x0c\x12\x0e\n\x06status\x18\x03 \x01(\x0c\x12\x10\n\x08warnings\x18\x04 \x03(\t\"@\n\x10WriteManyRequest\x12,\n\x06writes\x18\x01 \x03(\x0b\x32\x1c.wherry.wire.v1.BatchRequest\"=\n\x0eWriteManyReply\x12+\n\x07replies\x18\x01 \x03(\x0b\x32\x1a.wherry.wire.v1.BatchReply2\xde\x05\n\x07\x43luster\x12>\n\x03Get\x12\x1a.wherry.wire.v1.GetRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12>\n\x04List\x12\x1b.wherry.wire.v1.ListRequest\x1a\x19.wherry.wire.v1.ListReply\x12\x44\n\x06\x43reate\x12\x1d.wherry.wire.v1.CreateRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12\x44\n\x06Update\x12\x1d.wherry.wire.v1.UpdateRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12\x42\n\x05Patch\x12\x1c.wherry.wire.v1.PatchRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12\x44\n\x06\x44\x65lete\x12\x1d.wherry.wire.v1.DeleteRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12\x62\n\x10\x44\x65leteCollection\x12\'.wherry.wire.v1.DeleteCollectionRequest\x1a%.wherry.wire.v1.DeleteCollectionReply\x12\x43\n\x05Watch\x12\x1c.wherry.wire.v1.WatchRequest\x1a\x1a.wherry.wire.v1.WatchBatch0\x01\x12\x45\n\x05\x42\x61tch\x12\x1c.wherry.wire.v1.BatchRequest\x1a\x1a.wherry.wire.v1.BatchReply(\x01\x30\x01\x12M\n\tWriteMany\x12 .wherry.wire.v1.WriteManyRequest\x1a\x1e.wherry.wire.v1.WriteManyReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cwherry/wire/v1/cluster.proto\x12\x0ewherry.wire.v1\x1a\x1cgoogle/protobuf/struct.proto\":\n\x08Resource\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\t\x12\x0e\n\x06plural\x18\x03 \x01(\t\"_\n\x0cWriteOptions\x12\x0f\n\x07\x64ry_run\x18\x01 \x01(\x08\x12\x15\n\rfield_manager\x18\x02 \x01(\t\x12\x18\n\x10\x66ield_validation\x18\x03 \x01(\t\x12\r\n\x05\x66orce\x18\x04 \x01(\x08\"\'\n\x0f\x44iscoverRequest\x12\x14\n\x0cmasters_only\x18\x01 \x01(\x08\"S\n\rDiscoverReply\x12\x0f\n\x07masters\x18\x01 \x03(\t\x12\x31\n\tresources\x18\x02 \x03(\x0b\x32\x1e.wherry.wire.v1.ServedResource\"m\n\x0eServedResource\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x12\n\nnamespaced\x18\x03 \x01(\x08\x12\r\n\x05names\x18\x04 \x03(\t\"\x96\x01\n\nGetRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0bsubresource\x18\x04 \x01(\t\x12&\n\x06\x66ormat\x18\x05 \x01(\x0e\x32\x16.wherry.wire.v1.Format\"W\n\x0bObjectReply\x12\x0e\n\x06object\x18\x01 \x01(\x0c\x12\x10\n\x08warnings\x18\x02 \x03(\t\x12&\n\x05value\x18\x03 \x01(\x0b\x32\x17.google.protobuf.Struct\"\xde\x01\n\x0bListRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0e\n\x06labels\x18\x03 \x01(\t\x12\x0e\n\x06\x66ields\x18\x04 \x01(\t\x12\r\n\x05limit\x18\x05 \x01(\x03\x12\x16\n\x0e\x63ontinue_token\x18\x06 \x01(\t\x12\x0e\n\x06\x63\x61\x63hed\x18\x07 \x01(\x08\x12\x11\n\tmax_bytes\x18\x08 \x01(\x03\x12&\n\x06\x66ormat\x18\t \x01(\x0e\x32\x16.wherry.wire.v1.Format\"m\n\tListReply\x12\r\n\x05items\x18\x01 \x03(\x0c\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\x16\n\x0e\x63ontinue_token\x18\x03 \x01(\t\x12\'\n\x06values\x18\x04 \x03(\x0b\x32\x17.google.protobuf.Struct\"\xd8\x01\n\rCreateRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0bsubresource\x18\x04 \x01(\t\x12\x0e\n\x06object\x18\x05 \x01(\x0c\x12-\n\x07options\x18\x06 \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptions\x12&\n\x05value\x18\x07 \x01(\x0b\x32\x17.google.protobuf.Struct\"\xd8\x01\n\rUpdateRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0bsubresource\x18\x04 \x01(\t\x12\x0e\n\x06object\x18\x05 \x01(\x0c\x12-\n\x07options\x18\x06 \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptions\x12&\n\x05value\x18\x07 \x01(\x0b\x32\x17.google.protobuf.Struct\"\xe9\x01\n\x0cPatchRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0bsubresource\x18\x04 \x01(\t\x12\r\n\x05patch\x18\x05 \x01(\x0c\x12\x12\n\npatch_type\x18\x06 \x01(\t\x12-\n\x07options\x18\x07 \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptions\x12%\n\x05value\x18\x08 \x01(\x0b\x32\x16.google.protobuf.Value\"\x9d\x02\n\rDeleteRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0b\n\x03uid\x18\x04 \x01(\t\x12\x1a\n\rgrace_seconds\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12\x13\n\x0bpropagation\x18\x06 \x01(\t\x12-\n\x07options\x18\x07 \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptions\x12\x18\n\x10resource_version\x18\x08 \x01(\t\x12&\n\x06\x66ormat\x18\t \x01(\x0e\x32\x16.wherry.wire.v1.FormatB\x10\n\x0e_grace_seconds\"\x91\x02\n\x17\x44\x65leteCollectionRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0e\n\x06labels\x18\x03 \x01(\t\x12\x0e\n\x06\x66ields\x18\x04 \x01(\t\x12\r\n\x05limit\x18\x05 \x01(\x03\x12\x16\n\x0e\x63ontinue_token\x18\x06 \x01(\t\x12\x1a\n\rgrace_seconds\x18\x07 \x01(\x03H\x00\x88\x01\x01\x12\x13\n\x0bpropagation\x18\x08 \x01(\t\x12-\n\x07options\x18\t \x01(\x0b\x32\x1c.wherry.wire.v1.WriteOptionsB\x10\n\x0e_grace_seconds\"/\n\x15\x44\x65leteCollectionReply\x12\x16\n\x0e\x63ontinue_token\x18\x01 \x01(\t\"\xa7\x01\n\x0cWatchRequest\x12*\n\x08resource\x18\x01 \x01(\x0b\x32\x18.wherry.wire.v1.Resource\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0e\n\x06labels\x18\x03 \x01(\t\x12\x0e\n\x06\x66ields\x18\x04 \x01(\t\x12\x10\n\x08revision\x18\x05 \x01(\x03\x12&\n\x06\x66ormat\x18\x06 \x01(\x0e\x32\x16.wherry.wire.v1.Format\"3\n\nWatchBatch\x12%\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x15.wherry.wire.v1.Event\"\xb7\x01\n\x05\x45vent\x12(\n\x04type\x18\x01 \x01(\x0e\x32\x1a.wherry.wire.v1.Event.Type\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\x0e\n\x06object\x18\x03 \x01(\x0c\x12&\n\x05value\x18\x04 \x01(\x0b\x32\x17.google.protobuf.Struct\":\n\x04Type\x12\t\n\x05\x41\x44\x44\x45\x44\x10\x00\x12\x0c\n\x08MODIFIED\x10\x01\x12\x0b\n\x07\x44\x45LETED\x10\x02\x12\x0c\n\x08\x42OOKMARK\x10\x03\"\x8a\x02\n\nLogRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x11\n\tcontainer\x18\x03 \x01(\t\x12\x0e\n\x06\x66ollow\x18\x04 \x01(\x08\x12\x10\n\x08previous\x18\x05 \x01(\x08\x12\x12\n\ntimestamps\x18\x06 \x01(\x08\x12\x17\n\ntail_lines\x18\x07 \x01(\x03H\x00\x88\x01\x01\x12\x1a\n\rsince_seconds\x18\x08 \x01(\x03H\x01\x88\x01\x01\x12\x12\n\nsince_time\x18\t \x01(\t\x12\x18\n\x0blimit_bytes\x18\n \x01(\x03H\x02\x88\x01\x01\x42\r\n\x0b_tail_linesB\x10\n\x0e_since_secondsB\x0e\n\x0c_limit_bytes\"\x18\n\x08LogChunk\x12\x0c\n\x04text\x18\x01 \x01(\t\"\xe7\x01\n\x0c\x42\x61tchRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12/\n\x06\x63reate\x18\x02 \x01(\x0b\x32\x1d.wherry.wire.v1.CreateRequestH\x00\x12/\n\x06update\x18\x03 \x01(\x0b\x32\x1d.wherry.wire.v1.UpdateRequestH\x00\x12-\n\x05patch\x18\x04 \x01(\x0b\x32\x1c.wherry.wire.v1.PatchRequestH\x00\x12/\n\x06\x64\x65lete\x18\x05 \x01(\x0b\x32\x1d.wherry.wire.v1.DeleteRequestH\x00\x42\t\n\x07request\"r\n\nBatchReply\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06object\x18\x02 \x01(\x0c\x12\x0e\n\x06status\x18\x03 \x01(\x0c\x12\x10\n\x08warnings\x18\x04 \x03(\t\x12&\n\x05value\x18\x05 \x01(\x0b\x32\x17.google.protobuf.Struct\"@\n\x10WriteManyRequest\x12,\n\x06writes\x18\x01 \x03(\x0b\x32\x1c.wherry.wire.v1.BatchRequest\"=\n\x0eWriteManyReply\x12+\n\x07replies\x18\x01 \x03(\x0b\x32\x1a.wherry.wire.v1.BatchReply*\x1e\n\x06\x46ormat\x12\x08\n\x04JSON\x10\x00\x12\n\n\x06STRUCT\x10\x01\x32\xe9\x06\n\x07\x43luster\x12J\n\x08\x44iscover\x12\x1f.wherry.wire.v1.DiscoverRequest\x1a\x1d.wherry.wire.v1.DiscoverReply\x12>\n\x03Get\x12\x1a.wherry.wire.v1.GetRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12>\n\x04List\x12\x1b.wherry.wire.v1.ListRequest\x1a\x19.wherry.wire.v1.ListReply\x12\x44\n\x06\x43reate\x12\x1d.wherry.wire.v1.CreateRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12\x44\n\x06Update\x12\x1d.wherry.wire.v1.UpdateRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12\x42\n\x05Patch\x12\x1c.wherry.wire.v1.PatchRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12\x44\n\x06\x44\x65lete\x12\x1d.wherry.wire.v1.DeleteRequest\x1a\x1b.wherry.wire.v1.ObjectReply\x12\x62\n\x10\x44\x65leteCollection\x12\'.wherry.wire.v1.DeleteCollectionRequest\x1a%.wherry.wire.v1.DeleteCollectionReply\x12\x43\n\x05Watch\x12\x1c.wherry.wire.v1.WatchRequest\x1a\x1a.wherry.wire.v1.WatchBatch0\x01\x12=\n\x03Log\x12\x1a.wherry.wire.v1.LogRequest\x1a\x18.wherry.wire.v1.LogChunk0\x01\x12\x45\n\x05\x42\x61tch\x12\x1c.wherry.wire.v1.BatchRequest\x1a\x1a.wherry.wire.v1.BatchReply(\x01\x30\x01\x12M\n\tWriteMany\x12 .wherry.wire.v1.WriteManyRequest\x1a\x1e.wherry.wire.v1.WriteManyReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'wherry.wire.v1.cluster_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_RESOURCE']._serialized_start=48
-  _globals['_RESOURCE']._serialized_end=106
-  _globals['_WRITEOPTIONS']._serialized_start=108
-  _globals['_WRITEOPTIONS']._serialized_end=203
-  _globals['_GETREQUEST']._serialized_start=205
-  _globals['_GETREQUEST']._serialized_end=315
-  _globals['_OBJECTREPLY']._serialized_start=317
-  _globals['_OBJECTREPLY']._serialized_end=364
-  _globals['_LISTREQUEST']._serialized_start=367
-  _globals['_LISTREQUEST']._serialized_end=549
-  _globals['_LISTREPLY']._serialized_start=551
-  _globals['_LISTREPLY']._serialized_end=619
-  _globals['_CREATEREQUEST']._serialized_start=622
-  _globals['_CREATEREQUEST']._serialized_end=798
-  _globals['_UPDATEREQUEST']._serialized_start=801
-  _globals['_UPDATEREQUEST']._serialized_end=977
-  _globals['_PATCHREQUEST']._serialized_start=980
-  _globals['_PATCHREQUEST']._serialized_end=1174
-  _globals['_DELETEREQUEST']._serialized_start=1177
-  _globals['_DELETEREQUEST']._serialized_end=1422
-  _globals['_DELETECOLLECTIONREQUEST']._serialized_start=1425
-  _globals['_DELETECOLLECTIONREQUEST']._serialized_end=1698
-  _globals['_DELETECOLLECTIONREPLY']._serialized_start=1700
-  _globals['_DELETECOLLECTIONREPLY']._serialized_end=1747
-  _globals['_WATCHREQUEST']._serialized_start=1749
-  _globals['_WATCHREQUEST']._serialized_end=1876
-  _globals['_WATCHBATCH']._serialized_start=1878
-  _globals['_WATCHBATCH']._serialized_end=1929
-  _globals['_EVENT']._serialized_start=1932
-  _globals['_EVENT']._serialized_end=2075
-  _globals['_EVENT_TYPE']._serialized_start=2017
-  _globals['_EVENT_TYPE']._serialized_end=2075
-  _globals['_BATCHREQUEST']._serialized_start=2078
-  _globals['_BATCHREQUEST']._serialized_end=2309
-  _globals['_BATCHREPLY']._serialized_start=2311
-  _globals['_BATCHREPLY']._serialized_end=2385
-  _globals['_WRITEMANYREQUEST']._serialized_start=2387
-  _globals['_WRITEMANYREQUEST']._serialized_end=2451
-  _globals['_WRITEMANYREPLY']._serialized_start=2453
-  _globals['_WRITEMANYREPLY']._serialized_end=2514
-  _globals['_CLUSTER']._serialized_start=2517
-  _globals['_CLUSTER']._serialized_end=3251
+  _globals['_FORMAT']._serialized_start=3520
+  _globals['_FORMAT']._serialized_end=3550
+  _globals['_RESOURCE']._serialized_start=78
+  _globals['_RESOURCE']._serialized_end=136
+  _globals['_WRITEOPTIONS']._serialized_start=138
+  _globals['_WRITEOPTIONS']._serialized_end=233
+  _globals['_DISCOVERREQUEST']._serialized_start=235
+  _globals['_DISCOVERREQUEST']._serialized_end=274
+  _globals['_DISCOVERREPLY']._serialized_start=276
+  _globals['_DISCOVERREPLY']._serialized_end=359
+  _globals['_SERVEDRESOURCE']._serialized_start=361
+  _globals['_SERVEDRESOURCE']._serialized_end=470
+  _globals['_GETREQUEST']._serialized_start=473
+  _globals['_GETREQUEST']._serialized_end=623
+  _globals['_OBJECTREPLY']._serialized_start=625
+  _globals['_OBJECTREPLY']._serialized_end=712
+  _globals['_LISTREQUEST']._serialized_start=715
+  _globals['_LISTREQUEST']._serialized_end=937
+  _globals['_LISTREPLY']._serialized_start=939
+  _globals['_LISTREPLY']._serialized_end=1048
+  _globals['_CREATEREQUEST']._serialized_start=1051
+  _globals['_CREATEREQUEST']._serialized_end=1267
+  _globals['_UPDATEREQUEST']._serialized_start=1270
+  _globals['_UPDATEREQUEST']._serialized_end=1486
+  _globals['_PATCHREQUEST']._serialized_start=1489
+  _globals['_PATCHREQUEST']._serialized_end=1722
+  _globals['_DELETEREQUEST']._serialized_start=1725
+  _globals['_DELETEREQUEST']._serialized_end=2010
+  _globals['_DELETECOLLECTIONREQUEST']._serialized_start=2013
+  _globals['_DELETECOLLECTIONREQUEST']._serialized_end=2286
+  _globals['_DELETECOLLECTIONREPLY']._serialized_start=2288
+  _globals['_DELETECOLLECTIONREPLY']._serialized_end=2335
+  _globals['_WATCHREQUEST']._serialized_start=2338
+  _globals['_WATCHREQUEST']._serialized_end=2505
+  _globals['_WATCHBATCH']._serialized_start=2507
+  _globals['_WATCHBATCH']._serialized_end=2558
+  _globals['_EVENT']._serialized_start=2561
+  _globals['_EVENT']._serialized_end=2744
+  _globals['_EVENT_TYPE']._serialized_start=2686
+  _globals['_EVENT_TYPE']._serialized_end=2744
+  _globals['_LOGREQUEST']._serialized_start=2747
+  _globals['_LOGREQUEST']._serialized_end=3013
+  _globals['_LOGCHUNK']._serialized_start=3015
+  _globals['_LOGCHUNK']._serialized_end=3039
+  _globals['_BATCHREQUEST']._serialized_start=3042
+  _globals['_BATCHREQUEST']._serialized_end=3273
+  _globals['_BATCHREPLY']._serialized_start=3275
+  _globals['_BATCHREPLY']._serialized_end=3389
+  _globals['_WRITEMANYREQUEST']._serialized_start=3391
+  _globals['_WRITEMANYREQUEST']._serialized_end=3455
+  _globals['_WRITEMANYREPLY']._serialized_start=3457
+  _globals['_WRITEMANYREPLY']._serialized_end=3518
+  _globals['_CLUSTER']._serialized_start=3553
+  _globals['_CLUSTER']._serialized_end=4426
 # @@protoc_insertion_point(module_scope)

@@ -34,6 +34,11 @@ class ClusterStub:
         Args:
             channel: A grpc.Channel.
         """
+        self.Discover = channel.unary_unary(
+                '/wherry.wire.v1.Cluster/Discover',
+                request_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.DiscoverRequest.SerializeToString,
+                response_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.DiscoverReply.FromString,
+                _registered_method=True)
         self.Get = channel.unary_unary(
                 '/wherry.wire.v1.Cluster/Get',
                 request_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.GetRequest.SerializeToString,
@@ -74,6 +79,11 @@ class ClusterStub:
                 request_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.WatchRequest.SerializeToString,
                 response_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.WatchBatch.FromString,
                 _registered_method=True)
+        self.Log = channel.unary_stream(
+                '/wherry.wire.v1.Cluster/Log',
+                request_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.LogRequest.SerializeToString,
+                response_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.LogChunk.FromString,
+                _registered_method=True)
         self.Batch = channel.stream_stream(
                 '/wherry.wire.v1.Cluster/Batch',
                 request_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.BatchRequest.SerializeToString,
@@ -89,65 +99,86 @@ class ClusterStub:
 class ClusterServicer:
     """Missing associated documentation comment in .proto file."""
 
+    def Discover(self, request, context):
+        """Lists the masters and the served resources.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Get(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Reads an object, with every write that was acknowledged before.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def List(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Reads one page of a collection.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Create(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Creates an object, or posts to a subresource.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Update(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Replaces an object. ABORTED if its `resourceVersion` is outdated.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Patch(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Patches or applies an object.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Delete(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Deletes an object, without waiting for its finalizers.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteCollection(self, request, context):
-        """A page of a collection; the next one begins at the reply's continue_token.
+        """Deletes one page of a collection.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request, context):
-        """Changes after `revision`, batched; ends when the server drains.
+        """Streams changes. After UNAVAILABLE (on port 6444 also OK), watch again from the last revision,
+        at any master. After OUT_OF_RANGE, list again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Log(self, request, context):
+        """Streams a container's log.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Batch(self, request_iterator, context):
-        """Many writes on one stream; each answer carries its request's id, in any order.
+        """Performs a stream of independent writes, and answers them in any order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WriteMany(self, request, context):
-        """Up to 64 independent writes in one call, performed at once and answered in their order.
+        """Performs up to 64 independent writes at once, and answers them in order.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -156,6 +187,11 @@ class ClusterServicer:
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
+            'Discover': grpc.unary_unary_rpc_method_handler(
+                    servicer.Discover,
+                    request_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.DiscoverRequest.FromString,
+                    response_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.DiscoverReply.SerializeToString,
+            ),
             'Get': grpc.unary_unary_rpc_method_handler(
                     servicer.Get,
                     request_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.GetRequest.FromString,
@@ -196,6 +232,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     request_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.WatchRequest.FromString,
                     response_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.WatchBatch.SerializeToString,
             ),
+            'Log': grpc.unary_stream_rpc_method_handler(
+                    servicer.Log,
+                    request_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.LogRequest.FromString,
+                    response_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.LogChunk.SerializeToString,
+            ),
             'Batch': grpc.stream_stream_rpc_method_handler(
                     servicer.Batch,
                     request_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.BatchRequest.FromString,
@@ -216,6 +257,33 @@ def add_ClusterServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Cluster:
     """Missing associated documentation comment in .proto file."""
+
+    @staticmethod
+    def Discover(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wherry.wire.v1.Cluster/Discover',
+            wherry_dot_wire_dot_v1_dot_cluster__pb2.DiscoverRequest.SerializeToString,
+            wherry_dot_wire_dot_v1_dot_cluster__pb2.DiscoverReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
 
     @staticmethod
     def Get(request,
@@ -423,6 +491,33 @@ class Cluster:
             '/wherry.wire.v1.Cluster/Watch',
             wherry_dot_wire_dot_v1_dot_cluster__pb2.WatchRequest.SerializeToString,
             wherry_dot_wire_dot_v1_dot_cluster__pb2.WatchBatch.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Log(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/wherry.wire.v1.Cluster/Log',
+            wherry_dot_wire_dot_v1_dot_cluster__pb2.LogRequest.SerializeToString,
+            wherry_dot_wire_dot_v1_dot_cluster__pb2.LogChunk.FromString,
             options,
             channel_credentials,
             insecure,

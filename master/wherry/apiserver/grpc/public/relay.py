@@ -1,0 +1,142 @@
+"""Copies one client's HTTP/2 connection to grpcio, and bounds what that client can cost."""
+
+import asyncio
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from wherry.apiserver.grpc.server import MAX_MESSAGE_BYTES
+from wherry.http import HttpServer
+from wherry.pki.tls import presented
+
+_CHUNK_BYTES: Final = 64 * 1024
+_UNAUTHENTICATED_BYTES: Final = 128 * 1024
+"""How much is passed on before a call has authenticated: enough for the largest metadata."""
+
+
+class Relay:
+    """A client's connection. It shares the limits, the time and the memory budget of `http`.
+
+    Attributes:
+        address: The client's IP address.
+        certificate: The client's certificate, which TLS has verified; None if it has shown none.
+        calls: How many authenticated calls are under way.
+    """
+
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, http: HttpServer
+    ) -> None:
+        self.address = str((writer.get_extra_info("peername") or ("",))[0])
+        self.certificate = presented(writer.get_extra_info("ssl_object"))
+        self.calls = 0
+        self.held = 0
+        self._reader, self._writer = reader, writer
+        self._http = http
+        self.ended = asyncio.Event()
+        self._authenticated = asyncio.Event()
+        self._unauthenticated_since = http.now
+        self._allowance_bytes = _UNAUTHENTICATED_BYTES
+        self._readers = 0
+        self._incomplete_bytes = 0  # of requests that grpcio is still receiving
+        self._message_bytes = 0
+        self._holding_since = math.inf
+
+    async def run(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Copy between the client and this connection to grpcio, until one ends or `cut`."""
+        async with asyncio.TaskGroup() as tasks:
+            copies = (
+                tasks.create_task(self._copy_requests(writer)),
+                tasks.create_task(self._copy_replies(reader)),
+            )
+            await self.ended.wait()
+            for copy in copies:
+                copy.cancel()
+
+    async def _copy_requests(self, backend: asyncio.StreamWriter) -> None:
+        with suppress(OSError):
+            while data := await self._reader.read(_CHUNK_BYTES):
+                if backend.is_closing():
+                    return  # `_copy_replies` still delivers what grpcio has sent
+                backend.write(data)
+                self._count_incomplete(len(data))
+                await backend.drain()
+                self._allowance_bytes -= len(data)
+                if self._allowance_bytes <= 0:
+                    await self._authenticated.wait()
+        self.ended.set()
+
+    async def _copy_replies(self, backend: asyncio.StreamReader) -> None:
+        limits = self._http.limits
+        with suppress(OSError):  # TimeoutError is one
+            while (data := await backend.read(_CHUNK_BYTES)) and not self._writer.is_closing():
+                self._writer.write(data)
+                async with asyncio.timeout(limits.write_stall_s):
+                    await self._writer.drain()
+            self._writer.close()
+            async with asyncio.timeout(limits.goodbye_s):
+                await self._writer.wait_closed()
+        self.ended.set()
+
+    def cut(self) -> None:
+        """Close the connection at once; grpcio then cancels its calls."""
+        self._writer.transport.abort()
+        self.ended.set()
+        self._update_held()
+
+    # Callers without credentials
+
+    @property
+    def authenticated(self) -> bool:
+        return self._authenticated.is_set()
+
+    def note_authentication(self, *, succeeded: bool) -> None:
+        """Lift the bounds of a new connection, or restore them once its credentials fail."""
+        if succeeded:
+            self._authenticated.set()
+        elif self.authenticated and not self.calls:
+            self._authenticated.clear()
+            self._unauthenticated_since = self._http.now
+            self._allowance_bytes = _UNAUTHENTICATED_BYTES
+
+    @property
+    def overdue(self) -> bool:
+        """Whether the client has not authenticated in the time that REST allows for headers."""
+        waited_s = self._http.now - self._unauthenticated_since
+        return not self.authenticated and waited_s > self._http.limits.header_s
+
+    # Memory, as a `wherry.http.bounds.Holder`
+
+    def holding_since(self) -> float:
+        return self._holding_since
+
+    @contextmanager
+    def holding(self, size: int) -> Iterator[None]:
+        """Count a request that is being served, or a reply that the client has not taken yet."""
+        self._message_bytes += size
+        self._update_held()
+        try:
+            yield
+        finally:
+            self._message_bytes -= size
+            self._update_held()
+
+    @contextmanager
+    def reading(self) -> Iterator[None]:
+        """Count what arrives while a call waits for a request, since grpcio buffers all of it."""
+        self._readers += 1
+        try:
+            yield
+        finally:
+            self._readers -= 1
+            self._count_incomplete(0)
+
+    def _count_incomplete(self, size: int) -> None:
+        most = self._readers * MAX_MESSAGE_BYTES
+        self._incomplete_bytes = min(self._incomplete_bytes + size, most)
+        self._update_held()
+
+    def _update_held(self) -> None:
+        size = 0 if self.ended.is_set() else self._incomplete_bytes + self._message_bytes
+        self._holding_since = min(self._holding_since, self._http.now) if size else math.inf
+        self._http.holdings.hold(self, size, self._http.now)

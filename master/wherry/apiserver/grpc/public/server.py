@@ -1,0 +1,142 @@
+"""Accepts the HTTP/2 connections of the HTTPS port, and runs the grpcio server behind them."""
+
+import asyncio
+import logging
+import socket
+from collections.abc import Callable
+from contextlib import AsyncExitStack, closing, suppress
+from itertools import count
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import grpc.aio
+
+from wherry.apiserver.grpc.calls import Bounds
+from wherry.apiserver.grpc.public.guard import Guard
+from wherry.apiserver.grpc.public.relay import Relay
+from wherry.apiserver.grpc.server import DRAIN_S, OPTIONS, GrpcServer
+from wherry.http import HttpServer
+
+log = logging.getLogger(__name__)
+_SWEEP_S: Final = 1.0
+_MAX_STREAMS: Final = 250
+
+
+class PublicGrpcServer:
+    """Serves the services of `internal` on the port of `http`, within that server's limits.
+
+    The grpcio server starts with the first connection. Its socket lies in a temporary directory
+    that only this user can enter, since whoever connects there can pose as a relay.
+
+    `watch_s` returns how long a watch may last, and `accepted` is called for each call.
+    """
+
+    def __init__(
+        self,
+        internal: GrpcServer,
+        http: HttpServer,
+        *,
+        watch_s: Callable[[], float | None],
+        accepted: Callable[[], None],
+    ) -> None:
+        self._internal = internal
+        self._http = http
+        bounds = Bounds(http.limits, http.flight, watch_s)
+        self._guard = Guard(internal.service.calls, bounds, self._find_relay, accepted)
+        self._relays: dict[str, Relay] = {}  # by socket name, oldest first
+        self._numbers = count()  # never reused, so that a late call finds no other client's relay
+        self._tasks: asyncio.TaskGroup | None = None
+        self._backend = AsyncExitStack()
+        self._starting = asyncio.Lock()
+        self._socket: Path | None = None
+
+    def protocol(self) -> asyncio.Protocol:
+        """Return the protocol for a connection that has negotiated HTTP/2."""
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accept)
+
+    async def run(self) -> None:
+        """Serve until cancelled, then drain."""
+        async with asyncio.TaskGroup() as self._tasks:
+            try:
+                while True:
+                    await asyncio.sleep(_SWEEP_S)
+                    self._cut_overdue()
+            finally:
+                self._tasks = None
+                async with self._starting:
+                    await self._backend.aclose()
+                with suppress(TimeoutError):  # the relays still have grpcio's last replies
+                    async with asyncio.timeout(self._http.limits.goodbye_s):
+                        for relay in [*self._relays.values()]:
+                            await relay.ended.wait()
+
+    def _cut_overdue(self) -> None:
+        for relay in [each for each in self._relays.values() if each.overdue]:
+            relay.cut()
+
+    def _find_relay(self, peer: str) -> Relay | None:
+        return self._relays.get(peer.rpartition("/")[2])
+
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self._tasks is None or not self._make_room():
+            writer.transport.abort()
+            return
+        name = str(next(self._numbers))
+        relay = self._relays[name] = Relay(reader, writer, self._http)
+        self._tasks.create_task(self._run_relay(name, relay))
+
+    def _make_room(self) -> bool:
+        """At the limit, cut the oldest connection without calls, unauthenticated ones first."""
+        if len(self._relays) < self._http.limits.connections:
+            return True
+        idle = [name for name, relay in self._relays.items() if not relay.calls]
+        if idle:
+            self._relays.pop(min(idle, key=lambda name: self._relays[name].authenticated)).cut()
+        return bool(idle)
+
+    async def _run_relay(self, name: str, relay: Relay) -> None:
+        try:
+            reader, writer = await self._connect(name)
+            try:
+                await relay.run(reader, writer)
+            finally:
+                writer.transport.abort()
+        except Exception as error:  # noqa: BLE001  # one connection must not end the API server
+            log.warning("cannot serve gRPC to %s: %r", relay.address, error)
+        finally:
+            self._relays.pop(name, None)
+            relay.cut()
+
+    async def _connect(self, name: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        async with self._starting:
+            if self._tasks is None:
+                raise ConnectionRefusedError("the API server is shutting down")
+            if self._socket is None or not self._socket.exists():  # /tmp may have been cleaned
+                await self._backend.aclose()
+                self._socket = await self._start_backend()
+        with closing(socket.socket(socket.AF_UNIX)) as connection:
+            own = self._socket.with_name(name)
+            connection.bind(str(own))
+            own.unlink()  # the socket keeps its name
+            connection.settimeout(0)
+            connection.connect(str(self._socket))  # a Unix socket connects or fails at once
+            return await asyncio.open_unix_connection(sock=connection.dup())
+
+    async def _start_backend(self) -> Path:
+        limits = self._http.limits
+        options = dict(OPTIONS) | {
+            "grpc.max_concurrent_streams": _MAX_STREAMS,
+            "grpc.max_connection_idle_ms": int(limits.idle_s * 1000),
+            "grpc.absolute_max_metadata_size": limits.header_bytes,
+            "grpc.http2.bdp_probe": 0,  # keeps the window of a stream that nobody reads at 64 KB
+            "grpc.compression_enabled_algorithms_bitset": 1,  # none: relays count bytes as sent
+        }
+        directory = self._backend.enter_context(TemporaryDirectory(prefix="wherry-grpc-"))
+        path = Path(directory, "socket")
+        server = grpc.aio.server(options=[*options.items()], interceptors=[self._guard])
+        self._internal.add_services(server)
+        server.add_insecure_port(path.as_uri().replace("file:", "unix:", 1))
+        await server.start()
+        self._backend.push_async_callback(server.stop, DRAIN_S)
+        return path
