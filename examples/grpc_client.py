@@ -1,123 +1,104 @@
 #!/usr/bin/env python3
-r"""Create a Deployment through Wherry's gRPC API and watch its pods become ready.
+"""Apply a Deployment through Wherry's gRPC API, and follow its rollout.
 
-    python examples/grpc_client.py --endpoint 127.0.0.1:6444 \
-        --ca pki/ca.crt --cert pki/admin.crt --key pki/admin.key
+    python examples/grpc_client.py
 
-Only gRPC and the code generated from `proto/wherry/wire/v1/cluster.proto` are used: the same
-lines work in any language that gRPC has. Objects travel as JSON bytes; a refusal carries the
-Kubernetes Status in the trailing metadata `wherry-status-bin`.
+The client finds the cluster as kubectl does, or in a pod by its ServiceAccount. Kill its master
+meanwhile, and it continues at another one. See docs/grpc.md.
 """
 
 import argparse
-import json
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import grpc
-
-from wherry.wire.v1.cluster_pb2 import (
-    CreateRequest,
-    DeleteRequest,
-    Event,
-    ListRequest,
-    Resource,
-    WatchRequest,
-)
-from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
-
-DEPLOYMENTS = Resource(group="apps", version="v1", plural="deployments")
-PODS = Resource(version="v1", plural="pods")
+from wherry.api.errors import NotFoundError, UnavailableError, WherryError
+from wherry.client import Client
+from wherry.client.credentials import StaticCredentials
+from wherry.client.kubeconfig import ClientConfig
 
 
-def deployment(name: str, image: str, replicas: int) -> bytes:
-    """Return the object to create, as JSON."""
+def deployment(name: str, image: str, replicas: int) -> dict[str, Any]:
     labels = {"app": name}
     container = {"name": name, "image": image}
     template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
-    spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
-    return json.dumps({"metadata": {"name": name}, "spec": spec}).encode()
+    return {
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": name},
+        "spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template},
+    }
 
 
-def is_ready(pod: dict[str, Any]) -> bool:
-    """Tell whether the pod's Ready condition is True."""
-    conditions = pod.get("status", {}).get("conditions", [])
-    return any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
+def follow_rollout(cluster: Client, name: str, namespace: str | None, timeout: float) -> int:
+    """Print the Deployment's progress; return the number of its pods once all are new and ready."""
+    shown = ""
+    # A watch resumes at another master, and never just ends: it raises at its timeout.
+    for event, found in cluster.watch(f"deployment/{name}", namespace=namespace, timeout=timeout):
+        if event == "DELETED":
+            break
+        status, wanted = found.get("status", {}), found["spec"]["replicas"]
+        if status.get("observedGeneration", 0) < found["metadata"]["generation"]:
+            continue  # this status describes an earlier spec
+        updated, ready = status.get("updatedReplicas", 0), status.get("readyReplicas", 0)
+        if status.get("replicas", 0) == updated == ready == wanted:
+            return wanted
+        if (progress := f"{name}: {updated} of {wanted} updated, {ready} ready") != shown:
+            print(shown := progress, flush=True)
+    raise SystemExit(f"{name} was deleted during its rollout")
 
 
-def show(pod: dict[str, Any]) -> None:
-    """Print one line about a pod."""
-    status = pod.get("status", {})
-    where = pod["spec"].get("nodeName", "-")
-    word = "ready" if is_ready(pod) else status.get("phase", "Pending")
-    print(f"{pod['metadata']['name']:40} {word:10} {status.get('podIP', '-'):16} {where}")
+def show_pods(cluster: Client, name: str, namespace: str | None) -> None:
+    for pod in cluster.list("pods", namespace=namespace, labels=f"app={name}"):
+        if "deletionTimestamp" not in pod["metadata"]:
+            print(pod["metadata"]["name"], pod["status"].get("podIP"), pod["spec"].get("nodeName"))
 
 
-def wait_until_ready(cluster: ClusterStub, namespace: str, name: str, replicas: int) -> None:
-    """List once, then follow the changes from that revision, so that none is missed."""
-    labels = f"app={name}"
-    listed = cluster.List(ListRequest(resource=PODS, namespace=namespace, labels=labels))
-    pods = {pod["metadata"]["name"]: pod for pod in map(json.loads, listed.items)}
-    request = WatchRequest(
-        resource=PODS, namespace=namespace, labels=labels, revision=listed.revision
-    )
-    for batch in cluster.Watch(request):
-        for event in batch.events:
-            if event.type == Event.BOOKMARK:
-                continue
-            pod = json.loads(event.object)
-            show(pod)
-            if event.type == Event.DELETED:
-                pods.pop(pod["metadata"]["name"], None)
-            else:
-                pods[pod["metadata"]["name"]] = pod
-        if sum(map(is_ready, pods.values())) >= replicas:
-            return
+def delete(cluster: Client, name: str, namespace: str | None) -> None:
+    try:
+        cluster.delete(f"deployment/{name}", namespace=namespace)
+    except UnavailableError:  # the master was lost, before or after it deleted
+        with suppress(NotFoundError):
+            cluster.delete(f"deployment/{name}", namespace=namespace)
 
 
-def reason(error: Any) -> str:
-    """Return the message of the Kubernetes Status, or gRPC's own where none was sent."""
-    for key, value in error.trailing_metadata() or ():
-        if key == "wherry-status-bin":
-            return str(json.loads(value)["message"])
-    return str(error.details())
-
-
-def main() -> None:
-    """Run the example."""
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="A Deployment over gRPC")
-    parser.add_argument("--endpoint", default="127.0.0.1:6444", metavar="HOST:PORT")
-    parser.add_argument("--ca", type=Path, required=True, help="the cluster's authority (PEM)")
-    parser.add_argument("--cert", type=Path, required=True, help="client certificate (PEM)")
-    parser.add_argument("--key", type=Path, required=True, help="its key (PEM)")
-    parser.add_argument("--namespace", default="default")
+    parser.add_argument("--kubeconfig", help="default: as kubectl")
+    parser.add_argument("--namespace", help="default: that of the context")
     parser.add_argument("--name", default="hello-grpc")
     parser.add_argument("--image", default="nginx")
     parser.add_argument("--replicas", type=int, default=3)
+    parser.add_argument("--timeout", type=float, default=300, help="of the rollout, in seconds")
     parser.add_argument("--delete", action="store_true", help="delete the Deployment at the end")
+    files = parser.add_argument_group("instead of a kubeconfig")
+    files.add_argument("--endpoint", metavar="HOST:PORT", help="default: 127.0.0.1:6444")
+    for flag in ("--ca", "--cert", "--key"):
+        files.add_argument(flag, type=Path, metavar="PEM")
     args = parser.parse_args()
-    credentials = grpc.ssl_channel_credentials(
-        args.ca.read_bytes(), args.key.read_bytes(), args.cert.read_bytes()
-    )
-    with grpc.secure_channel(args.endpoint, credentials) as channel:
-        cluster = ClusterStub(channel)
-        try:
-            cluster.Create(
-                CreateRequest(
-                    resource=DEPLOYMENTS,
-                    namespace=args.namespace,
-                    object=deployment(args.name, args.image, args.replicas),
-                )
-            )
-            wait_until_ready(cluster, args.namespace, args.name, args.replicas)
-            print(f"{args.name}: {args.replicas} pods are ready")
-            if args.delete:
-                cluster.Delete(
-                    DeleteRequest(resource=DEPLOYMENTS, namespace=args.namespace, name=args.name)
-                )
-        except grpc.RpcError as error:
-            raise SystemExit(reason(error)) from error
+    if args.ca and args.cert and args.key:
+        user = StaticCredentials(certificate=args.cert, key=args.key)
+        args.kubeconfig = ClientConfig(
+            f"https://{args.endpoint or '127.0.0.1:6444'}", args.ca, user
+        )
+    elif args.endpoint or args.ca or args.cert or args.key:
+        parser.error("without a kubeconfig, give all of --ca, --cert and --key")
+    return args
+
+
+def main() -> None:
+    args = parse_arguments()
+    with Client(args.kubeconfig) as cluster:
+        cluster.apply(deployment(args.name, args.image, args.replicas), namespace=args.namespace)
+        ready = follow_rollout(cluster, args.name, args.namespace, args.timeout)
+        show_pods(cluster, args.name, args.namespace)
+        print(f"{args.name}: {ready} pods are ready")
+        if args.delete:
+            delete(cluster, args.name, args.namespace)
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except WherryError as error:
+        raise SystemExit(str(error)) from error

@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from urllib.parse import quote
 
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.client.rest import RestApi
+from wherry.client.cluster.asynchronous import AsyncClient
+from wherry.client.cluster.wait import WAIT_S
 from wherry.testing import channel
-from wherry.testing.client import WAIT_S, Client, Connection, WaitError
+from wherry.testing.client import Client, WaitError
 from wherry.testing.faults.controls import Faults, ask
 from wherry.testing.faults.fault import WRITES, Call
 from wherry.testing.no_proxy import no_proxy
@@ -202,7 +203,7 @@ class Cluster(Client):
             raise
         copy = object.__new__(type(self))
         copy._open(control, pid, None)  # of this class
-        copy._served = self._served
+        copy._discovered[:] = self._discovered
         self._forks = [*(each for each in self._forks if not each.closed), copy]
         return copy
 
@@ -260,17 +261,16 @@ class Cluster(Client):
             self._last_words += self._control.recv(8192).decode(errors="replace")
         return UnavailableError(f"the cluster's process has ended\n{self._last_words}".strip())
 
-    def _ask(self, call: Callable[[RestApi], Coroutine[Any, Any, T]]) -> T:
+    def _run(self, method: Callable[..., Coroutine[Any, Any, T]], *args: Any, **options: Any) -> T:
         try:
-            return super()._ask(call)
+            return super()._run(method, *args, **options)
         except UnavailableError:
             self.call("time")  # says more, if the process has ended
             raise
 
-    def _connect(self) -> Connection:
-        if self._connection is None:
-            self.call("time")  # raises if the cluster is frozen, closed or dead
-        return super()._connect()
+    def _open_client(self) -> AsyncClient:
+        self.call("time")  # raises if the cluster is frozen, closed or dead
+        return super()._open_client()
 
     # Time
 

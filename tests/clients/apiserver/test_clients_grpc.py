@@ -5,6 +5,7 @@ import sys
 
 from support import ROOT
 from support.clusters.hollow import HollowCluster
+from support.waiting import until
 
 EXAMPLE = ROOT / "examples" / "grpc_client.py"
 
@@ -29,3 +30,14 @@ def test_a_namespace_that_does_not_exist(hollow: HollowCluster) -> None:
     assert done.returncode == 1
     assert 'namespaces "none" not found' in done.stderr
     assert "Traceback" not in done.stderr
+
+
+def test_a_rollout_that_cannot_end_is_a_failure(hollow: HollowCluster, namespace: str) -> None:
+    quota = {"metadata": {"name": "none"}, "spec": {"hard": {"pods": "0"}}}
+    hollow.ask(f"/api/v1/namespaces/{namespace}/resourcequotas", method="POST", body=quota)
+    path = f"/api/v1/namespaces/{namespace}/resourcequotas/none"
+    until(lambda: hollow.ask(path)[1].get("status"))
+    done = example(hollow, "--namespace", namespace, "--timeout", "0.5")
+    assert done.returncode == 1
+    assert "timed out" in done.stderr
+    assert "pods are ready" not in done.stdout

@@ -11,7 +11,7 @@ from typing import Any, Final
 from wherry.api.kinds import Kind
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.config_file import Warn, documents
-from wherry.process.manifest import parse_manifest
+from wherry.system.manifest import parse_manifest
 from wherry.system.text import decode
 
 NO_OBJECTS: Final = "{apiVersion: v1, kind: List, items: []}"

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from wherry.api import Json
 from wherry.api.errors import BadRequestError
-from wherry.process.manifest import parse_manifest
+from wherry.system.manifest import parse_manifest
 
 MAX_OBJECTS: Final = 200
 _FIRST: Final = ("Namespace", "CustomResourceDefinition")

@@ -5,7 +5,7 @@ import pytest
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import Kind
-from wherry.testing.manifests import read
+from wherry.client.cluster.manifests import read
 from wherry.testing.report import is_ready
 
 WIDGET = Kind("example.com", "v1", "Widget", "widgets")

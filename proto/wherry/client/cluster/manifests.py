@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from wherry.api import Object
 from wherry.api.errors import ConfigError
-from wherry.process.manifest import flatten, parse_manifest
+from wherry.system.manifest import flatten, parse_manifest
 from wherry.system.text import read_text
 
 Source = str | os.PathLike[str] | Mapping[str, Any] | Iterable[Mapping[str, Any]]

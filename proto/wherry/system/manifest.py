@@ -1,13 +1,13 @@
 """Reads the Kubernetes objects of a YAML or JSON text, as `kubectl apply -f` does. Pure.
 
-The manifests directory, the test kit and the dashboard all read with it. Each then checks the
+The manifests directory, the client and the dashboard all read with it. Each then checks the
 fields that it needs.
 """
 
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from wherry.process.config_file import Warn, documents, is_json, name_repeats
+from wherry.system.documents import Warn, documents, is_json, name_repeats
 
 
 class Item(NamedTuple):

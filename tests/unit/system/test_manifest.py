@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.process.manifest import parse_manifest
+from wherry.system.manifest import parse_manifest
 
 
 @pytest.mark.parametrize(
