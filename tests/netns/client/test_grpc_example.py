@@ -8,11 +8,11 @@ from contextlib import contextmanager
 
 import pytest
 
-from support import ROOT
+from support import ROOT, released
 from support.clusters.master_hosts import machines
 from support.waiting import until
 
-pytestmark = pytest.mark.needs("kubectl")
+pytestmark = [pytest.mark.needs("kubectl"), pytest.mark.release]
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +34,7 @@ def waiting_example(three, name, *flags):
     if "m3" not in three.running:
         three.up("m3", "--runtime", "hollow")
     until(lambda: three.kubectl("m3", "get", "endpoints", "kubernetes").count(":6443") == 3)
-    assert three.kubectl("m1", "cordon", "-l", "kubernetes.io/hostname")
+    assert three.kubectl("m2", "cordon", "-l", "kubernetes.io/hostname")
     command = [*three.hosts.hosts["m2"].enter, sys.executable, ROOT / "examples/grpc_client.py"]
     command += ["--kubeconfig", three.data("ann"), "--name", name, "--replicas=1", *flags]
     with subprocess.Popen(
@@ -49,12 +49,12 @@ def waiting_example(three, name, *flags):
 
 def finish(three, process, name):
     assert process.poll() is None
-    until(lambda: three.kubectl("m1", "uncordon", "-l", "kubernetes.io/hostname"))
+    until(lambda: three.kubectl("m2", "uncordon", "-l", "kubernetes.io/hostname"))
     output = process.communicate(timeout=180)[0]
     assert process.returncode == 0, output
     assert output.endswith(f"{name}: 1 pods are ready\n")
     ready = "-o=jsonpath={.status.readyReplicas}"
-    assert three.kubectl("m1", "get", "deployment", name, "-n", "shop", ready) == "1"
+    assert three.kubectl("m2", "get", "deployment", name, "-n", "shop", ready) == "1"
 
 
 def test_a_frozen_master(three):
@@ -73,7 +73,6 @@ def test_a_master_that_ends(three, end):
         finish(three, process, end)
 
 
-@pytest.mark.release
 def test_a_master_that_answers_but_has_lost_the_store(three):
     rule = "-p tcp -m multiport --ports 2380,2381 -j DROP"
     with waiting_example(three, "cut") as process:
@@ -82,3 +81,19 @@ def test_a_master_that_answers_but_has_lost_the_store(three):
             finish(three, process, "cut")
         finally:
             three.shell("m3", f"iptables -D INPUT {rule}")
+
+
+def test_beside_a_master_and_a_node_from_before_the_public_listener(three, tmp_path):
+    old = released.checkout(released.FIFTH, tmp_path)
+    three.stop("m1")
+    flags = ("--runtime=hollow", "--nodes=1", "--name=m1", "--address", three.address("m1"))
+    three.up("m1", *flags, python=old)
+    with waiting_example(three, "mixed") as process:
+        three.kill("m3")  # m1 comes next in the client's list, and does not speak gRPC there
+        finish(three, process, "mixed")
+    with waiting_example(three, "old-agent") as process:
+        os.kill(pid := three.pid("m1", "apiserver"), signal.SIGSTOP)  # its agent needs a new one
+        try:
+            finish(three, process, "old-agent")
+        finally:
+            os.kill(pid, signal.SIGCONT)

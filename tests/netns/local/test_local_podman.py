@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -14,6 +15,7 @@ from support.waiting import until
 
 pytestmark = pytest.mark.needs("podman", "mmdebstrap", "busybox", "curl")
 INGRESS = ("curl", "-sf", "--max-time", "20", "-H", "Host: shop.example", "http://127.0.0.1:8080")
+OVER_GRPC = (sys.executable, "-c", "from wherry.client import Client; print(Client().list('pods'))")
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +41,10 @@ def test_one_node_as_the_manual_has_it(desk: Desk) -> None:
     desk.wait("kept", *FETCH)
     assert "shop" in desk.run("wherry", "why", "deployment", "shop")
     assert "kubernetes-admin" in desk.run("wherry", "history", "deployment", "shop")
+    (desk.folder / "ann").write_text(
+        desk.attempt("wherry", "user", "add", "ann", "--namespace=ann").stdout
+    )
+    assert desk.run("env", "KUBECONFIG=ann", *OVER_GRPC).strip() == "[]"
     listening = desk.run("ss", "-Hltn").splitlines()
     assert {line.split()[3].rpartition(":")[0] for line in listening} == {"127.0.0.1"}
     assert "exists" in desk.attempt("wherry", "local", "create").stderr
@@ -64,6 +70,7 @@ def test_three_masters_and_two_nodes(desk: Desk) -> None:
 
     desk.engine("kill", "wherry-dev-master-1")
     desk.wait("labeled", "kubectl", "label", "--overwrite", "pod", "client", "without=master-1")
+    desk.wait("without", *OVER_GRPC)
     desk.wait("kept", *FETCH)
     desk.wait("kept", *INGRESS)
     assert "no majority" in desk.run("wherry", "local", "stop", "dev", "master-2")

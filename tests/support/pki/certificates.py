@@ -12,6 +12,7 @@ class TestPki:
     """Writes `NAME.crt`, `NAME.key` and `ca.crt` into a directory."""
 
     __test__ = False
+    hosts: tuple[str, ...] = ("127.0.0.1", "localhost")
 
     def __init__(self, directory: Path, name: str = "test-ca") -> None:
         self._directory = directory
@@ -23,8 +24,8 @@ class TestPki:
     def files(
         self, user: str, groups: tuple[str, ...] = (), *, server: bool = False, name: str = ""
     ) -> TlsFiles:
-        """Issue a certificate; a server's is for 127.0.0.1 and localhost."""
-        hosts = ("127.0.0.1", "localhost") if server else ()
+        """Issue a certificate; a server's is for `hosts`."""
+        hosts = self.hosts if server else ()
         subject = Subject(user, groups, hosts, server=server, client=True)
         pair = issue(self._ca, subject, now_s=self._now_s)
         stem = self._directory / (name or user.replace(":", "-"))
