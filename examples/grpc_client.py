@@ -45,13 +45,15 @@ def follow_rollout(cluster: Client, name: str, namespace: str | None, timeout: f
             return wanted
         if (progress := f"{name}: {updated} of {wanted} updated, {ready} ready") != shown:
             print(shown := progress, flush=True)
+            show_pods(cluster, name, namespace)
     raise SystemExit(f"{name} was deleted during its rollout")
 
 
 def show_pods(cluster: Client, name: str, namespace: str | None) -> None:
     for pod in cluster.list("pods", namespace=namespace, labels=f"app={name}"):
         if "deletionTimestamp" not in pod["metadata"]:
-            print(pod["metadata"]["name"], pod["status"].get("podIP"), pod["spec"].get("nodeName"))
+            node = pod["spec"].get("nodeName", "no node")
+            print(f"  {pod['metadata']['name']}: {pod['status']['phase']} on {node}", flush=True)
 
 
 def delete(cluster: Client, name: str, namespace: str | None) -> None:

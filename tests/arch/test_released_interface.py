@@ -216,13 +216,26 @@ def test_routes(revision):
     proto = "proto/wherry/wire/v1/cluster.proto"
     resources = "tests/support/objects/api_resources.txt"
     moved = revision in (released.FIRST, released.SECOND)
-    for then, now in [
-        ("tests/support/api_resources.txt" if moved else resources, resources),
-        (proto, proto),
+    for then, now, parse in [
+        ("tests/support/api_resources.txt" if moved else resources, resources, statements),
+        (proto, proto, declarations),
     ]:
         (old,) = released.texts(revision, then).values()
-        assert statements(old) - statements((ROOT / now).read_text()) == set()
+        assert parse(old) - parse((ROOT / now).read_text()) == set()
 
 
 def statements(text: str) -> set[tuple[str, ...]]:
     return {tuple(line.partition("//")[0].split()) for line in text.splitlines()}
+
+
+def declarations(proto: str) -> set[tuple[str, ...]]:
+    """Return each method, field and value with the blocks around it, whatever the line breaks."""
+    found, blocks = set(), []
+    for text, end in re.findall(r"([^{};]*)([{};])", re.sub("//.*", "", proto)):
+        if end == "{":
+            blocks.append(" ".join(text.split()))
+        elif end == "}":
+            blocks.pop()
+        else:
+            found.add((*blocks, *text.split()))
+    return found

@@ -387,18 +387,18 @@ def test_the_state_at_a_future_revision_cannot_be_told() -> None:
 @pytest.mark.parametrize(
     ("limit", "sizes"), [(0, [3] * 6 + [2]), (500, [3] * 6 + [2]), (2, [2] * 10)]
 )
-def test_a_page_ends_at_its_bytes(source: str, limit: int, sizes: list[int]) -> None:
+def test_a_page_stays_within_its_bytes(source: str, limit: int, sizes: list[int]) -> None:
     async def test(w: World) -> None:
         names = [f"c{number:02}" for number in range(20)]
         for name in names:
             await w.create(kinds.CONFIG_MAP, "default", name=name, data={"k": "x" * 10_000})
-        pages = [await page(w, limit=limit, most_bytes=25_000)]
+        pages = [await page(w, limit=limit, most_bytes=35_000)]
         if source != "cache":
             await w.api.delete(kinds.CONFIG_MAP, names[-1], "default")
             await page(w)  # waits for the cache
         while token := pages[-1].continue_token:
             assert pages[-1].remaining == 20 - sum(len(each.items) for each in pages)
-            pages.append(await page(w, limit=limit, most_bytes=25_000, continue_token=token))
+            pages.append(await page(w, limit=limit, most_bytes=35_000, continue_token=token))
         assert [len(each.items) for each in pages] == sizes
         assert list(state([raw for each in pages for raw in each.items])) == names
 

@@ -9,7 +9,7 @@ import pytest
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ExpiredError, UnavailableError
 from wherry.api.kinds import CONFIG_MAP
-from wherry.client.cluster.watch import ResumingWatch
+from wherry.client.cluster.watch import RENEW_S, ResumingWatch
 from wherry.client.fake import FakeApi
 
 
@@ -94,7 +94,8 @@ def test_a_watch_without_any_master_raises():
         async with api.events() as events:
             await take(events, 1)
             api.away = True
-            with pytest.raises(UnavailableError):
-                await anext(events)
+            with pytest.raises(UnavailableError, match="10 s: away"):
+                async with asyncio.timeout(RENEW_S + 11):
+                    await anext(events)
 
     run(main())

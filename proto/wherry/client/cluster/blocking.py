@@ -6,6 +6,7 @@ import threading
 import time
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping
+from concurrent.futures import CancelledError
 from functools import partial
 from typing import Any, Literal, Self, TypeVar
 
@@ -244,6 +245,8 @@ class _Session:
         future = asyncio.run_coroutine_threadsafe(call, self._loop)
         try:
             return future.result()
+        except CancelledError:
+            raise UnavailableError("the client was closed") from None
         finally:
             future.cancel()
 

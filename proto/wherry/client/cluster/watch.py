@@ -3,13 +3,12 @@
     list --> watch from the last revision --ended, lost, or `RENEW_S` old--> watch again
       ^-------- that revision is compacted; the difference of the lists becomes events
 
-A master that has lost the store keeps its watches open and sends nothing. Opening a watch leaves
-such a master, so each is renewed regularly.
+A master that has lost the store keeps its watches open and sends nothing. A list fails there, which
+moves the client on, so each watch is renewed regularly after a list of one object.
 """
 
 import asyncio
 import json
-import math
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, NamedTuple, cast
@@ -26,6 +25,8 @@ from wherry.client.api import Api, EventType, WatchEvent
 from wherry.client.backoff import Backoff
 
 RENEW_S: Final = 30.0
+_PAUSE_S: Final = 0.1
+_TRANSIENT: Final = (UnavailableError, TooManyRequestsError, TimeoutStatusError)
 _Batches = AsyncGenerator[Sequence[WatchEvent], None]
 
 
@@ -59,33 +60,40 @@ class ResumingWatch:
             UnavailableError: no server has answered for `patience_s`.
             StatusError: the list or the watch is refused.
         """
-        now = asyncio.get_running_loop().time
-        backoff, failing_since = Backoff(None, first_s=0.05, most_s=1.0), math.inf
         while True:
+            for event in await self._reconnect(patience_s):
+                yield event
             try:
-                if self._revision is None:
-                    for event in await self._list():
-                        yield event
-                elif math.isfinite(failing_since):
-                    await self._probe()
-                failing_since = math.inf
                 async with aclosing(self._follow()) as events:
                     async for event in events:
-                        backoff.reset()
                         yield event
             except ExpiredError:
                 self._revision = None
-            except (UnavailableError, TooManyRequestsError, TimeoutStatusError):
-                failing_since = min(failing_since, now())
-                if now() - failing_since >= patience_s:
-                    raise
-            await asyncio.sleep(backoff.next_s())
+            except _TRANSIENT:
+                pass
+            await asyncio.sleep(_PAUSE_S)
 
-    async def _probe(self) -> None:
-        """Raise unless a server answers: a watch without events cannot show that."""
+    async def _reconnect(self, patience_s: float) -> list[Event]:
+        """Wait until a server answers a list, since a watch without events cannot show that.
+
+        Without a revision to resume from, return the changes that the whole list shows.
+        """
+        backoff, why = Backoff(None, first_s=_PAUSE_S, most_s=1.0), ""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(patience_s):
+                while True:
+                    try:
+                        return await (self._list() if self._revision is None else self._probe())
+                    except (*_TRANSIENT, ExpiredError) as error:
+                        why = f": {error}"
+                    await asyncio.sleep(backoff.next_s())
+        raise UnavailableError(f"no API server has answered for {patience_s:g} s{why}")
+
+    async def _probe(self) -> list[Event]:
         await self._api.list(
             self._kind, self._namespace, labels=self._labels, fields=self._fields, limit=1
         )
+        return []
 
     async def _list(self) -> list[Event]:
         found = await self._api.list(
@@ -120,7 +128,6 @@ class ResumingWatch:
                     self._revision = event.revision
                     if event.type is not EventType.BOOKMARK:
                         yield self._record(event)
-        await self._probe()  # the call may never have reached a server
 
     def _record(self, event: WatchEvent) -> Event:
         obj = json.loads(event.object)
