@@ -31,6 +31,9 @@ from wherry.controllers.manifests.masters import OtherMasters
 
 LEASE_NAME: Final = "kube-controller-manager"
 _DEPLOYER: Final = "deploy-controller"
+_MAX_RETRY_S: Final = 60.0
+"""As for Kubernetes' Job controller. Each failed pass doubles a key's back-off, also a pass that a
+pod's change has caused, so half a minute without a webhook is enough to reach this bound."""
 
 
 class ControllerManager:
@@ -127,6 +130,7 @@ class ControllerManager:
                     rng=self._rng,
                     events=events,
                     workers=row.workers,
+                    most_delay_s=_MAX_RETRY_S,
                 )
                 drivers.append(driver)
         if self._config.manifests is not None:

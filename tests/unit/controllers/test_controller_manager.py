@@ -21,6 +21,7 @@ from support.objects.workloads import Json, template, view
 from support.virtual_loop import VirtualClock, run
 from support.waiting import eventually
 from wherry.api import kinds
+from wherry.api.errors import InternalError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Pod
 from wherry.api.times import format_micro_time, format_time, parse_time
@@ -778,3 +779,21 @@ def test_a_deployment_tells_that_its_replica_set_is_refused() -> None:
         await eventually(lambda: progress(cluster) == ["NewReplicaSetAvailable"])
 
     play(registry, story)
+
+
+def test_a_refused_write_is_retried_within_a_minute_however_often_it_failed() -> None:
+    async def refuse(*_: Any, **__: Any) -> bytes:
+        raise InternalError("failed calling webhook")
+
+    async def story(c: Cluster) -> None:
+        await c.create(kinds.REPLICA_SET, deployment(0))
+        c.api.create = refuse
+        for replicas in range(1, 21):
+            await c.patch(kinds.REPLICA_SET, "web", {"spec": {"replicas": replicas}})
+            await asyncio.sleep(1)
+        assert not c.all(kinds.POD)
+        del c.api.create
+        await asyncio.sleep(70)
+        assert len(c.all(kinds.POD)) == 20
+
+    play(fake, story, agent=False)
