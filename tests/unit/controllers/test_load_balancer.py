@@ -287,6 +287,24 @@ async def test_an_installed_metallb_gets_its_services(c: Cluster) -> None:
 
 
 @story
+async def test_an_address_that_metallb_removes_is_not_written_again(c: Cluster) -> None:
+    await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10-192.0.2.11"})
+    names = {"plural": "ipaddresspools", "kind": "IPAddressPool"}
+    pools = definition(group="metallb.io", names=names)
+    await c.api.create(CUSTOM_RESOURCE_DEFINITION, orjson.dumps(pools))
+    await c.install("quay.io/metallb/controller:v0.15.2")
+    for name in "ab":
+        assert await c.add(name) == "192.0.2.10"
+        await c.patch(SERVICE, name, status={"loadBalancer": {"ingress": None}})
+        assert "give MetalLB an IPAddressPool, or start it with --lb-class" in await c.shown(name)
+    await c.patch(SERVICE, "a", status={"loadBalancer": {"ingress": [{"ip": "192.0.2.50"}]}})
+    assert (await c.shown("a"), condition_of(await c.get("a"))) == ("192.0.2.50", None)
+    await c.api.delete(DEPLOYMENT, "controller", SPACE)
+    await c.install("quay.io/metallb/controller:v0.15.2", "--lb-class=metallb.io/metallb")
+    assert await c.shown("b") == "192.0.2.10"
+
+
+@story
 async def test_servicelbs_labels_choose_the_nodes(c: Cluster) -> None:
     enable, pool = "svccontroller.k3s.cattle.io/enablelb", "svccontroller.k3s.cattle.io/lbpool"
     assert await c.add("a") == BOTH

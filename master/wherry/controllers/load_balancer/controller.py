@@ -61,6 +61,11 @@ _HOST_PORT: Final = "hostPort"
 _METALLB: Final = "metallb"
 _METALLB_POOLS: Final = "ipaddresspools.metallb.io"
 _SERVICE: Final = "service"
+_LEFT_TO_METALLB: Final = Decision(
+    "LeftToMetalLB",
+    obstacle="MetalLB has removed Wherry's address, because it serves every Service without a "
+    "loadBalancerClass: give MetalLB an IPAddressPool, or start it with --lb-class",
+)
 
 
 def _balanced(service: Service) -> tuple[str, ...]:
@@ -157,7 +162,9 @@ class LoadBalancerController:
         actions: list[Action] = []
         for service in services:
             chosen = _class_of(service, settings, metallb=bool(metallb))
-            if chosen == POOL:
+            if chosen in (POOL, NODES) and "" in metallb and _is_cleared_by_metallb(service):
+                actions += _publish(service, _LEFT_TO_METALLB, env.now)
+            elif chosen == POOL:
                 actions += _publish(service, allocator.from_pool(service), env.now)
             elif chosen == NODES:
                 actions += _publish(service, _from_nodes(allocator, service, env.caches), env.now)
@@ -176,6 +183,17 @@ def _installed_metallb(caches: Caches) -> set[str]:
     if caches[CUSTOM_RESOURCE_DEFINITION].get(_METALLB_POOLS) is None:
         return set()
     return metallb_classes(caches[DEPLOYMENT].by_index(_METALLB, _ALL))
+
+
+def _is_cleared_by_metallb(service: Service) -> bool:
+    """Tell whether a Service without a class has lost the address that this controller wrote.
+
+    MetalLB removes each address that is in none of its pools, so writing it again would never end.
+    """
+    condition = condition_of(service)
+    if condition is None or service.spec.load_balancer_class or addresses_of(service):
+        return False
+    return condition.status == "True" or condition.reason == _LEFT_TO_METALLB.reason
 
 
 def _class_of(service: Service, settings: Settings, *, metallb: bool = True) -> str:
