@@ -447,6 +447,7 @@ def approved(subject: Subject, tmp_path: Path, **more: Any) -> bytes | str:
     status = {}
 
     async def run(w: World) -> None:
+        await w.create(NODE, name="n1")
         for name, ip in (("kubernetes", "10.96.0.1"), ("minio", "10.96.0.9")):
             await w.create(
                 SERVICE, "default", name=name, spec={"clusterIP": ip, "ports": [{"port": 443}]}
@@ -483,6 +484,13 @@ def test_kubelet_serving_signs_names_of_services_for_server_use_only(tmp_path: P
     assert subject_of(approved(asked, tmp_path, signer=SERVING)) == MINIO
 
 
+def test_kubelet_serving_gives_a_registered_nodes_name_to_no_other_user(tmp_path: Path) -> None:
+    why = approved(replace(MINIO, user="system:node:n1"), tmp_path, signer=SERVING)
+    assert why.startswith("only node n1 may ask")
+    made_up = replace(MINIO, user="system:node:n2")
+    assert subject_of(approved(made_up, tmp_path, signer=SERVING)) == made_up
+
+
 def test_kubelet_serving_signs_no_host_of_an_api_server(tmp_path: Path) -> None:
     names = (
         "Kubernetes.default.svc.",
@@ -504,6 +512,7 @@ def test_kubelet_serving_signs_no_host_of_an_api_server(tmp_path: Path) -> None:
         (SERVING, {"server": False}, "must include 'server auth'"),
         (SERVING, {"hosts": ()}, "subjectAltName is required"),
         (SERVING, {"hosts": ("::ffff:10.0.0.1",)}, "expect an API server"),
+        (SERVING, {"hosts": ("::",)}, "no server has the address"),
         (SERVING, {"user": "system:store"}, "does not begin with system:node:"),
         (SERVING, {"groups": ("system:nodes", "system:masters")}, "organization is not"),
         *(

@@ -209,6 +209,8 @@ def _serving_hosts(request: Request, reserved: frozenset[str]) -> str:
         return "DNS or IP subjectAltName is required"
     if invalid := [repr(name) for name in request.dns if not _DNS_NAME.fullmatch(name)]:
         return f"invalid DNS names: {_list(invalid)}"
+    if nobodys := [ip for ip in request.ips if _is_nobodys(ip)]:
+        return f"no server has the address {_list(nobodys)}: remove it from the request"
     if taken := [host for host in hosts if is_reserved(host, reserved)]:
         return f"clients expect an API server at {_list(taken)}: remove that from the request"
     return ""

@@ -8,7 +8,7 @@ import base64
 import logging
 from typing import Final
 
-from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST
+from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, NODE
 from wherry.control.framework import (
     NOTHING,
     Environment,
@@ -28,13 +28,21 @@ from wherry.controllers.certificates.policy import (
     DENIED,
     FAILED,
     Order,
+    asking_node,
     has,
     lifetime_s,
     order,
 )
 from wherry.controllers.views import SigningRequest
 from wherry.pki.certificates import sign
-from wherry.pki.node import API_CLIENT, KUBELET_CLIENT, KUBELET_SERVING, SIGNER
+from wherry.pki.node import (
+    API_CLIENT,
+    KUBELET_CLIENT,
+    KUBELET_SERVING,
+    NODE_PREFIX,
+    SIGNER,
+    why_no_node_name,
+)
 from wherry.pki.request import validity
 from wherry.pki.subject import KeyPair
 
@@ -74,6 +82,9 @@ class CSRSigningController:
         left_s = self._ca_until_s - env.now
         if isinstance(wanted, str):
             return self._failed(csr, "SignerValidationFailure", wanted, env.now)
+        if node := await _impersonated_node(csr, wanted, env):
+            why = f"only node {node} may ask for its serving certificate: use another common name"
+            return self._failed(csr, "SignerValidationFailure", why, env.now)
         if left_s <= 0:
             why = "the cluster's authority has expired"
             return self._failed(csr, "AuthorityExpired", why, env.now)
@@ -105,3 +116,14 @@ class CSRSigningController:
 
     def _failed(self, csr: SigningRequest, reason: str, why: str, now: float) -> Result:
         return Result([add_condition(csr, condition(FAILED, reason, why, now), "status")])
+
+
+async def _impersonated_node(csr: SigningRequest, wanted: Order, env: Environment) -> str:
+    """Return the registered Node for whose serving certificate another user asks, or "".
+
+    The API server knows an agent by its common name alone, because a node's address may change.
+    """
+    name = wanted.subject.user.removeprefix(NODE_PREFIX)
+    if csr.spec.signer_name != KUBELET_SERVING or name == asking_node(csr):
+        return ""
+    return name if not why_no_node_name(name) and await env.fetch(NODE, name) else ""

@@ -131,7 +131,7 @@ class _Stream(asyncio.Protocol):
         self._accept = accept
         self._dialled = dialled
         self._trust = trust
-        self.refused = False
+        self.refusal = ""
         self._loop = asyncio.get_running_loop()
         self._handler: Handler | None = None
         self._transport: asyncio.Transport | None = None
@@ -157,8 +157,12 @@ class _Stream(asyncio.Protocol):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _USER_TIMEOUT_MS)
         tls = transport.get_extra_info("ssl_object")
         if self._trust is not None and tls is not None and not self._trust.admit(self, tls):
-            log.warning("refused: its authority is not trusted any more")
-            self.refused = True
+            self.refusal = "its authority is not trusted any more"
+        elif self._dialled and self.identity and self.identity.user.startswith("system:node:"):
+            # The cluster's signers give others server certificates, but only with such a subject.
+            self.refusal = f"{self.identity.user!r} is not a store"
+        if self.refusal:
+            log.warning("refused: %s", self.refusal)
             stream.abort()
             return
         self._handler = self._accept(self)
@@ -300,8 +304,8 @@ class Sockets:
                 server_hostname=host,
                 ssl_handshake_timeout=3.0,
             )
-            if stream.refused:
-                raise ConnectionAbortedError(f"{endpoint}: its authority is not trusted any more")
+            if stream.refusal:
+                raise ConnectionAbortedError(f"{endpoint}: {stream.refusal}")
         return stream
 
     async def listen(self, endpoint: str, accept: Accept) -> Listener:
