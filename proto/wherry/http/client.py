@@ -22,7 +22,7 @@ _CHUNK = 64 * 1024
 _NAME = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
 _LENGTH = re.compile(rb"content-length:[ \t]*(\d+)[ \t]*", re.IGNORECASE)
 _CHUNKED = re.compile(rb"transfer-encoding:[ \t]*chunked[ \t]*", re.IGNORECASE)
-_SPACED_NAME = re.compile(rb"[-\w]+ [-\w ]*:")
+_SPACED_NAME = re.compile(rb"[^: ]+ [^:]*:")
 _WORDS = {
     asyncio.IncompleteReadError: "EOF",
     asyncio.LimitOverrunError: f"net/http: server response headers exceeded {HEAD_BYTES} bytes",
@@ -205,9 +205,12 @@ def _normalize_head(lines: list[bytes]) -> bytes:
             unfolded[-1] += b" " + line.strip()
         else:
             unfolded.append(line)
-    is_chunked = any(map(_CHUNKED.fullmatch, unfolded))
-    kept, lengths = [], set()
-    for line in unfolded:
+    status, *headers = unfolded or [b""]
+    if status.startswith(b"HTTP/1.0"):  # which has no chunks
+        headers = [line for line in headers if not _CHUNKED.fullmatch(line)]
+    is_chunked = any(map(_CHUNKED.fullmatch, headers))
+    kept, lengths = [re.sub(rb" +", b" ", status, count=1)], set()
+    for line in headers:
         if length := _LENGTH.fullmatch(line):
             if is_chunked or length[1] in lengths:
                 continue

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from wherry.pki.chain.certificate import Certificate
 
 log = logging.getLogger(__name__)
+_CIPHERS: Final = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
+"""The suites of TLS 1.2 that both Go and Python offer by default."""
 _LOOSE_PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----")
 
 
@@ -55,6 +57,8 @@ def verifying_context(bundle: bytes | None, *, legacy: Legacy | None = None) -> 
     context.bundle, context.legacy = bundle, legacy
     context.options |= ssl.OP_NO_RENEGOTIATION
     context.check_hostname = False
+    if legacy is None:
+        context.set_ciphers(_CIPHERS)
     if bundle is None:
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.load_default_certs()
@@ -132,10 +136,12 @@ class _VerifyingSocket(ssl.SSLSocket):
     def do_handshake(self, block: bool = False) -> None:  # noqa: FBT001, FBT002
         if vars(self).get("_sslobj") is None:  # `send` would not encrypt
             raise ssl.SSLError(ssl.SSL_ERROR_SSL, "the socket has no TLS connection")
-        super().do_handshake(block)
         try:
+            super().do_handshake(block)
             _verify_connection(self)
-        except ssl.SSLError:
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            raise
+        except OSError:
             self.close()  # a failed `connect` would leave a plain socket
             raise
         self._is_verified = True

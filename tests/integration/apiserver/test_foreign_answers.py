@@ -166,6 +166,13 @@ DENIALS = {
         b"apiVersion: admission.k8s.io/v1\nkind: AdmissionReview\n"
         b"response: {uid: UID, allowed: no, status: {message: not so}}\n",
     ),
+    "two YAML documents": (b"---\n" + denial() + b"\n---\n",),
+    "two spaces before the status": (denial(), PLAIN.replace(b" 200", b"  200")),
+    "a dot and a space in a header's name": (denial(), with_header(b"X.y z: 1")),
+    "HTTP/1.0 that claims chunks": (
+        denial(),
+        with_header(b"Transfer-Encoding: chunked").replace(b"1.1", b"1.0"),
+    ),
     "text/html": (denial(), with_header(b"Content-Type: text/html")),
     "gzip": (denial(), with_header(b"Content-Encoding: gzip"), gzip.compress),
     "a doubled length": (denial(), with_header(b"content-length:SIZE")),

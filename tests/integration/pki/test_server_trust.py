@@ -105,6 +105,20 @@ def test_a_socket_sends_nothing_after_a_refused_connect():
             stream.sendall(b"secret")
 
 
+def test_a_socket_is_closed_when_the_server_has_only_a_cipher_that_go_lacks():
+    server = d.server_showing(GOOD)
+    server.maximum_version = ssl.TLSVersion.TLSv1_2
+    server.set_ciphers("ECDHE-ECDSA-AES256-SHA384:ECDHE-RSA-AES256-SHA384")
+    assert not d.refusal(verifying_context(BUNDLE, legacy=Legacy.KUBECONFIG), server)
+    with (
+        serving(server) as (address, _),
+        verifying_context(BUNDLE).wrap_socket(socket.socket(), server_hostname=d.HOST) as stream,
+    ):
+        with pytest.raises(ssl.SSLError):
+            stream.connect(address)
+        assert stream.fileno() == -1
+
+
 @pytest.mark.parametrize("use", ["read", "write"])
 def test_a_memory_connection_verifies_without_an_explicit_handshake(use):
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()

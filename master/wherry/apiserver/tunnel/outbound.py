@@ -31,6 +31,8 @@ from wherry.pki.tls import modification_times
 
 Headers = Sequence[tuple[str, str]]
 API_SERVER: Final = User("system:apiserver", ("system:masters",))
+_INLINE_BYTES: Final = 64 << 10
+"""A longer answer is converted in a thread: a megabyte of YAML takes a second."""
 _MAX_BYTES: Final = 64 << 20
 _MAX_IDLE: Final = 25
 """The most idle connections that are kept to one endpoint, as in client-go."""
@@ -138,6 +140,8 @@ class Outbound:
         if not 200 <= status <= 206:
             text = answer[:200].decode(errors="replace").strip()
             raise UnavailableError(f"the server responded with the status code {status}: {text!r}")
+        if len(answer) > _INLINE_BYTES:
+            return await asyncio.to_thread(to_json, answer)
         return to_json(answer)
 
     async def fetch(

@@ -52,6 +52,7 @@ def to_json(body: bytes) -> bytes:
     if len(body) > _MAX_YAML_BYTES:
         raise UnavailableError(f"the answer is not JSON, and longer than {_MAX_YAML_BYTES} bytes")
     try:
-        return msgspec.json.encode(yaml_text.decode(body)[0])
+        documents = yaml_text.decode_all(body)
     except UnreadableError:
         return body
+    return msgspec.json.encode(documents[0].value) if documents else body
