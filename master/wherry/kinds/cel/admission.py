@@ -4,14 +4,14 @@ Source: kubernetes `apiserver/pkg/admission/plugin/cel/compile.go` and `composit
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from wherry.kinds.cel import later
 from wherry.kinds.cel.checker import Checked, check
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.program import Program
-from wherry.kinds.cel.types import DYN, Schema, Type, type_of
+from wherry.kinds.cel.types import DYN, Record, Schema, Type, type_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,13 +74,14 @@ class Compiler:
         self, spec: Mapping[str, Any], obj: Type = DYN, params: Type = DYN, *, strict: bool = False
     ) -> None:
         self._strict = strict
+        namespace = type_of({"$ref": "io.k8s.api.core.v1.Namespace"})
         self._types = {
             "object": obj,
             "oldObject": obj,
             "request": type_of(_REQUEST),
-            "namespaceObject": type_of({"$ref": "io.k8s.api.core.v1.Namespace"}),
+            "namespaceObject": replace(namespace, schema=namespace.schema | {"nullable": True}),
         } | ({"params": params} if "paramKind" in spec else {})
-        self._variables = {"variables": Type("object")}
+        self._variables: dict[str, Type] = {}
         self._definitions: dict[str, Checked] = {}
         self.errors: dict[int, CompileError] = {}
         """The compile errors of `spec.variables`, by the variable's index."""
@@ -105,7 +106,11 @@ class Compiler:
         Raises:
             CompileError: its syntax or its types are wrong.
         """
-        types = self._types | (self._variables if purpose.variables else {})
+        types = dict(self._types)
+        if purpose.variables:
+            # `variables.x` is also declared as one name, because a field cannot have every type.
+            members = {k.removeprefix("variables."): typ for k, typ in self._variables.items()}
+            types |= {"variables": Record("object", members=members), **self._variables}
         types |= _AUTHORIZER if purpose.authorizer else {}
         checked = check(text, types, patches=purpose.patches)
         gives = purpose.gives

@@ -24,6 +24,8 @@ from wherry.kinds.custom.pattern import compiled
 from wherry.wire.cel import syntax_pb2
 from wherry.wire.cel.syntax_pb2 import Expr
 
+TESTED_VARIABLES: Final = "__defined"
+"""The name of `variables` in `has(variables.x)`. It is as long, so errors keep their columns."""
 _IMPORTS: Final = (duration_pb2.DESCRIPTOR, struct_pb2.DESCRIPTOR, timestamp_pb2.DESCRIPTOR)
 _SCALARS: Final = {
     "bool": Field.TYPE_BOOL,
@@ -101,6 +103,10 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
     if patches:
         messages.add_patch_types(engine.parse(text))
         text = _INITIALIZER.sub(_as_object, text)
+    if "variables" in variables and words >= {"variables", "has"}:
+        text = _mark_presence_tests(text)
+        named[TESTED_VARIABLES] = variables["variables"]
+        words |= {TESTED_VARIABLES}
     declared = [
         {"name": name, **messages.declare(typ)}
         for name, typ in {**named, **variables}.items()
@@ -115,12 +121,28 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
         for name, overloads in DECLARED.items()
         if name.strip("_").rpartition(".")[2] in text
     ]
-    found = engine.check(text, messages.pool(), declared, functions)
+    try:
+        found = engine.check(text, messages.pool(), declared, functions)
+    except CompileError as error:
+        raise CompileError(str(error).replace(TESTED_VARIABLES, "variables")) from error
     types = {node: messages.read(typ) for node, typ in found.type_map.items()}
     _follow_schemas(found.expr, variables, types)
     checked = Checked(found.expr, types, source, found.source_info.positions)
     _check_literals(checked)
     return checked
+
+
+def _mark_presence_tests(text: str) -> str:
+    """Replace `variables` by `TESTED_VARIABLES` in each `has(variables.x)`.
+
+    The engine's checker would resolve `variables.x` as one name, and drop the `has`.
+    """
+    parsed = engine.parse_with_positions(text)
+    for node in tree.walk_unshadowed(parsed.expr, "variables"):
+        if node.select.test_only and node.select.operand.ident.name.lstrip(".") == "variables":
+            start = parsed.source_info.positions[node.select.operand.id]
+            text = text[:start] + text[start:].replace("variables", TESTED_VARIABLES, 1)
+    return text
 
 
 def _as_object(found: re.Match[str]) -> str:

@@ -14,6 +14,7 @@ import orjson
 from google.protobuf import any_pb2, descriptor_pool
 from google.protobuf.message import DecodeError, EncodeError
 
+from wherry.kinds.cel import tree
 from wherry.kinds.cel.errors import CompileError, CostError, ExpressionError, IterationError
 from wherry.wire.cel.syntax_pb2 import CheckedExpr, Expr, ParsedExpr
 
@@ -105,9 +106,14 @@ def _function(declared: Declaration) -> Any:
 
 def parse(text: str) -> Expr:
     """Parse a CEL expression into its syntax tree, without checking types."""
+    return parse_with_positions(text).expr
+
+
+def parse_with_positions(text: str) -> ParsedExpr:
+    """Parse a CEL expression; the result also tells where each node is in the text."""
     with compiling():
         packed = _plain().compile(text, disable_check=True).serialize()
-        return ParsedExpr.FromString(any_pb2.Any.FromString(packed).value).expr
+        return ParsedExpr.FromString(any_pb2.Any.FromString(packed).value)
 
 
 @cache
@@ -143,11 +149,13 @@ class Runtime:
         ]
         self._env = cel.NewEnv(config=_config(), functions=functions)
 
-    def load(self, tree: Expr) -> Any:
+    def load(self, root: Expr) -> Any:
         """Load a syntax tree into the engine, and return the program for `evaluate`."""
         packed = any_pb2.Any()
         with compiling():
-            packed.Pack(ParsedExpr(expr=tree))
+            parsed = ParsedExpr(expr=root)
+            _make_binds_eager(parsed.expr)
+            packed.Pack(parsed)
             return self._env.deserialize(packed.SerializeToString())
 
     def activation(self, variables: Mapping[str, Any]) -> Any:
@@ -156,6 +164,20 @@ class Runtime:
         The engine copies each variable once, at its first use.
         """
         return self._env.Activation(variables)
+
+
+def _make_binds_eager(root: Expr) -> None:
+    """Make each `cel.bind` evaluate its value at once, instead of at the first use.
+
+    cel-expr-python 0.1.4 leaves an element in the variable's slot when a loop ends early. A lazy
+    bind that gets the same slot takes that element for its value, so that
+    `[1, 2].exists(c, c == 1) ? cel.bind(x, 50, x) : 0` gives 2. The engine recognises a bind by the
+    name of its loop variable; with another name it is a plain loop over no elements. An error in
+    the value still counts only where the variable is used.
+    """
+    for node in tree.walk(root):
+        if node.loop.iter_var == "#unused":
+            node.loop.iter_var = "#eager"
 
 
 def evaluate(loaded: Any, activation: Any) -> Any:

@@ -8,6 +8,7 @@
     '%s'.format([l])    '%s'.format([__call('@written', [l])])
     Object{x: a}        {'x': a}
     variables.v         the expression of v, evaluated at its first use
+    has(a.f), a.?f      see `presence.py`
 
 Each operand is still evaluated once. The functions with `__` are in `program.py`; users cannot call
 them, because the checker does not know them.
@@ -17,8 +18,8 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
-from wherry.kinds.cel import cost, engine, tree, unordered
-from wherry.kinds.cel.checker import Checked
+from wherry.kinds.cel import cost, engine, presence, tree, unordered
+from wherry.kinds.cel.checker import TESTED_VARIABLES, Checked
 from wherry.kinds.cel.library import AS_IN_GO, EMPTY_SUM, FUNCTIONS, IN_CEL, SHARED, TYPE_NAMES
 from wherry.kinds.cel.library.function import HANDLE
 from wherry.kinds.cel.types import DYN, EMPTY_BY_DEFAULT, Type
@@ -78,13 +79,18 @@ class Rewriter:
         }
         root = copy(checked.root)
         outer, self._unions = self._unions, {}  # a definition has node ids of its own
+        tested = _tested_variables(root) if self._definitions else {}
         for node in tree.walk(root):
-            if node.ident.name in self._definitions:
+            if node.id in tested:
+                self._test_variable(node, tested[node.id])
+            elif node.ident.name in self._definitions:
                 node.ident.name = self._slot(node.ident.name)
             elif node.ident.name in TYPE_NAMES:
                 node.constant.string_value = node.ident.name
             elif node.HasField("call"):
                 self._call(node, checked)
+            elif node.HasField("select"):
+                _select(node, checked)
             elif node.id in bodies:
                 _charge_loop(node, bodies[node.id])
             elif node.create_struct.message_name:
@@ -98,6 +104,13 @@ class Rewriter:
         if name not in self._used:
             self._used[name] = self._tree(self._definitions[name])
         return f"@index{list(self._used).index(name)}"
+
+    def _test_variable(self, node: Expr, name: str) -> None:
+        """Rewrite `has(variables.x)` or `variables.?x`: x is present unless its expression fails."""
+        value = Expr()
+        value.ident.name = self._slot(name) if name in self._definitions else name
+        text = "optional.of(A).hasValue()" if node.select.test_only else "optional.of(A)"
+        replace(node, text, A=value)
 
     def _call(self, node: Expr, checked: Checked) -> None:
         function, operands = node.call.function, tree.children(node)
@@ -114,19 +127,12 @@ class Rewriter:
         text = self._implementation(function, types, ", ".join(names))
         if sizes := _sizes(function, operands, types):
             text = f"__charge('{function}', [{sizes}]) ? ({text}) : null"
-        if text == "NATIVE":
-            return
-        native = copy(node)
-        for name, operand in zip(names, tree.children(native), strict=True):
-            operand.ident.name = name
-        for name in reversed(names):
-            text = f"cel.bind({name}, A{name}, {text})"
-        parts = {f"A{name}": operand for name, operand in zip(names, operands, strict=True)}
-        replace(node, text, NATIVE=native, **parts)
+        if text != "NATIVE":
+            _apply_template(node, text, operands)
 
     def _implementation(self, function: str, types: list[Type], names: str) -> str:
         """Return the CEL text for a call; `NATIVE` stands for the engine's own function."""
-        if types and (template := _template(function, types[0])):
+        if types and (template := _template(function, types)):
             return template
         if types and unordered.concerns(function, types[0]):
             self.types.append(types[0])
@@ -134,14 +140,52 @@ class Rewriter:
             return f"__unordered('{function}', {arguments})"
         overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
         if not overloads:
-            return IN_CEL.get(function, "NATIVE")
+            return AS_IN_GO.get((function, len(types))) or IN_CEL.get(function, "NATIVE")
         text = f"__call('{function}', {_for_python(f'[{names}]', types)})"
         if function == "sum" and types[0].element.name in EMPTY_SUM:
             text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element.name]} : {text}"
         if function in SHARED:
-            return f"type(__0) in [type([]), type({{}})] ? {text} : NATIVE"
+            native = AS_IN_GO.get((function, len(types)), "NATIVE")
+            return f"type(__0) in [type([]), type({{}})] ? {text} : {native}"
         optional = overloads[0].gives.name == "optional_type"
         return f"optional.ofNonZeroValue({text})" if optional else text
+
+
+def _tested_variables(root: Expr) -> dict[int, str]:
+    """Return `variables.x` by the id of each node `has(variables.x)` and `variables.?x`."""
+    found = {}
+    for node in tree.walk_unshadowed(root, "variables"):
+        if node.select.operand.ident.name == TESTED_VARIABLES:
+            found[node.id] = f"variables.{node.select.field}"
+        elif node.call.function == "_?._" and node.call.args[0].ident.name == "variables":
+            found[node.id] = f"variables.{node.call.args[1].constant.string_value}"
+    return found
+
+
+def _apply_template(node: Expr, text: str, operands: list[Expr]) -> None:
+    """Overwrite `node` with the CEL `text`, in which `__0`, `__1`, ... are the `operands`.
+
+    `NATIVE` stands for the node's own operation. Each operand is evaluated once.
+    """
+    native, parts = copy(node), {}
+    places = tree.children(native)
+    for index, operand in reversed(list(enumerate(operands))):
+        name = f"__{index}"
+        if operand.HasField("constant"):
+            parts[name] = operand
+        else:
+            places[index].ident.name = name
+            parts[f"A{name}"] = operand
+            text = f"cel.bind({name}, A{name}, {text})"
+    replace(node, text, NATIVE=native, **parts)
+
+
+def _select(node: Expr, checked: Checked) -> None:
+    operation = presence.HAS if node.select.test_only else presence.SELECT
+    if text := presence.template(operation, checked.type_of(node.select.operand)):
+        key = Expr()
+        key.constant.string_value = node.select.field
+        _apply_template(node, text, [node.select.operand, key])
 
 
 def _charge_loop(node: Expr, body: int) -> None:
@@ -158,12 +202,16 @@ def waive_copies(node: Expr) -> None:
             charge.call.args[0].constant.string_value = cost.LOOP
 
 
-def _template(function: str, first: Type) -> str:
+def _template(function: str, types: list[Type]) -> str:
     """Return a CEL template that replaces a call of `function`; "" if none is needed.
 
-    A template is needed where cel-cpp differs from Kubernetes for `first`, the first operand's
-    type.
+    A template is needed where cel-cpp differs from Kubernetes for operands of these `types`.
     """
+    first = types[0]
+    if lookup := presence.template(function, first):
+        return lookup
+    if function == "@in" and first.name in ("dyn", "null_type") and types[1].name != "list":
+        return "type(__1) == .map && !(type(__0) in [.string, .int, .uint, .double, .bool]) ? false : NATIVE"
     if function == "_[_]" and EMPTY_BY_DEFAULT in first.schema:
         return "__1 in __0 ? NATIVE : {}"
     may_be_opaque = first.name[0].isupper() or (first.name == "dyn" and not first.schema)

@@ -39,6 +39,14 @@ def walk(node: Expr) -> Iterator[Expr]:
     yield node
 
 
+def walk_unshadowed(node: Expr, name: str) -> Iterator[Expr]:
+    """Yield the nodes of a CEL tree in which no loop's variable hides the variable `name`."""
+    hides = name in (node.loop.iter_var, node.loop.iter_var2, node.loop.accu_var)
+    for child in children(node)[: 2 if hides else None]:
+        yield from walk_unshadowed(child, name)
+    yield node
+
+
 def literal_size(node: Expr) -> int | None:
     """Return the length of a CEL string or list literal; 0 for other constants, else None."""
     if node.HasField("constant"):

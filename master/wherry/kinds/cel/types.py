@@ -68,6 +68,18 @@ class Type:
         return list(self.schema.get("x-kubernetes-list-map-keys", ()))
 
 
+@dataclass(frozen=True, eq=False)
+class Record(Type):
+    """An object type without a schema, such as that of a policy's `variables`."""
+
+    members: dict[str, Type] = field(default_factory=dict)
+
+    @cached_property
+    def fields(self) -> dict[str, Type]:
+        """Return the CEL types of the members."""
+        return self.members
+
+
 DYN: Final = Type("dyn")
 STRING: Final = Type("string")
 

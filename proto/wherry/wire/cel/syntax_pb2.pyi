@@ -25,16 +25,20 @@ class ParsedExpr(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     EXPR_FIELD_NUMBER: _builtins.int
+    SOURCE_INFO_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def expr(self) -> Global___Expr: ...
+    @_builtins.property
+    def source_info(self) -> Global___SourceInfo: ...
     def __init__(
         self,
         *,
         expr: Global___Expr | None = ...,
+        source_info: Global___SourceInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["expr", b"expr"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["expr", b"expr", "source_info", b"source_info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["expr", b"expr"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expr", b"expr", "source_info", b"source_info"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
