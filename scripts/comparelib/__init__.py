@@ -6,4 +6,5 @@ session      sends a case to both
 judge        two answers -> differences, one line each
 known        the lines that docs/differences.md explains
 shrink       a case with a difference -> a small case with the same difference
+cel/         `scripts/compare cel`
 """

@@ -19,6 +19,7 @@ from functools import cache
 from pathlib import Path
 
 from wherry.pki.tls import TlsFiles
+from wherry.testing.credentials import Pki
 
 _CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "wherry"
 _START_S = 300
@@ -31,6 +32,8 @@ class Server:
 
     port: int
     pids: tuple[int, ...]
+    etcd_port: int | None = None
+    grpc_port: int | None = None
 
 
 def find(name: str) -> str | None:
@@ -136,7 +139,7 @@ def kubernetes(
         healthy(etcd, f"{store}/health", None, directory / "etcd.log") as first,
         healthy(apiserver, health, files.ca, directory / "kube-apiserver.log") as second,
     ):
-        yield Server(secure, (first, second))
+        yield Server(secure, (first, second), etcd_port=client)
 
 
 @cache
@@ -152,7 +155,34 @@ def wherry(directory: Path, files: TlsFiles, source: Path | None = None) -> Iter
     secure, grpc = free_ports(2)
     argv = [sys.executable, "-P", "-m", "wherry.cli", "apiserver", "--store=memory://"]
     argv += [*_serving(files, secure), f"--grpc-port={grpc}"]
-    roots = [str(source / root) for root in ("proto", "master", "node", "overlay") if source]
     ready, log = f"https://127.0.0.1:{secure}/readyz", directory / "wherry.log"
-    with healthy(argv, ready, files.ca, log, {"PYTHONPATH": os.pathsep.join(roots)}) as pid:
-        yield Server(secure, (pid,))
+    with healthy(argv, ready, files.ca, log, _environment(source)) as pid:
+        yield Server(secure, (pid,), grpc_port=grpc)
+
+
+def _environment(source: Path | None) -> dict[str, str]:
+    roots = [str(source / root) for root in ("proto", "master", "node", "overlay") if source]
+    return {"PYTHONPATH": os.pathsep.join(roots)}
+
+
+@contextmanager
+def schedulers(
+    directory: Path, pki: Pki, theirs: Server, ours: Server, source: Path | None
+) -> Iterator[None]:
+    """Run kube-scheduler for the API server `theirs`, and Wherry's scheduler for `ours`."""
+    config, admin = directory / "scheduler.kubeconfig", pki.files("admin")
+    config.write_text(
+        pki.kubeconfig(theirs.port, pki.user("scheduler", ("system:masters",)), "default")
+    )
+    real = [program("kube-scheduler"), f"--kubeconfig={config}", "--leader-elect=false"]
+    real += ["--secure-port=0", "--kube-api-qps=1000"]
+    own = [sys.executable, "-P", "-m", "wherry.cli", "scheduler"]
+    own += [f"--apiserver=127.0.0.1:{ours.grpc_port}", "--health-port=0", "--no-leader-elect"]
+    own += [f"--ca-file={admin.ca}", f"--cert-file={admin.cert}", f"--key-file={admin.key}"]
+    env = os.environ | _environment(source)
+    with ExitStack() as stack:
+        log = stack.enter_context((directory / "schedulers.log").open("wb"))
+        for argv in (real, own):
+            process = stack.enter_context(subprocess.Popen(argv, stdout=log, stderr=log, env=env))
+            stack.callback(process.kill)
+        yield
