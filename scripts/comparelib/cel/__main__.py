@@ -4,7 +4,6 @@ The exit code is 1 if a difference is not in docs/differences.md.
 """
 
 import argparse
-import re
 import signal
 import sys
 import tempfile
@@ -23,7 +22,7 @@ from comparelib import servers
 from comparelib.case import Object
 from comparelib.cel import samples
 from comparelib.cel.generate import Expression, Generator
-from comparelib.cel.places import PLACES, Batch, Outcomes, Place
+from comparelib.cel.places import PLACES, Batch, Outcomes, Place, fields_in
 from comparelib.known import Known
 from comparelib.session import Connection
 from wherry.testing.credentials import Pki
@@ -110,6 +109,7 @@ def run(sides: list[Side], trials: dict[str, Trial]) -> list[Result]:
             stored = [n for n in range(len(batch.conditions)) if n not in refused[name]]
             found[name] = side[name].evaluate(batch, stored)
             found[name] |= {index: [why] for index, why in refused[name].items()}
+            side[name].disconnect()
         return found
 
     with ThreadPoolExecutor() as pool:
@@ -184,8 +184,7 @@ def _print_inputs(result: Result, trial: Trial, old: Object) -> None:
         if f"variables.{name}" in text:
             print(f"    variables.{name}: {definition}")
             text += definition
-    words = set(re.findall(r"\w+", text))
-    stored, *sent = ({k: v for k, v in s.items() if k in words} for s in (old, *trial.specs))
+    stored, *sent = (fields_in(text, spec) for spec in (old, *trial.specs))
     print("    stored:", orjson.dumps(stored).decode(), "sent:", orjson.dumps(sent).decode())
 
 

@@ -12,11 +12,13 @@ from comparelib.cel import samples
 
 _CHOICE = re.compile("«([^«»]*)»")
 _HOLE = re.compile(r"<([@#]?)([\w?\[\]{}]+)>")
+_MAY_BE_REFUSED = re.compile(r"""[\[{]\?|unwrap|\w\((["\d-]|b')|"\("|\.items""")
+"""Mixed literals and bad constants. A refused variable would take its whole batch with it."""
 _ELEMENTS = ("int", "string") * 4 + ("bool", "uint", "double", "bytes", "duration", "timestamp")
 _PRINTED = {
     **dict.fromkeys(("int", "string", "[int]", "[string]", "{int}", "{string}", "[bool]"), "{}"),
     **dict.fromkeys(("double", "duration", "timestamp"), "string({})"),
-    **dict.fromkeys(("?int", "?string"), "[?{}]"),
+    **dict.fromkeys(("?int", "?string"), "{}.optMap(z, [z]).orValue([])"),
     "uint": "{} + 0u",
     "bytes": "'%x'.format([{}])",
 }
@@ -37,7 +39,7 @@ class Expression:
         if self.type == "bool":
             return self.text
         printed = _PRINTED.get(self.type, "{}").format(self.text)
-        return f"{{'': true}}['<<%s>>'.format([[{printed}]])]"
+        return f"{{'': true}}['<<%s>>'.format([[dyn({printed})]])]"
 
     def subexpressions(self) -> Iterator["Expression"]:
         """Yield the parts, at any depth, that can be evaluated alone."""
@@ -64,7 +66,8 @@ def _productions(typ: str, features: frozenset[str]) -> dict[str, float]:
                 found[each] = found.get(each, 0) + weight / len(alternatives)
         elif line and not line.startswith("#"):
             heading, number, *needs = line.split()
-            weight = int(number) if heading in (typ, generic) and features >= set(needs) else 0
+            applies = {typ, generic} & set(heading.split(",")) and features >= set(needs)
+            weight = int(number) if applies else 0
     return found
 
 
@@ -93,12 +96,19 @@ class Generator:
         if "variables" in features:
             self.variables["first"] = Expression(f"{roots[0]}.ints[0] == 1", "bool")
             for index, typ in enumerate(("int", "string", "bool", "[int]", "{string}", "bool")):
-                self.variables[f"v{index}"] = self._expand(typ, 2, {})
+                while _MAY_BE_REFUSED.search((made := self._expand(typ, 2, {})).text):
+                    pass
+                self.variables[f"v{index}"] = made
 
     def expression(self) -> Expression:
         random = self._random
+        if random.random() < 0.005:
+            return self._expand("listed", 1, {})
         typ = "bool" if random.random() < 0.5 else random.choice((*_PRINTED, *_ELEMENTS))
-        return self._expand(typ, random.choice((1, 2, 2, 3, 3, 4)), {})
+        while True:
+            made = self._expand(typ, random.choice((1, 2, 2, 3, 3, 4)), {})
+            if made.parts:  # more than a literal or a field
+                return made
 
     def _expand(self, typ: str, depth: int, scope: Mapping[str, str]) -> Expression:
         random = self._random
@@ -116,7 +126,7 @@ class Generator:
             text = _CHOICE.sub(lambda found: random.choice(found[1].split("¦")), text)
         text = re.sub(r"\bU\b", random.choice((*self._elements, *[*scope.values()] * 8)), text)
         text = re.sub(r"\$", lambda _: random.choice(self._roots), text)
-        return self._fill(text, "bool" if typ == "loop" else typ, depth, scope)
+        return self._fill(text, "bool" if typ in ("loop", "listed") else typ, depth, scope)
 
     def _fill(self, production: str, typ: str, depth: int, scope: Mapping[str, str]) -> Expression:
         declared: dict[str, str] = {}
@@ -134,7 +144,7 @@ class Generator:
             part = self._expand(hole, depth if hole == "loop" else depth - 1, {**scope, **declared})
             parts.append(part)
             free.update(part.free - declared.keys())
-            is_element = production.startswith(("[<", "{'")) and hole in _ELEMENTS
+            is_element = production.startswith(("[<", "{'", "[?", "{?")) and hole in _ELEMENTS
             if is_element and "schema" not in self._features and not re.match(r'[\d"]', part.text):
                 return f"{hole}({part.text})"  # a literal may not mix dyn with other types
             return part.text

@@ -45,9 +45,15 @@ class Batch:
     specs: list[Object]
 
 
+def fields_in(text: str, spec: Object) -> Object:
+    """Return the fields of `spec` that the CEL `text` may read."""
+    words = set(re.findall(r"[.?](\w+)", text))
+    return {name: value for name, value in spec.items() if name in words}
+
+
 def outcome_of_error(message: str) -> str:
     value = re.search(r"no such key: <<\[(.*)\]>>", message, re.DOTALL)
-    return f"value: {value[1]}" if value else f"error: {message}"
+    return f"value: {value[1]}" if value else f"error: {message.partition('. preemption: ')[0]}"
 
 
 def _refusal(message: str) -> str:
@@ -99,6 +105,10 @@ class Place(ABC):
     def evaluate(self, batch: Batch, indices: list[int]) -> Outcomes:
         """Return the outcomes of the stored conditions with these indices."""
 
+    def disconnect(self) -> None:
+        """Close the connection before the server finds it idle; the next request opens another."""
+        self._server.close()
+
     def _ask(self, method: str, path: str, body: Any = None) -> Answer:
         media = JSON_PATCH if method == "PATCH" else JSON
         return self._server.ask(Request("", method, path, body, media))
@@ -122,6 +132,9 @@ class Place(ABC):
         self._create(_DEFINITIONS, f"{self.name}.{CUSTOM_GROUP}", spec=definition)
         for name, spec in olds.items():
             self._create(self._objects, name, **self._object(spec))
+            self._set(
+                f"{self._objects}/{name}", {"/metadata/managedFields": [{}]}
+            )  # faster updates
 
     def _object(self, spec: Object) -> Object:
         return {"apiVersion": f"{CUSTOM_GROUP}/v1", "kind": f"For{self.name}", "spec": spec}
@@ -136,7 +149,7 @@ class Rules(Place):
     name = "rules"
     features = frozenset({"objects", "schema"})
     roots = ("self", "self", "oldSelf")
-    batch_size = 100
+    batch_size = 120
 
     def prepare(self, olds: dict[str, Object]) -> None:
         self._define(samples.SCHEMA, olds)
@@ -159,8 +172,10 @@ class Rules(Place):
         _wait(lambda: self._update(batch, batch.specs[0]), lambda got: batch.mark in str(got))
         outcomes: Outcomes = {index: [] for index in indices}
         for spec in batch.specs:
-            failed = {}
-            for cause in _causes(self._update(batch, spec)):
+            failed, causes = {}, _causes(self._update(batch, spec))
+            if batch.mark not in str(causes):
+                raise SystemExit(f"not all rules were evaluated: {causes[-1:]}")
+            for cause in causes:
                 message = re.sub(r'^Invalid value: ("object": )?', "", cause["message"])
                 if found := re.fullmatch(r"(.*?)( \w+ rule: )?#(\d+)", message, re.DOTALL):
                     failed[int(found[3])] = outcome_of_error(found[1]) if found[2] else "false"
@@ -189,7 +204,7 @@ class Policies(Place):
     name = "policies"
     features = frozenset({"objects", "untyped", "variables"})
     roots = ("object.spec",) * 9 + ("oldObject.spec",)
-    batch_size = 70
+    batch_size = 40
     _field = "validations"
 
     def prepare(self, olds: dict[str, Object]) -> None:
@@ -229,13 +244,17 @@ class Policies(Place):
                 refused |= _refusals(causes, self._field)
 
     def _write(self, spec: Object) -> list[Object]:
-        return _causes(self._set(f"{_POLICIES}/{self.name}", {"/spec": spec}))
+        self._ask("DELETE", f"{_POLICIES}/{self.name}")  # an update may keep old faults
+        return _causes(
+            self._ask("POST", _POLICIES, {"metadata": {"name": self.name}, "spec": spec})
+        )
 
     def evaluate(self, batch: Batch, indices: list[int]) -> Outcomes:
         _wait(lambda: self._update(batch, {"case": -1}), lambda got: batch.mark in str(got))
         outcomes: Outcomes = {}
         for index in indices:
-            first, second, *_ = (spec | {"case": index} for spec in batch.specs)
+            text = " ".join((batch.conditions[index], *batch.variables.values()))
+            first, second, *_ = (fields_in(text, spec) | {"case": index} for spec in batch.specs)
             new = self._object(first) | {"metadata": {"name": "new"}}
             created = self._ask("POST", f"{self._objects}?dryRun=All", new)
             answers = (created, self._update(batch, second))
@@ -258,7 +277,7 @@ class Conditions(Policies):
 
     name = "conditions"
     features = frozenset({"objects", "untyped"})
-    batch_size = 30
+    batch_size = 20
     _field = "matchConditions"
 
     def _spec(self, batch: Batch, texts: list[str]) -> Object:
@@ -274,7 +293,7 @@ class Lists(Policies):
 
     name = "lists"
     features = frozenset({"objects", "untyped", "lists"})
-    batch_size = 30
+    batch_size = 20
 
     def _write(self, spec: Object) -> list[Object]:
         if self._etcd_port is None:
@@ -306,7 +325,7 @@ class Selectors(Place):
     name = "selectors"
     features = frozenset({"device", "bind"})
     roots = (f"device.attributes['{samples.DRIVER}']",)
-    batch_size = 20
+    batch_size = 10
 
     def prepare(self, olds: dict[str, Object]) -> None:
         room = {"cpu": "1", "memory": "1Gi", "pods": "10"}

@@ -31,7 +31,7 @@ TEXTS = {
     "|a.test|mailto:a@b|//a/b|http://a b/|/a?a=1;b=2&c=%zz&ab=+|http://a.test#f|/a%2Fb c|*|http://a:/"
     "|http://a:b/|/%zz|file:///a|http://%41/|/a(b)!|/a (b)!|///a|",
     "version": "1.2.3|1.2.3+b|1.2.3-rc.1|1.2.3-rc.11|1.2.3-1|2.0.0|0.0.0|v1.2|01.2.3|1|1.2.3-01|1.2-a|1.2.-a|",
-    "pattern": r"a|^a|b$|[a-c]+|a*||.|\pL+|(?i)A|\d+|(a)(b)?|\s|^$|\b|a*?|(|\pL{1,1000}",
+    "pattern": r"a|^a|b$|[a-c]+|a*||.|\pL+|(?i)A|\d+|(a)(b)?|\s|^$|\b|a*?|(",
     "name": "a|a-|A|a.b|a/b|1a||a_b|-|2024-02-29|2024-02-29T00:00:00Z|YQ==|YQ|/a|http://a"
     "|123e4567-e89b-12d3-a456-426614174000",
 }  # fmt: skip

@@ -18,6 +18,7 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 from wherry.kinds.cel import engine, tree
 from wherry.kinds.cel.errors import CompileError, ExpressionError
 from wherry.kinds.cel.library import DECLARED, SHARED, TYPE_NAMES
+from wherry.kinds.cel.library.conversion import SPELLINGS, respell_literal
 from wherry.kinds.cel.library.function import Overload
 from wherry.kinds.cel.types import DYN, IDENTIFIER, STRING, Type
 from wherry.kinds.custom.pattern import compiled
@@ -51,7 +52,7 @@ _INITIALIZER: Final = re.compile(
 )
 """Matches a CEL initializer such as `Object.spec{`, and comments and strings so as to skip them."""
 _LITERALS: Final = {
-    "duration": "duration(text.replace('µ', 'u').replace('μ', 'u'))",
+    "duration": "duration(text)",
     "timestamp": "timestamp(text)",
     "matches": "''.matches(text)",
 }
@@ -67,6 +68,7 @@ class Checked:
     types: Mapping[int, Type]
     text: str
     positions: Mapping[int, int]
+    variables: Mapping[str, Type]
 
     def error(self, node: Expr, message: str) -> CompileError:
         """Return a `CompileError` with the line and column of `node`, in CEL's usual format."""
@@ -127,7 +129,7 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
         raise CompileError(str(error).replace(TESTED_VARIABLES, "variables")) from error
     types = {node: messages.read(typ) for node, typ in found.type_map.items()}
     _follow_schemas(found.expr, variables, types)
-    checked = Checked(found.expr, types, source, found.source_info.positions)
+    checked = Checked(found.expr, types, source, found.source_info.positions, variables)
     _check_literals(checked)
     return checked
 
@@ -281,11 +283,14 @@ def _check_literals(checked: Checked) -> None:
         argument = tree.children(node)[:2][-1]
         if not argument.constant.HasField("string_value"):
             continue
+        text = argument.constant.string_value
+        if function in SPELLINGS:
+            text = respell_literal(function, text)
         try:
             if function in _LITERALS:
-                engine.calculate(_LITERALS[function], text=argument.constant.string_value)
+                engine.calculate(_LITERALS[function], text=text)
             else:
-                compiled(argument.constant.string_value)
+                compiled(text)
         except ValueError as error:
             raise CompileError(f"program instantiation failed: {error}") from error
         except ExpressionError as error:

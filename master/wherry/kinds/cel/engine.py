@@ -24,12 +24,21 @@ Declaration = dict[str, Any]
 _EXTENSIONS: Final = ("bindings", "optional", "strings", "sets", "lists", "two-var-comprehensions")
 _STATUS: Final = re.compile(r"^[A-Z_]+: | \[[A-Z_]+\]$")
 _AS_IN_GO: Final = (
-    (re.compile(r'^Key not found in map : "?(.*?)"?$'), r"no such key: \1"),
+    (re.compile(r"^Index error: index=(-?\d+) .*"), r"index out of bounds: \1"),
+    (
+        re.compile(r"^cannot convert string to (u?int)$"),
+        r"type conversion error from 'string' to '\1'",
+    ),
+    (
+        re.compile(r"^Applying SELECT to non-message type"),
+        "no such key: the value is null or no object",
+    ),
     (re.compile(r"^No matching overloads found.*"), "no such overload"),
     (re.compile(r"^divide by zero"), "division by zero"),
     (re.compile(r" not found in struct '[^']*'"), ""),
 )
 """Rewrites cel-cpp's error messages to those of cel-go, which users know from Kubernetes."""
+_MISSING_KEY: Final = "Key not found in map : "
 _UNDECLARED: Final = re.compile(
     r":(\d+): undeclared reference to '(\w+)(\.[\w.]+)'(.*\n \| (.*)\n \| )\.*\^"
 )
@@ -57,6 +66,11 @@ def _first_name(found: re.Match[str]) -> str:
 
 def _message(error: object) -> str:
     text = _UNDECLARED.sub(_first_name, _STATUS.sub("", str(error)))
+    if text.startswith(_MISSING_KEY):
+        key = text.removeprefix(_MISSING_KEY)
+        if key.startswith(("'", '"')):
+            key = re.sub(r"""\\(['"\\])""", r"\1", key[1:-1])
+        return f"no such key: {key}"
     for pattern, replacement in _AS_IN_GO:
         text = pattern.sub(replacement, text)
     return text

@@ -1,26 +1,65 @@
 """Refuses CEL expressions that Kubernetes refuses but the cel-cpp engine accepts. Pure.
 
-Release 8e0634af stored such expressions, and they still run: only newly written ones are checked.
+Earlier releases stored such expressions, and they still run: only newly written ones are checked.
 The engine infers some types less exactly than cel-go, and calls them `dyn`. So `dyn` counts as a
 type mismatch only where cel-go would certainly infer `dyn` too, as in `[object.name, 'a']`.
 """
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
 
-from wherry.kinds.cel import tree
+from wherry.kinds.cel import like_go, tree
 from wherry.kinds.cel.checker import Checked
+from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.errors import CompileError, ExpressionError
+from wherry.kinds.cel.library.conversion import SPELLINGS, respell
+from wherry.kinds.cel.program import Activation, Program
 from wherry.kinds.cel.types import Type
 from wherry.wire.cel.syntax_pb2 import Expr
+
+_CONVERSIONS: Final = (*SPELLINGS, "string", "bytes", "dyn")
+_CLAUSE_TYPES: Final = like_go.CLAUSE_TYPES | dict.fromkeys("fe", ("double", "string"))
+_WRONG_TYPE: Final = {
+    "b": "only integers and bools can be formatted as binary",
+    "d": "decimal clause can only be used on integers",
+    "e": "scientific clause can only be used on doubles",
+    "f": "fixed-point clause can only be used on doubles",
+    "o": "octal clause can only be used on integers",
+    **dict.fromkeys("xX", "only integers, byte buffers, and strings can be formatted as hex"),
+}
 
 
 def check(checked: Checked) -> None:
     """Raise `CompileError` for CEL that cel-cpp accepts but Kubernetes refuses.
 
-    That is a list or map literal of mixed types, `reverse()` of a string, or `format` with the
-    wrong number of arguments.
+    That is a list or map literal of mixed types, `reverse()` of a string, `format` with wrong
+    clauses or arguments, or a constant that cannot be converted, as in `int('a')`.
     """
     for node, message in _faults(checked, checked.root, in_format=False):
         raise checked.error(node, message)
+    for node in tree.walk(checked.root):
+        if node.HasField("call") and _is_constant(node):
+            _check_conversion(checked, node)
+
+
+def _is_constant(node: Expr) -> bool:
+    if node.call.function in _CONVERSIONS:
+        return _is_constant(node.call.args[0])
+    return node.HasField("constant")
+
+
+def _check_conversion(checked: Checked, node: Expr) -> None:
+    function, [argument] = node.call.function, node.call.args
+    is_text = argument.constant.HasField("string_value")
+    try:
+        if is_text and function in SPELLINGS:
+            respell(function, argument.constant.string_value)
+        Program(replace(checked, root=node)).evaluate(Activation({}), Budget())
+    except (ValueError, ExpressionError) as error:
+        if is_text and function in ("duration", "timestamp"):
+            raise checked.error(argument, f"invalid {function} argument") from error
+        raise CompileError(f"program instantiation failed: {error}") from error
 
 
 def _faults(checked: Checked, node: Expr, *, in_format: bool) -> Iterator[tuple[Expr, str]]:
@@ -30,7 +69,7 @@ def _faults(checked: Checked, node: Expr, *, in_format: bool) -> Iterator[tuple[
     if node.call.function == "reverse" and checked.type_of(node.call.target).name == "string":
         yield node, "found no matching overload for 'reverse' applied to 'string.()'"
     if node.call.function == "format":
-        yield from _miscounted(node)
+        yield from _format_faults(checked, node)
     if not in_format:
         entries = [each for each in node.create_struct.entries if each.HasField("map_key")]
         yield from _mixed(checked, node.create_list.elements)
@@ -38,11 +77,18 @@ def _faults(checked: Checked, node: Expr, *, in_format: bool) -> Iterator[tuple[
         yield from _mixed(checked, [each.value for each in entries])
 
 
-def _miscounted(node: Expr) -> Iterator[tuple[Expr, str]]:
+def _format_faults(checked: Checked, node: Expr) -> Iterator[tuple[Expr, str]]:
     template, arguments = tree.children(node)
     if template.HasField("constant") and arguments.HasField("create_list"):
-        wanted = template.constant.string_value.replace("%%", "").count("%")
-        given = len(arguments.create_list.elements)
+        clauses = like_go.clauses(template.constant.string_value)
+        for clause, argument in zip(clauses, arguments.create_list.elements, strict=False):
+            name = checked.type_of(argument).name
+            if clause not in ("s", *_CLAUSE_TYPES):
+                why = f'unrecognized formatting clause "{clause}"'
+                yield node, f"could not parse formatting clause: {why}"
+            elif clause != "s" and name not in ("dyn", *_CLAUSE_TYPES[clause]):
+                yield argument, f"error during formatting: {_WRONG_TYPE[clause]}, was given {name}"
+        wanted, given = len(clauses), len(arguments.create_list.elements)
         if given < wanted:
             yield node, f"index {given} out of range"
         elif given > wanted:

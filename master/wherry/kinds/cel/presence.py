@@ -6,9 +6,12 @@ is false. cel-cpp fails instead. It also finds an element past the end of a list
 Source: cel-go `interpreter/attributes.go`.
 """
 
+from dataclasses import replace
 from typing import Final
 
-from wherry.kinds.cel.types import Type
+from wherry.kinds.cel import tree
+from wherry.kinds.cel.checker import Checked
+from wherry.kinds.cel.types import DYN, Type
 
 HAS: Final = "has"
 SELECT: Final = "_._"
@@ -22,7 +25,20 @@ _IN_ANY: Final = (
 )
 
 
-def template(operation: str, container: Type) -> str:
+def with_optionals(checked: Checked) -> Checked:
+    """Return `checked` with the type optional for lookups such as `a.?b[0]`, which it calls dyn."""
+    types = dict(checked.types)
+    for node in tree.walk(checked.root):
+        is_lookup = node.call.function == "_[_]" or (
+            node.select.field and not node.select.test_only
+        )
+        continues = is_lookup and types.get(tree.children(node)[0].id, DYN).name == "optional_type"
+        if (continues or node.call.function in _OPTIONAL) and checked.type_of(node).name == "dyn":
+            types[node.id] = Type("optional_type", (DYN,))
+    return replace(checked, types=types)
+
+
+def template(operation: str, container: Type, key: Type) -> str:
     """Return CEL that looks up the key `__1` in `__0`; "" if the engine's own lookup is right."""
     if container.name == "optional_type" and operation in (HAS, SELECT, "_[_]", *_OPTIONAL):
         lookup = _IN_OPTIONAL
@@ -30,6 +46,8 @@ def template(operation: str, container: Type) -> str:
         lookup = _IN_ANY
     else:
         return ""
+    if key.name == "dyn" and lookup == _IN_ANY:
+        lookup = f"type(__1) in [.null_type, .list, .map] ? {{}}[__1] : {lookup}"  # an error
     return f"({lookup}).hasValue()" if operation == HAS else lookup
 
 

@@ -17,11 +17,13 @@ from wherry.kinds.cel.errors import (
     IterationError,
 )
 from wherry.kinds.cel.library.function import HANDLE, Opaque
+from wherry.kinds.cel.library.quantity import Quantity
 from wherry.kinds.cel.rewrite import Rewriter
 from wherry.kinds.cel.types import Type
 from wherry.kinds.cel.unroll import unrolled
 from wherry.kinds.cel.values import encode
 
+_FORM_BITS: Final = 5
 _CROSSING: Final = 50
 """The cost of a call from Python into the engine or back, which takes some microseconds."""
 
@@ -32,28 +34,42 @@ class Activation:
     The engine has no type for a quantity or an IP address. It gets the placeholder
     `{HANDLE: number}`, which no user's JSON can produce. Equal values have the same number, so `==`
     and `in` work.
+
+    Equal quantities may differ in their form, as `1` and `1000m` do. Their placeholder is
+    `{HANDLE: [number, 0, 0.0, 0, ...]}`: the zeros are equal to the engine, and their types are the
+    bits of the form's index.
     """
 
     __slots__ = ("_numbers", "_values", "native")
 
     def __init__(self, variables: Mapping[str, Any]) -> None:
         self._numbers: dict[Opaque, int] = {}
-        self._values: list[Opaque] = []
+        self._values: list[list[Opaque]] = []
         self.native = _runtime().activation({k: self.wrap(v) for k, v in variables.items()})
 
     def wrap(self, value: Any) -> Any:
         """Replace an `Opaque` value by a handle for the CEL engine; return others unchanged."""
         if not isinstance(value, Opaque):
             return value
-        if value not in self._numbers:
-            self._numbers[value] = len(self._values)
-            self._values.append(value)
-        return {HANDLE: self._numbers[value]}
+        number = self._numbers.setdefault(value, len(self._values))
+        if number == len(self._values):
+            self._values.append([value])
+        if not isinstance(value.value, Quantity):
+            return {HANDLE: number}
+        forms = self._values[number]
+        same = (n for n, each in enumerate(forms) if value.value.has_form_of(each.value))
+        index = next(same, len(forms))
+        if index >> _FORM_BITS:
+            raise ValueError("too many spellings of one quantity")
+        forms[index : index + 1] = [value]
+        return {HANDLE: [number, *(0.0 if index >> bit & 1 else 0 for bit in range(_FORM_BITS))]}
 
     def unwrap(self, value: Any) -> Any:
         """Return the `Opaque` value that a handle stands for; return other values unchanged."""
-        is_handle = isinstance(value, dict) and HANDLE in value
-        return self._values[value[HANDLE]] if is_handle else value
+        if not (isinstance(value, dict) and HANDLE in value):
+            return value
+        number, *bits = value[HANDLE] if isinstance(value[HANDLE], list) else [value[HANDLE]]
+        return self._values[number][sum(isinstance(z, float) << n for n, z in enumerate(bits))]
 
 
 @dataclass(slots=True)

@@ -9,6 +9,7 @@
     Object{x: a}        {'x': a}
     variables.v         the expression of v, evaluated at its first use
     has(a.f), a.?f      see `presence.py`
+    int(a), a.split(b)  see `like_go.py`
 
 Each operand is still evaluated once. The functions with `__` are in `program.py`; users cannot call
 them, because the checker does not know them.
@@ -18,14 +19,16 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
-from wherry.kinds.cel import cost, engine, presence, tree, unordered
+from wherry.kinds.cel import cost, engine, like_go, presence, tree, unordered
 from wherry.kinds.cel.checker import TESTED_VARIABLES, Checked
-from wherry.kinds.cel.library import AS_IN_GO, EMPTY_SUM, FUNCTIONS, IN_CEL, SHARED, TYPE_NAMES
+from wherry.kinds.cel.library import EMPTY_SUM, FUNCTIONS, IN_CEL, SHARED, TYPE_NAMES
+from wherry.kinds.cel.library.conversion import SPELLINGS, respell_literal
 from wherry.kinds.cel.library.function import HANDLE
-from wherry.kinds.cel.types import DYN, EMPTY_BY_DEFAULT, Type
+from wherry.kinds.cel.types import DYN, EMPTY_BY_DEFAULT, STRING, Type
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _SIZED: Final = ("string", "bytes", "list", "map")
+_SCALARS: Final = ("bool", "int", "string")
 _CHEAP: Final = 100
 """A CEL operation whose worst-case cost is at most this is not priced by size at run time."""
 _parsed = lru_cache(maxsize=512)(engine.parse)
@@ -36,12 +39,28 @@ def copy(node: Expr) -> Expr:
     return Expr.FromString(node.SerializeToString())
 
 
+@lru_cache(maxsize=512)
+def _identifiers(template: str) -> list[tuple[str, tuple[int, ...]]]:
+    """Return the identifiers of a template, each with the indices of the children that lead to it."""
+    found = []
+    stack: list[tuple[Expr, tuple[int, ...]]] = [(_parsed(template), ())]
+    while stack:
+        node, path = stack.pop()
+        stack += [(child, (*path, index)) for index, child in enumerate(tree.children(node))]
+        if node.ident.name:
+            found.append((node.ident.name, path))
+    return found
+
+
 def replace(node: Expr, template: str, **parts: Expr) -> None:
     """Overwrite `node` with the parsed CEL `template`, whose identifiers `parts` fill in."""
     made = copy(_parsed(template))
-    for each in tree.walk(made):
-        if each.ident.name in parts:
-            each.CopyFrom(parts[each.ident.name])
+    for name, path in _identifiers(template):
+        if name in parts:
+            each = made
+            for index in path:
+                each = tree.children(each)[index]
+            each.CopyFrom(parts[name])
     made.id = node.id  # the value, and so its type, is the same
     node.CopyFrom(made)
 
@@ -55,7 +74,6 @@ class Rewriter:
     def __init__(self, definitions: Mapping[str, Checked]) -> None:
         self._definitions = definitions
         self._used: dict[str, Expr] = {}
-        self._unions: dict[int, Type] = {}  # by node: `a + b` is a set or map list if `a` is one
         self.types: list[Type] = []
         """The CEL types that calls of `__unordered` refer to by index."""
 
@@ -72,13 +90,14 @@ class Rewriter:
         return block
 
     def _tree(self, checked: Checked) -> Expr:
+        checked = presence.with_optionals(checked)
         bodies = {
             node.id: len(list(tree.walk(node.loop.loop_step)))
             for node in tree.walk(checked.root)
             if node.HasField("loop") and tree.literal_size(node.loop.iter_range) != 0
         }
         root = copy(checked.root)
-        outer, self._unions = self._unions, {}  # a definition has node ids of its own
+        traced = unordered.trace(checked)
         tested = _tested_variables(root) if self._definitions else {}
         for node in tree.walk(root):
             if node.id in tested:
@@ -88,7 +107,7 @@ class Rewriter:
             elif node.ident.name in TYPE_NAMES:
                 node.constant.string_value = node.ident.name
             elif node.HasField("call"):
-                self._call(node, checked)
+                self._call(node, checked, traced)
             elif node.HasField("select"):
                 _select(node, checked)
             elif node.id in bodies:
@@ -97,7 +116,6 @@ class Rewriter:
                 node.create_struct.message_name = ""
                 for entry in node.create_struct.entries:
                     entry.map_key.constant.string_value = entry.field_key
-        self._unions = outer
         return root
 
     def _slot(self, name: str) -> str:
@@ -112,43 +130,56 @@ class Rewriter:
         text = "optional.of(A).hasValue()" if node.select.test_only else "optional.of(A)"
         replace(node, text, A=value)
 
-    def _call(self, node: Expr, checked: Checked) -> None:
+    def _call(self, node: Expr, checked: Checked, traced: Mapping[int, Type]) -> None:
         function, operands = node.call.function, tree.children(node)
         if function == "_+_" and tree.is_accumulator(operands[0]):
             return  # the engine appends in place, and the loop has paid
         types = [checked.type_of(operand) for operand in operands]
+        if function in SPELLINGS and operands[0].constant.HasField("string_value"):
+            literal = operands[0].constant
+            literal.string_value = respell_literal(function, literal.string_value)
+            return
         if function == "format":
-            _write_containers(operands[1], checked)
-        if function in ("_==_", "_!=_", "_+_") and operands[0].id in self._unions:
-            types[0] = self._unions[operands[0].id]
-        if function == "_+_" and unordered.concerns(function, types[0]):
-            self._unions[node.id] = types[0]
-        names = [f"__{index}" for index in range(len(operands))]
-        text = self._implementation(function, types, ", ".join(names))
+            _prepare_format(operands[0], operands[1], checked)
+        if typ := unordered.deciding_type(function, [traced.get(o.id, DYN) for o in operands]):
+            text = self._unordered_call(function, typ, types)
+        else:
+            usual = _implementation(function, types)
+            text = like_go.template(function, types)
+            text = usual if text == "USUAL" else text.replace("USUAL", f"({usual})")
         if sizes := _sizes(function, operands, types):
             text = f"__charge('{function}', [{sizes}]) ? ({text}) : null"
         if text != "NATIVE":
             _apply_template(node, text, operands)
 
-    def _implementation(self, function: str, types: list[Type], names: str) -> str:
-        """Return the CEL text for a call; `NATIVE` stands for the engine's own function."""
-        if types and (template := _template(function, types)):
-            return template
-        if types and unordered.concerns(function, types[0]):
-            self.types.append(types[0])
-            arguments = _for_python(f"[{len(self.types) - 1}, {names}]", types)
-            return f"__unordered('{function}', {arguments})"
-        overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
-        if not overloads:
-            return AS_IN_GO.get((function, len(types))) or IN_CEL.get(function, "NATIVE")
-        text = f"__call('{function}', {_for_python(f'[{names}]', types)})"
-        if function == "sum" and types[0].element.name in EMPTY_SUM:
-            text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element.name]} : {text}"
-        if function in SHARED:
-            native = AS_IN_GO.get((function, len(types)), "NATIVE")
-            return f"type(__0) in [type([]), type({{}})] ? {text} : {native}"
-        optional = overloads[0].gives.name == "optional_type"
-        return f"optional.ofNonZeroValue({text})" if optional else text
+    def _unordered_call(self, function: str, typ: Type, types: list[Type]) -> str:
+        """Return the CEL text for a call that involves a list of the type `set` or `map`."""
+        operands = "__0, __1"
+        if function in ("_==_", "_!=_") and all(each.name == "optional_type" for each in types):
+            operands, typ = "[?__0], [?__1]", Type("list", (typ,))
+        elif any("optional_type" in str(each) for each in types):  # Python cannot receive them
+            return _implementation(function, types)
+        self.types.append(typ)
+        arguments = _for_python(f"[{len(self.types) - 1}, {operands}]", types)
+        text = f"__unordered('{function}', {arguments})"
+        return f"NATIVE || {text}" if function == "@in" else text
+
+
+def _implementation(function: str, types: list[Type]) -> str:
+    """Return the CEL text for a call; `NATIVE` stands for the engine's own function."""
+    if types and (template := _template(function, types)):
+        return template
+    overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
+    if not overloads or (function in SHARED and types[0].name in _SCALARS):
+        return IN_CEL.get(function, "NATIVE")
+    names = ", ".join(f"__{index}" for index in range(len(types)))
+    text = f"__call('{function}', {_for_python(f'[{names}]', types)})"
+    if function == "sum" and types[0].element.name in EMPTY_SUM:
+        text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element.name]} : {text}"
+    if function in SHARED:
+        return f"type(__0) in [.list, .map] ? {text} : NATIVE"
+    optional = overloads[0].gives.name == "optional_type"
+    return f"optional.ofNonZeroValue({text})" if optional else text
 
 
 def _tested_variables(root: Expr) -> dict[int, str]:
@@ -182,7 +213,7 @@ def _apply_template(node: Expr, text: str, operands: list[Expr]) -> None:
 
 def _select(node: Expr, checked: Checked) -> None:
     operation = presence.HAS if node.select.test_only else presence.SELECT
-    if text := presence.template(operation, checked.type_of(node.select.operand)):
+    if text := presence.template(operation, checked.type_of(node.select.operand), STRING):
         key = Expr()
         key.constant.string_value = node.select.field
         _apply_template(node, text, [node.select.operand, key])
@@ -208,32 +239,29 @@ def _template(function: str, types: list[Type]) -> str:
     A template is needed where cel-cpp differs from Kubernetes for operands of these `types`.
     """
     first = types[0]
-    if lookup := presence.template(function, first):
+    if lookup := presence.template(function, first, types[-1]):
         return lookup
-    if function == "@in" and first.name in ("dyn", "null_type") and types[1].name != "list":
-        return "type(__1) == .map && !(type(__0) in [.string, .int, .uint, .double, .bool]) ? false : NATIVE"
     if function == "_[_]" and EMPTY_BY_DEFAULT in first.schema:
         return "__1 in __0 ? NATIVE : {}"
     may_be_opaque = first.name[0].isupper() or (first.name == "dyn" and not first.schema)
     if function == "type" and may_be_opaque:
         return f"type(__0) == type({{}}) && {HANDLE} in __0 ? __type('', [__0]) : NATIVE"
-    return AS_IN_GO.get((function, first.name), "")
+    return ""
 
 
-def _write_containers(arguments: Expr, checked: Checked) -> None:
-    """Turn the lists and maps among the arguments of `format` into the texts that cel-go gives."""
-    written = f"__call('@written', {_for_python('[__e]', [DYN])})"
-    each = f"type(__e) in [type([]), type({{}})] ? {written} : __e"
+def _prepare_format(text: Expr, arguments: Expr, checked: Checked) -> None:
+    """Turn the arguments of `format` that the engine prints otherwise into the texts of cel-go."""
+    written = f"__call('@written', {_for_python('[__0]', [DYN])})"
     if not arguments.HasField("create_list"):
-        replace(arguments, f"A.map(__e, {each})", A=arguments)
+        each = like_go.format_argument(None, DYN, written)
+        replace(arguments, f"A.map(__0, {each})", A=arguments)
         _charge_loop(arguments, 1)
         return
+    clauses = iter(like_go.clauses(text.constant.string_value))
     for element in arguments.create_list.elements:
-        name = checked.type_of(element).name
-        if name in ("list", "map", "dyn"):
-            replace(element, f"cel.bind(__e, A, {each})", A=element)
-        elif name == "duration":
-            replace(element, "__call('@trimFraction', [string(A)])", A=element)
+        each = like_go.format_argument(next(clauses, None), checked.type_of(element), written)
+        if each != "__0":
+            replace(element, f"cel.bind(__0, A, {each})", A=element)
 
 
 def _for_python(value: str, types: list[Type]) -> str:
@@ -241,7 +269,7 @@ def _for_python(value: str, types: list[Type]) -> str:
 
     Converting an optional to Python would crash the process.
     """
-    if all(typ.name in ("bool", "int", "string") for typ in types):
+    if all(typ.name in _SCALARS for typ in types):
         return value
     return f"cel.bind(__v, {value}, '%s'.format([[__v]]) != '' ? __v : null)"
 
@@ -252,7 +280,7 @@ def _sizes(function: str, operands: list[Expr], types: list[Type]) -> str:
         return ""
     if function == "lists.range":
         return "__0"
-    sized = "type([])" if function == "@in" else "type(''), type([]), type({}), type(b'')"
+    sized = ".list" if function == "@in" else ".string, .list, .map, .bytes"
     texts, most = [], []
     for index, (operand, typ) in enumerate(zip(operands, types, strict=True)):
         known = tree.literal_size(operand) if typ.name in (*_SIZED, "dyn") else 0

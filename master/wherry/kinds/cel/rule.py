@@ -60,14 +60,16 @@ class Rule:
         return checked, Program(checked, {"oldSelf": first})
 
     @cached_property
-    def _program(self) -> Program:
-        return self.compile("rule")[1]
+    def _compiled(self) -> tuple[Program, bool]:
+        """The rule's program, and whether it uses `oldSelf`."""
+        checked, program = self.compile("rule")
+        return program, checked.uses("oldSelf")
 
     @cached_property
     def compiles(self) -> bool:
         """Compile the CEL rule, and tell whether it compiled without an error."""
         try:
-            return self._program is not None
+            return self._compiled is not None
         except CompileError:
             return False
 
@@ -75,13 +77,13 @@ class Rule:
     def is_transition(self) -> bool:
         """Tell whether the rule is a transition rule, that is, uses `oldSelf`."""
         try:
-            return "oldSelf" in self.text and self.compile("rule")[0].uses("oldSelf")
+            return "oldSelf" in self.text and self._compiled[1]
         except CompileError:
             return False  # `holds` reports it
 
     def holds(self, activation: Activation, budget: Budget) -> bool:
         """Tell whether the CEL rule is true; raise `ExpressionError` if evaluation fails."""
-        return self._program.evaluate(activation, budget) is True
+        return self._compiled[0].evaluate(activation, budget) is True
 
     @cached_property
     def _message_program(self) -> Program:

@@ -33,10 +33,12 @@ def children(node: Expr) -> list[Expr]:
 
 
 def walk(node: Expr) -> Iterator[Expr]:
-    """Yield all nodes of a CEL tree, children first; the caller may overwrite each node."""
-    for child in children(node):
-        yield from walk(child)
-    yield node
+    """Return all nodes of a CEL tree, children first; the caller may overwrite each node."""
+    found, stack = [], [node]
+    while stack:
+        found.append(stack.pop())
+        stack += children(found[-1])
+    return reversed(found)
 
 
 def walk_unshadowed(node: Expr, name: str) -> Iterator[Expr]:

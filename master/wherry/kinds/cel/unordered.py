@@ -1,31 +1,127 @@
-"""`==`, `!=` and `+` for lists whose `x-kubernetes-list-type` is `set` or `map`. Pure.
+"""Equality and `+` for lists whose `x-kubernetes-list-type` is `set` or `map`. Pure.
 
 Equality ignores their order. `+` is a union, in which the items of the left list keep their places
 and an item on the right replaces the one with the same keys.
+
+In Kubernetes a list knows its type at run time. The engine's lists do not, so `trace` follows them
+through the expression when it is compiled.
 """
 
-from collections.abc import Hashable
-from typing import Any
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from typing import Any, Final
 
-from wherry.kinds.cel.types import Type, escape
+from wherry.kinds.cel import tree
+from wherry.kinds.cel.checker import Checked
+from wherry.kinds.cel.types import DYN, STRING, Type, escape
+from wherry.wire.cel.syntax_pb2 import Expr
+
+_EMPTY: Final = Type("empty")
+"""The type of `[]`, `{}` and `optional.none()`, which fit every list type."""
+_SETS: Final[dict[str, Callable[[set[Hashable], set[Hashable]], bool]]] = {
+    "sets.contains": lambda left, right: left >= right,
+    "sets.equivalent": lambda left, right: left == right,
+    "sets.intersects": lambda left, right: not left.isdisjoint(right),
+}
 
 
-def concerns(operator: str, left: Type) -> bool:
-    """Tell whether `+`, `==` or `!=` must respect the list type `set` or `map` of this operand."""
-    if operator == "_+_":
-        return left.list_type != "atomic"
-    return operator in ("_==_", "_!=_") and _contains(left)
+def trace(checked: Checked) -> dict[int, Type]:
+    """Return by node id the type, with its list types, of each value or of an optional's value."""
+    found: dict[int, Type] = {}
+
+    def visit(node: Expr, scope: Mapping[str, Type]) -> Type:
+        if node.HasField("loop"):
+            loop = node.loop
+            over, first = visit(loop.iter_range, scope), visit(loop.accu_init, scope)
+            inner = {**scope, loop.accu_var: first, loop.iter_var: DYN}
+            if loop.iter_var2 or over.name == "list":
+                inner[loop.iter_var2 or loop.iter_var] = over.element
+            typ = visit(loop.result, {**scope, loop.accu_var: visit(loop.loop_step, inner)})
+        else:
+            below = [visit(child, scope) for child in tree.children(node)]
+            typ = scope.get(node.ident.name) or _derived(node, below)
+        if typ is DYN:
+            typ = checked.variables.get(node.ident.name) or checked.type_of(node)
+        found[node.id] = typ.params[0] if typ.name == "optional_type" else typ
+        return found[node.id]
+
+    visit(checked.root, {})
+    return found
+
+
+def _derived(node: Expr, below: Sequence[Type]) -> Type:
+    """Return the type of a node that passes on its operands or parts of them, else `DYN`."""
+    typ = DYN
+    match node.call.function or node.WhichOneof("kind"):
+        case "create_list" | "create_struct" | "optional.none" if not below:
+            typ = _EMPTY
+        case "create_list":
+            typ = Type("list", (_common(below),))
+        case "create_struct":
+            typ = Type("map", (STRING, _common(below[len(below) // 2 :])))
+        case "select" | "_?._" if not node.select.test_only:
+            name = node.select.field or node.call.args[1].constant.string_value
+            typ = below[0].fields.get(name, below[0].element)
+        case "_[_]" | "_[?_]" | "first" | "last":
+            typ = below[0].element
+        case "_?_:_" | "or" | "orValue":
+            typ = _common(below[-2:])
+        case "_+_" if below[0] is _EMPTY:
+            typ = Type("list", (below[1].element,))
+        case "_+_" | "dyn" | "value" | "optional.of" | "optional.ofNonZeroValue":
+            typ = below[0]
+    return typ
+
+
+def _common(types: Sequence[Type]) -> Type:
+    """Return the type of a value that has one of `types`; order counts unless they agree."""
+    first, *others = [each for each in types if each is not _EMPTY] or [_EMPTY]
+    agree = all(_list_types(each) == _list_types(first) for each in others)
+    return first if agree else DYN
+
+
+def _list_types(typ: Type) -> list[object]:
+    return [typ.list_type, *map(_list_types, typ.params)]
+
+
+def deciding_type(function: str, types: Sequence[Type]) -> Type | None:
+    """Return the type for `apply` if a call with such operands involves a `set` or `map` list."""
+    if function == "_+_":
+        return types[0] if types[0].list_type != "atomic" else None
+    if function in ("_==_", "_!=_"):
+        typ = types[0]
+    elif function == "@in" and types[1].name == "list":
+        # A list from the object compares each item with the value; any other, the value with each.
+        typ = types[1].element if types[1].schema else types[0]
+    elif function in ("indexOf", "lastIndexOf", *_SETS):
+        typ = types[0].element
+    else:
+        return None
+    return typ if _contains(typ) else None
 
 
 def _contains(typ: Type) -> bool:
     return typ.list_type != "atomic" or any(map(_contains, (*typ.params, *typ.properties.values())))
 
 
-def apply(operator: str, typ: Type, left: Any, right: Any) -> Any:
-    """Evaluate `+`, `==` or `!=` by the semantics of the list types `set` and `map`."""
-    if operator == "_+_":
+def apply(function: str, typ: Type, left: Any, right: Any) -> Any:
+    """Evaluate a call by the semantics of the list types `set` and `map`."""
+    if function == "_+_":
         return list({_identity(item, typ): item for item in left + right}.values())
-    return (_frozen(left, typ) == _frozen(right, typ)) == (operator == "_==_")
+    if function in ("_==_", "_!=_"):
+        return _equal(left, right, typ) == (function == "_==_")
+    if function in _SETS:
+        return _SETS[function](*({_frozen(item, typ) for item in each} for each in (left, right)))
+    items, value = (right, left) if function == "@in" else (left, right)
+    wanted = _frozen(value, typ)
+    places = [index for index, item in enumerate(items) if _frozen(item, typ) == wanted] or [-1]
+    return {"@in": places[0] >= 0, "indexOf": places[0], "lastIndexOf": places[-1]}[function]
+
+
+def _equal(left: Any, right: Any, typ: Type) -> bool:
+    if typ.list_type == "atomic" or not (isinstance(left, list) and isinstance(right, list)):
+        return _frozen(left, typ) == _frozen(right, typ)
+    # As in Kubernetes, the set [a, b] also equals the list [a, a].
+    return len(left) == len(right) and apply("sets.contains", typ.element, left, right)
 
 
 def _identity(item: Any, typ: Type) -> Hashable:

@@ -5,6 +5,7 @@ stored. Such strings, and bytes and times, are passed as protobuf's well-known t
 """
 
 import base64
+import re
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -14,17 +15,35 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
+from wherry.kinds.cel.times import duration_ns
 from wherry.kinds.cel.types import Type, escape
 from wherry.kinds.custom.formats import duration_s
 
 Encoder = Callable[[Any], Any]
 
+
+def _parse_duration(text: str) -> Duration:
+    message = Duration()
+    try:
+        message.FromNanoseconds(duration_ns(text))
+    except ValueError:  # such as `2 days`
+        message.FromTimedelta(timedelta(seconds=duration_s(text)))
+    return message
+
+
+def _parse_timestamp(text: str) -> Timestamp:
+    message = _timestamp(datetime.fromisoformat(text.upper()))
+    if fraction := re.search(r"\.([0-9]{1,9})", text):
+        message.nanos = int(fraction[1].ljust(9, "0"))
+    return message
+
+
 _PARSERS: Final[dict[str, Encoder]] = {
     "double": float,
     "int": int,
     "bytes": base64.b64decode,
-    "duration": lambda text: timedelta(seconds=duration_s(text)),
-    "timestamp": lambda text: datetime.fromisoformat(text.upper()),
+    "duration": _parse_duration,
+    "timestamp": _parse_timestamp,
 }
 
 
@@ -57,6 +76,7 @@ _ENCODERS: Final[dict[type, Encoder]] = {
     # A protobuf message cannot be a key, so a NUL in a key becomes the replacement character.
     dict: lambda entries: {_key(key): encode(item) for key, item in entries.items()},
     bytes: lambda data: BytesValue(value=data),
+    bytearray: lambda data: BytesValue(value=bytes(data)),
     datetime: _timestamp,
     timedelta: _duration,
 }
@@ -100,17 +120,22 @@ def _typed(typ: Type) -> Encoder | None:
 
 def _object(typ: Type) -> Encoder:
     known = {name: (escape(name), encoder_of(each)) for name, each in typ.properties.items()}
+    times = {k for k, each in typ.properties.items() if each.name in ("duration", "timestamp")}
     keeps_unknown = typ.schema.get("x-kubernetes-preserve-unknown-fields")
 
     def convert(obj: dict[str, Any]) -> dict[str, Any]:
-        out = {}
+        out: dict[str, Any] = {}
         for name, value in obj.items():
             if name in known:
                 words, each = known[name]
-                if value is not None:
-                    value = each(value)
-                    for word in words:
-                        out[word] = value
+                if value is None:  # `has` does not see it, but equality does
+                    out["!nulls"] = out.get("!nulls", 0) + 1
+                    continue
+                value = each(value)
+                for word in words:
+                    out[word] = value
+                if name in times and getattr(value, "nanos", 0) % 1000:
+                    out[f"!nanos {name}"] = value.nanos  # `unordered.py` gets only microseconds
             elif keeps_unknown:
                 # Equality compares them. The prefix keeps `a__dash__b` from passing for `a-b`.
                 out[f"?{_key(name)}"] = encode(value)

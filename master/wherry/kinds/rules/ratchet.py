@@ -37,6 +37,9 @@ _PATTERNS: Final = (
     # CEL
     r": ERROR: <input>:\S+ (expected type '|found no matching overload for 'reverse')",
     r": ERROR: <input>:\S+ (too many arguments supplied|index \d+ out of range)",
+    r": ERROR: <input>:\S+ (error during formatting|could not parse formatting clause)",
+    r": ERROR: <input>:\S+ invalid (duration|timestamp) argument",
+    r": program instantiation failed: ",
     # network
     r"\.appProtocol: Invalid",
     r"^subsets\S+\.nodeName: Invalid",

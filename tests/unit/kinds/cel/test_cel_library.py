@@ -35,7 +35,7 @@ EXAMPLES = {
     "'123 abc 456'.findAll('([0-9])([0-9]+)', 1)": ["123"],
     "'1, 2, 3, 4'.findAll('[0-9]+').map(x, int(x)).sum()": 10,
     "['1.3G', '1.3Gi', '10000k', '1,3G', '200K', 'Three', 'Mi'].filter(q, isQuantity(q))":
-        ["1.3G", "1.3Gi", "10000k"],
+        ["1.3G", "1.3Gi", "10000k", "Mi"],  # the documentation refuses `Mi`, kube-apiserver does not
     "quantity('50000000G').isInteger()": True,
     "quantity('9999999999999999999999999999999999999G').isInteger()": False,
     "quantity('50k').asInteger()": 50000,

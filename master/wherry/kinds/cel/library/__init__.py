@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from wherry.kinds.cel.library import (
     authorizer,
+    conversion,
     lists,
     network,
     printing,
@@ -22,7 +23,7 @@ from wherry.kinds.cel.library.function import Opaque, Overload, Table
 
 _TABLE: Final[Table] = {
     signature: implementation
-    for module in (authorizer, lists, network, printing, quantity, semver, text, url)
+    for module in (authorizer, conversion, lists, network, printing, quantity, semver, text, url)
     for signature, implementation in module.TABLE.items()
 }
 _COMPARISONS: Final = [
@@ -52,23 +53,6 @@ IN_CEL: Final = {
     "format": "string(bytes(NATIVE))",
 }
 """The functions that are written in CEL itself, as templates for `rewrite.py`."""
-_FROM_OFFSET: Final = (
-    "type(__0) == .string && type(__2) == .int && __1 + '' == '' ? __2"
-    " : [__0 + '', __1 + ''] != [] && __2 >= size(__0) ? -1 : NATIVE"
-)
-AS_IN_GO: Final[dict[tuple[str, str | int], str]] = {
-    ("substring", 3): "__2 + 0 == size(__0) ? __0.substring(__1) : NATIVE",
-    ("indexOf", 3): _FROM_OFFSET,
-    ("lastIndexOf", 3): _FROM_OFFSET,
-    ("split", 2): "__0 == '' && __1 == '' ? [] : NATIVE",
-    ("split", 3): "__0 == '' && __1 == '' && type(__2) == .int ? [] : NATIVE",
-    ("getMilliseconds", "duration"): "__0.getSeconds() * 1000 + NATIVE",
-    ("string", "timestamp"): "__call('@trimFraction', [NATIVE])",
-    ("string", "duration"): "__call('@trimFraction', [NATIVE])",
-    ("duration", "string"): "duration(__0.replace('µ', 'u').replace('μ', 'u'))",
-}
-"""Templates for calls in which the engine differs from cel-go, by function and type of the
-first operand, or number of operands."""
 TYPE_NAMES: Final = {"net.IP": "IP", "net.CIDR": "CIDR"}
 """The opaque types that an expression can name. At run time such a type is its name."""
 EMPTY_SUM: Final = {"duration": "duration('0s')", "double": "0.0", "uint": "0u"}

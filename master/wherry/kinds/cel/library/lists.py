@@ -2,24 +2,40 @@
 
 from collections.abc import Callable
 from functools import partial
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import Any, Final
 
 from wherry.kinds.cel.library.function import Table
+from wherry.kinds.cel.times import INT64, duration_ns, duration_text
 
 _SUMMABLE: Final = ("int", "uint", "double", "duration")
 _ORDERED: Final = (*_SUMMABLE, "bool", "timestamp", "string", "bytes")
 
 
 def _is_sorted(items: list[Any]) -> bool:
-    return all(a <= b for a, b in pairwise(items))
+    return not any(a > b for a, b in pairwise(items))
 
 
 def _sum(items: list[Any]) -> Any:
-    total = sum(items[1:], items[0]) if items else 0
-    if isinstance(total, int) and not -(2**63) <= total < 2**63:
+    if len(set(map(type, items))) > 1:
+        raise ValueError("no such overload")
+    totals = list(accumulate(items, initial=0))
+    if isinstance(totals[-1], int) and not (min(totals) in INT64 and max(totals) in INT64):
         raise ValueError("integer overflow")
-    return total
+    return totals[-1]
+
+
+def _items(text: str) -> list[str]:
+    """Split the engine's text of a list of numbers or times: `[1s, 2s]`."""
+    return text[1:-1].split(", ")
+
+
+def _index(items: list[Any], wanted: Any, *, last: bool = False) -> int:
+    is_bool = isinstance(wanted, bool)  # in Python, True == 1
+    places = [
+        n for n, item in enumerate(items) if item == wanted and isinstance(item, bool) == is_bool
+    ]
+    return places[-1 if last else 0] if places else -1
 
 
 def _extreme(choose: Callable[[list[Any]], Any], items: list[Any]) -> Any:
@@ -39,9 +55,12 @@ TABLE: Final[Table] = {
     **{f"<[{name}]>.sum() {name}": _sum for name in _SUMMABLE},
     **{f"<[{name}]>.min() {name}": partial(_extreme, min) for name in _ORDERED},
     **{f"<[{name}]>.max() {name}": partial(_extreme, max) for name in _ORDERED},
-    "<[T]>.indexOf(T) int": lambda items, item: items.index(item) if item in items else -1,
-    "<[T]>.lastIndexOf(T) int": lambda items, item: (
-        len(items) - 1 - items[::-1].index(item) if item in items else -1
+    "<[T]>.indexOf(T) int": _index,
+    "<[T]>.lastIndexOf(T) int": partial(_index, last=True),
+    "@items(string) [string]": _items,
+    "@sumUints(string) string": lambda text: str(sum(map(int, _items(text)))),
+    "@sumDurations(string) string": lambda text: duration_text(
+        _sum([duration_ns(each) for each in _items(text)])
     ),
     "@keys({T}) [T]": list,
     # The engine expands `transformMap` and `transformMapEntry` to this function, and does not implement it.

@@ -22,7 +22,8 @@ class _Version(NamedTuple):
 
 def _parse(text: str, normalize: bool = False) -> _Version:  # noqa: FBT001, FBT002  # as in CEL
     if normalize:
-        parts = [re.sub("^0+(?=[0-9])", "", part) for part in text.removeprefix("v").split(".", 2)]
+        parts = text.removeprefix("v").split(".", 2)
+        parts = [re.sub("^(?=[^0-9].)", "0", re.sub("^0+(?=[0-9])", "", part)) for part in parts]
         text = ".".join([*parts, "0", "0"][:3])
     found = _VERSION.fullmatch(text)
     words = found[4].split(".") if found and found[4] else []

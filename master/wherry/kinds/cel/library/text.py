@@ -1,6 +1,5 @@
 """CEL functions for strings: regular expressions, named formats, JSON pointers. Pure."""
 
-import re
 from collections.abc import Callable
 from functools import partial
 from itertools import count
@@ -64,6 +63,5 @@ TABLE: Final[Table] = {
     **{f"format.{name}() Format": partial(str, name) for name in _FORMATS},
     "format.named(string) ?Format": lambda name: name if name in _FORMATS else None,
     "<Format>.validate(string) ?[string]": lambda name, text: list(_FORMATS[name](text)) or None,
-    "@trimFraction(string) string": lambda time: re.sub(r"(\.\d*[1-9])0+([Zs])", r"\1\2", time),
     "jsonpatch.escapeKey(string) string": lambda key: key.replace("~", "~0").replace("/", "~1"),
 }
