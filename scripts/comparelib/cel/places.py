@@ -11,7 +11,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import orjson
@@ -29,13 +29,15 @@ _CLAIMS = f"{_DEVICES}/namespaces/default/resourceclaims"
 _PODS = "/api/v1/namespaces/default/pods"
 _WAIT_S = 120
 
+Writer = Callable[[list[int]], dict[int, str]]
+"""Stores the conditions with these indices, or returns the outcomes of some that are refused."""
 Outcomes = dict[int, list[str]]
 """By the index of a condition, its outcome for each object."""
 
 
 @dataclass(frozen=True)
 class Batch:
-    """Conditions and what they read. `mark` shows that a server has loaded this batch."""
+    """Conditions and what they read. `mark` is a name that no other batch has."""
 
     mark: str
     conditions: list[str]
@@ -91,6 +93,8 @@ class Place(ABC):
     def __init__(self, server: Connection, etcd_port: int | None) -> None:
         self._server = server
         self._etcd_port = etcd_port
+        self._writes = 0
+        self._mark = ""
         self._objects = f"/apis/{CUSTOM_GROUP}/v1/{self.name}"
 
     @abstractmethod
@@ -108,6 +112,35 @@ class Place(ABC):
     def disconnect(self) -> None:
         """Close the connection before the server finds it idle; the next request opens another."""
         self._server.close()
+
+    def _new_mark(self, batch: Batch) -> str:
+        """Return a message by which a denial shows that the server has loaded the last write."""
+        self._writes += 1
+        self._mark = f"{batch.mark}, write {self._writes}."
+        return self._mark
+
+    def _store_accepted(self, batch: Batch, write: Writer) -> dict[int, str]:
+        """Write the conditions without the refused ones, until the server takes the rest."""
+        refused: dict[int, str] = {}
+        indices = range(len(batch.conditions))
+        while more := self._try(write, [n for n in indices if n not in refused]):
+            refused |= more
+        return refused
+
+    def _try(self, write: Writer, indices: list[int]) -> dict[int, str]:
+        """Write conditions. If one makes kube-apiserver's handler panic, find it by halving."""
+        try:
+            return write(indices)
+        except http.client.RemoteDisconnected:
+            self.disconnect()
+            if len(indices) == 1:
+                return {indices[0]: "refused: the server closed the connection"}
+            half = len(indices) // 2
+            if half and (
+                found := self._try(write, indices[:half]) | self._try(write, indices[half:])
+            ):
+                return found
+            raise
 
     def _ask(self, method: str, path: str, body: Any = None) -> Answer:
         media = JSON_PATCH if method == "PATCH" else JSON
@@ -156,24 +189,21 @@ class Rules(Place):
 
     def store(self, batch: Batch) -> dict[int, str]:
         at = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/x-kubernetes-validations"
-        refused: dict[int, str] = {}
-        while True:
-            rules = [
-                {"rule": "true" if index in refused else text, "message": f"#{index}"}
-                for index, text in enumerate(batch.conditions)
-            ]
-            rules.append({"rule": "false", "message": batch.mark})
+
+        def write(indices: list[int]) -> dict[int, str]:
+            rules = [{"rule": batch.conditions[n], "message": f"#{n}"} for n in indices]
+            rules.append({"rule": "false", "message": self._new_mark(batch)})
             causes = _causes(self._set(f"{_DEFINITIONS}/{self.name}.{CUSTOM_GROUP}", {at: rules}))
-            if not causes:
-                return refused
-            refused |= _refusals(causes, "validations")
+            return {indices[n]: why for n, why in _refusals(causes, "validations").items()}
+
+        return self._store_accepted(batch, write)
 
     def evaluate(self, batch: Batch, indices: list[int]) -> Outcomes:
-        _wait(lambda: self._update(batch, batch.specs[0]), lambda got: batch.mark in str(got))
+        _wait(lambda: self._update(batch, batch.specs[0]), lambda got: self._mark in str(got))
         outcomes: Outcomes = {index: [] for index in indices}
         for spec in batch.specs:
             failed, causes = {}, _causes(self._update(batch, spec))
-            if batch.mark not in str(causes):
+            if self._mark not in str(causes):
                 raise SystemExit(f"not all rules were evaluated: {causes[-1:]}")
             for cause in causes:
                 message = re.sub(r'^Invalid value: ("object": )?', "", cause["message"])
@@ -190,7 +220,7 @@ def _refusals(causes: list[Object], field: str) -> dict[int, str]:
         for cause in reversed(causes)
         if (found := re.search(rf"{field}\[(\d+)\]", cause["field"]))
     }
-    if not refused:
+    if causes and not refused:
         raise SystemExit(f"a batch is refused as a whole: {causes}")
     return refused
 
@@ -220,28 +250,25 @@ class Policies(Place):
             "variables": [{"name": k, "expression": v} for k, v in batch.variables.items()],
             "validations": [
                 *({"expression": text, "message": "false"} for text in texts),
-                {"expression": "false", "message": batch.mark},
+                {"expression": "false", "message": self._new_mark(batch)},
             ],
         }
 
     def store(self, batch: Batch) -> dict[int, str]:
-        refused: dict[int, str] = {}
-        while True:
+        def write(indices: list[int]) -> dict[int, str]:
             texts = [
-                "true" if index in refused else f"object.spec.case != {index} || ({text})"
+                f"object.spec.case != {index} || ({text})" if index in indices else "true"
                 for index, text in enumerate(batch.conditions)
             ]
-            spec = self._spec(batch, texts)
-            if len(refused) == len(texts):
-                spec["variables"] = []
-            causes = self._write(spec)
-            if not causes:
-                return refused
+            causes = self._write(
+                self._spec(batch if indices else replace(batch, variables={}), texts)
+            )
             if any("variables" in cause["field"] for cause in causes):
-                [*_, outcome] = _refusals(causes, "variables").values()
-                refused = dict.fromkeys(range(len(texts)), outcome)
-            else:
-                refused |= _refusals(causes, self._field)
+                [*_, first] = _refusals(causes, "variables").values()
+                return dict.fromkeys(indices, first)
+            return _refusals(causes, self._field)
+
+        return self._store_accepted(batch, write)
 
     def _write(self, spec: Object) -> list[Object]:
         self._ask("DELETE", f"{_POLICIES}/{self.name}")  # an update may keep old faults
@@ -250,7 +277,7 @@ class Policies(Place):
         )
 
     def evaluate(self, batch: Batch, indices: list[int]) -> Outcomes:
-        _wait(lambda: self._update(batch, {"case": -1}), lambda got: batch.mark in str(got))
+        _wait(lambda: self._update(batch, {"case": -1}), lambda got: self._mark in str(got))
         outcomes: Outcomes = {}
         for index in indices:
             text = " ".join((batch.conditions[index], *batch.variables.values()))
@@ -258,17 +285,17 @@ class Policies(Place):
             new = self._object(first) | {"metadata": {"name": "new"}}
             created = self._ask("POST", f"{self._objects}?dryRun=All", new)
             answers = (created, self._update(batch, second))
-            outcomes[index] = [self._outcome(batch, answer) for answer in answers]
+            outcomes[index] = [self._outcome(answer) for answer in answers]
         return outcomes
 
-    def _outcome(self, batch: Batch, answer: Answer) -> str:
+    def _outcome(self, answer: Answer) -> str:
         if not _causes(answer):
             return "false" if self._field == "matchConditions" else "admitted"
         message: str = answer.body["message"].partition("denied request: ")[2]
         if "fails to compile" in message:
             return _refusal(message)
-        if message in (batch.mark, "false"):
-            return "true" if message == batch.mark else "false"
+        if message in (self._mark, "false"):
+            return "true" if message == self._mark else "false"
         return outcome_of_error(re.split("resulted in error: |fails to evaluate: ", message)[-1])
 
 

@@ -29,7 +29,7 @@ TEXTS = {
     "|10.0.0.0/08|10.0.0.0|::ffff:1.2.3.4/120",
     "link": "https://a.test|https://u:p@a.test:80/p%20q?a=1&a=2&b#f|/a/b|HTTP://A.test/ü|http://[::1]:8/"
     "|a.test|mailto:a@b|//a/b|http://a b/|/a?a=1;b=2&c=%zz&ab=+|http://a.test#f|/a%2Fb c|*|http://a:/"
-    "|http://a:b/|/%zz|file:///a|http://%41/|/a(b)!|/a (b)!|///a|",
+    "|http://a:b/|/%zz|file:///a|http://%41/|/a(b)!|/a (b)!|///a|http://[a]/|",
     "version": "1.2.3|1.2.3+b|1.2.3-rc.1|1.2.3-rc.11|1.2.3-1|2.0.0|0.0.0|v1.2|01.2.3|1|1.2.3-01|1.2-a|1.2.-a|",
     "pattern": r"a|^a|b$|[a-c]+|a*||.|\pL+|(?i)A|\d+|(a)(b)?|\s|^$|\b|a*?|(",
     "name": "a|a-|A|a.b|a/b|1a||a_b|-|2024-02-29|2024-02-29T00:00:00Z|YQ==|YQ|/a|http://a"

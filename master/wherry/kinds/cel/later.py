@@ -19,7 +19,6 @@ from wherry.kinds.cel.types import Type
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _CONVERSIONS: Final = (*SPELLINGS, "string", "bytes", "dyn")
-_CLAUSE_TYPES: Final = like_go.CLAUSE_TYPES | dict.fromkeys("fe", ("double", "string"))
 _WRONG_TYPE: Final = {
     "b": "only integers and bools can be formatted as binary",
     "d": "decimal clause can only be used on integers",
@@ -83,10 +82,10 @@ def _format_faults(checked: Checked, node: Expr) -> Iterator[tuple[Expr, str]]:
         clauses = like_go.clauses(template.constant.string_value)
         for clause, argument in zip(clauses, arguments.create_list.elements, strict=False):
             name = checked.type_of(argument).name
-            if clause not in ("s", *_CLAUSE_TYPES):
+            if clause not in ("s", *like_go.CLAUSE_TYPES):
                 why = f'unrecognized formatting clause "{clause}"'
                 yield node, f"could not parse formatting clause: {why}"
-            elif clause != "s" and name not in ("dyn", *_CLAUSE_TYPES[clause]):
+            elif clause != "s" and name not in ("dyn", *like_go.CLAUSE_TYPES[clause]):
                 yield argument, f"error during formatting: {_WRONG_TYPE[clause]}, was given {name}"
         wanted, given = len(clauses), len(arguments.create_list.elements)
         if given < wanted:

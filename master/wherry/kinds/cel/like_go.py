@@ -35,7 +35,10 @@ _BY_FIRST: Final[dict[tuple[str, int], dict[str, str]]] = {
         "timestamp": "__0 == timestamp('0001-01-01T00:00:00Z') ? optional.none() : optional.of(__0)"
     },
     ("string", 1): _TEXTS,
-    ("int", 1): {"string": "__0 == __0.trim() ? USUAL : int(__call('@int', [__0]))"},
+    ("int", 1): {
+        "string": "__0 == __0.trim() ? USUAL : int(__call('@int', [__0]))",
+        "duration": "__call('@nanoseconds', [string(__0)])",
+    },
     **{
         (name, 1): {"string": f"{name}(__call('@{name}', [__0]))"}
         for name in ("bool", "uint", "double", "duration", "timestamp")
@@ -69,6 +72,7 @@ CLAUSE: Final = re.compile(r"%%|%(?:\.[0-9]+)?(.?)", re.DOTALL)
 CLAUSE_TYPES: Final = {
     **dict.fromkeys("do", ("int", "uint")),
     **dict.fromkeys("xX", ("int", "uint", "string", "bytes")),
+    **dict.fromkeys("fe", ("double", "string")),
     "b": ("int", "uint", "bool"),
 }
 

@@ -5,6 +5,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, cached_property
+from itertools import product
 from typing import Any, Final
 
 from wherry.kinds.cel import cost, engine, library, tree, unordered
@@ -23,7 +24,8 @@ from wherry.kinds.cel.types import Type
 from wherry.kinds.cel.unroll import unrolled
 from wherry.kinds.cel.values import encode
 
-_FORM_BITS: Final = 5
+_FORMS: Final = list(product((0, 0.0), repeat=5))
+_FORM_INDICES: Final = {tuple(map(type, zeros)): index for index, zeros in enumerate(_FORMS)}
 _CROSSING: Final = 50
 """The cost of a call from Python into the engine or back, which takes some microseconds."""
 
@@ -59,17 +61,19 @@ class Activation:
         forms = self._values[number]
         same = (n for n, each in enumerate(forms) if value.value.has_form_of(each.value))
         index = next(same, len(forms))
-        if index >> _FORM_BITS:
+        if index == len(_FORMS):
             raise ValueError("too many spellings of one quantity")
         forms[index : index + 1] = [value]
-        return {HANDLE: [number, *(0.0 if index >> bit & 1 else 0 for bit in range(_FORM_BITS))]}
+        return {HANDLE: [number, *_FORMS[index]]}
 
     def unwrap(self, value: Any) -> Any:
         """Return the `Opaque` value that a handle stands for; return other values unchanged."""
         if not (isinstance(value, dict) and HANDLE in value):
             return value
-        number, *bits = value[HANDLE] if isinstance(value[HANDLE], list) else [value[HANDLE]]
-        return self._values[number][sum(isinstance(z, float) << n for n, z in enumerate(bits))]
+        if not isinstance(value[HANDLE], list):
+            return self._values[value[HANDLE]][0]
+        number, *zeros = value[HANDLE]
+        return self._values[number][_FORM_INDICES[tuple(map(type, zeros))]]
 
 
 @dataclass(slots=True)

@@ -97,5 +97,6 @@ def _print_duration(exact: str) -> str:
 TABLE: Final[Table] = {
     **{f"@{typ}(string) string": partial(respell, typ) for typ in SPELLINGS},
     "@printTimestamp(string) string": lambda text: re.sub(r"(\.\d*[1-9])0+Z", r"\1Z", text),
+    "@nanoseconds(string) int": duration_ns,
     "@printDuration(string) string": _print_duration,
 }

@@ -5,6 +5,7 @@ then splits it with `Parse`.
 """
 
 import re
+from ipaddress import IPv6Address
 from typing import Final, NamedTuple
 from urllib.parse import parse_qs, quote, unquote, unquote_to_bytes
 
@@ -51,6 +52,8 @@ def _split(text: str, *, as_request: bool = True) -> _URLParts:
     if found is None:
         raise _error(text)
     user, host, name, port = map(unquote, found.groups(""))
+    if name.startswith("[") and not succeeds(IPv6Address)(name[1:-1]):
+        raise _error(text)
     return _URLParts(scheme.lower(), user, host, name, port, path, query, "")
 
 
