@@ -205,7 +205,7 @@ def main() -> int:
     if min(options.expressions, options.limit) < 1:
         parser.error("--expressions and --limit must be at least 1")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # stops the servers
-    random, findings = Random(options.seed), Findings()
+    random, findings = Random(options.seed), Findings()  # noqa: S311
     names = options.only or list(PLACES)
     olds = {f"old-{number}": samples.random_spec(random) for number in range(_OLD_OBJECTS)}
     with started(names, olds, options.source and options.source.resolve()) as sides:

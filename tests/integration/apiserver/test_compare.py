@@ -1,6 +1,7 @@
 """A short run of `scripts/compare`, with a real kube-apiserver as the oracle."""
 
 import os
+import shutil
 import subprocess
 import sys
 
@@ -12,13 +13,14 @@ from support.programs import missing
 from support.search import sized
 
 pytestmark = pytest.mark.needs("etcd")
+SMALL_CEL_RUN = ("--expressions=350", "--seed=2")
 
 
-def compare(*flags):
+def compare(*flags, module="comparelib"):
     if servers.find("kube-apiserver") is None:
         missing("kube-apiserver", "run scripts/programs")
     path = os.pathsep.join(str(ROOT / folder) for folder in ("scripts", "tests"))
-    argv = [sys.executable, "-P", "-m", "comparelib", *flags]
+    argv = [sys.executable, "-P", "-m", module, *flags]
     env = os.environ | {"PYTHONPATH": path}
     return subprocess.run(argv, env=env, capture_output=True, text=True, check=False)
 
@@ -47,3 +49,18 @@ def test_it_finds_the_faults_of_the_second_release(tmp_path):
     assert "Deployment apply: status 200 <> 422" in done.stdout, "a struct cannot be removed"
     assert "final newline: yes <> no" in done.stdout
     assert " scale: status 200 <> 400" in done.stdout, "a patch names the workload's kind"
+
+
+def test_every_difference_in_cel_is_in_the_manual():
+    done = compare(*SMALL_CEL_RUN, module="comparelib.cel")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.release
+def test_the_small_cel_run_finds_wrong_values_after_a_loop_that_ends_early(tmp_path):
+    shutil.copytree(ROOT / "master", tmp_path / "master")
+    engine = tmp_path / "master/wherry/kinds/cel/engine.py"
+    engine.write_text(engine.read_text().replace("_make_binds_eager(parsed.expr)", "pass"))
+    done = compare(*SMALL_CEL_RUN, f"--source={tmp_path}", module="comparelib.cel")
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert "=> false <> true" in done.stdout or "=> true <> false" in done.stdout, done.stdout

@@ -6,6 +6,8 @@
     types         the CEL type of an OpenAPI schema
     values        JSON values as the engine takes them
     later         refuses new expressions that the engine accepts but Kubernetes does not
+    like_go       the calls in which the engine differs from cel-go; `presence` has the lookups
+    times         durations in nanoseconds
     library       the functions that Kubernetes adds to CEL
     cost          what an operation costs; the estimate for a CustomResourceDefinition
     validations   `x-kubernetes-validations` of a schema; `rule` is one, `rule_check` checks them

@@ -40,7 +40,7 @@ _BY_FIRST: Final[dict[tuple[str, int], dict[str, str]]] = {
         "duration": "__call('@nanoseconds', [string(__0)])",
     },
     **{
-        (name, 1): {"string": f"{name}(__call('@{name}', [__0]))"}
+        (name, 1): {"string": f"{name}(__call('@{name}', [__0 + '']))"}
         for name in ("bool", "uint", "double", "duration", "timestamp")
     },
 }

@@ -80,7 +80,7 @@ class Rewriter:
     def rewrite(self, checked: Checked) -> Expr:
         """Return the tree of `checked`, rewritten so that cel-cpp runs it as Kubernetes would."""
         root = self._tree(checked)
-        replace(root, _for_python("A", [checked.result]), A=root)
+        replace(root, _for_python("A"), A=root)
         if not self._used:
             return root
         block = Expr()
@@ -160,7 +160,7 @@ class Rewriter:
         elif any("optional_type" in str(each) for each in types):  # Python cannot receive them
             return _implementation(function, types)
         self.types.append(typ)
-        arguments = _for_python(f"[{len(self.types) - 1}, {operands}]", types)
+        arguments = _for_python(f"[{len(self.types) - 1}, {operands}]")
         text = f"__unordered('{function}', {arguments})"
         return f"NATIVE || {text}" if function == "@in" else text
 
@@ -173,7 +173,7 @@ def _implementation(function: str, types: list[Type]) -> str:
     if not overloads or (function in SHARED and types[0].name in _SCALARS):
         return IN_CEL.get(function, "NATIVE")
     names = ", ".join(f"__{index}" for index in range(len(types)))
-    text = f"__call('{function}', {_for_python(f'[{names}]', types)})"
+    text = f"__call('{function}', {_for_python(f'[{names}]')})"
     if function == "sum" and types[0].element.name in EMPTY_SUM:
         text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element.name]} : {text}"
     if function in SHARED:
@@ -245,13 +245,14 @@ def _template(function: str, types: list[Type]) -> str:
         return "__1 in __0 ? NATIVE : {}"
     may_be_opaque = first.name[0].isupper() or (first.name == "dyn" and not first.schema)
     if function == "type" and may_be_opaque:
-        return f"type(__0) == type({{}}) && {HANDLE} in __0 ? __type('', [__0]) : NATIVE"
+        opaque = f"__type('', {_for_python('[__0]')})"
+        return f"type(__0) == .map && {HANDLE} in __0 ? {opaque} : NATIVE"
     return ""
 
 
 def _prepare_format(text: Expr, arguments: Expr, checked: Checked) -> None:
     """Turn the arguments of `format` that the engine prints otherwise into the texts of cel-go."""
-    written = f"__call('@written', {_for_python('[__0]', [DYN])})"
+    written = f"__call('@written', {_for_python('[__0]')})"
     if not arguments.HasField("create_list"):
         each = like_go.format_argument(None, DYN, written)
         replace(arguments, f"A.map(__0, {each})", A=arguments)
@@ -264,13 +265,12 @@ def _prepare_format(text: Expr, arguments: Expr, checked: Checked) -> None:
             replace(element, f"cel.bind(__0, A, {each})", A=element)
 
 
-def _for_python(value: str, types: list[Type]) -> str:
+def _for_python(value: str) -> str:
     """Wrap the CEL text `value` so that it fails if its result contains an optional.
 
-    Converting an optional to Python would crash the process.
+    Converting an optional to Python would crash the process. The checker's type does not rule one
+    out: `(['a'] + dyn([{'k': optional.none()}]))[1]` is a string to it.
     """
-    if all(typ.name in _SCALARS for typ in types):
-        return value
     return f"cel.bind(__v, {value}, '%s'.format([[__v]]) != '' ? __v : null)"
 
 
@@ -279,7 +279,7 @@ def _sizes(function: str, operands: list[Expr], types: list[Type]) -> str:
     if function not in cost.PRICES:
         return ""
     if function == "lists.range":
-        return "__0"
+        return "__0 + 0"  # fails for any other type, which Python may not survive
     sized = ".list" if function == "@in" else ".string, .list, .map, .bytes"
     texts, most = [], []
     for index, (operand, typ) in enumerate(zip(operands, types, strict=True)):

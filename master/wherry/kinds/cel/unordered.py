@@ -50,7 +50,6 @@ def trace(checked: Checked) -> dict[int, Type]:
 
 def _derived(node: Expr, below: Sequence[Type]) -> Type:
     """Return the type of a node that passes on its operands or parts of them, else `DYN`."""
-    typ = DYN
     match node.call.function or node.WhichOneof("kind"):
         case "create_list" | "create_struct" | "optional.none" if not below:
             typ = _EMPTY
@@ -69,6 +68,8 @@ def _derived(node: Expr, below: Sequence[Type]) -> Type:
             typ = Type("list", (below[1].element,))
         case "_+_" | "dyn" | "value" | "optional.of" | "optional.ofNonZeroValue":
             typ = below[0]
+        case _:
+            typ = DYN
     return typ
 
 
