@@ -89,23 +89,31 @@ def started(names: list[str], olds: dict[str, Object], source: Path | None) -> I
         places = [place for side in sides for place in side.values()]
         with ThreadPoolExecutor(len(places)) as pool:  # Kubernetes delays a new kind's first writes
             list(pool.map(lambda place: place.prepare(olds), places))
+        for place in places:
+            place.disconnect()
         if "selectors" in names:  # only now, so that their first lists have the devices
             stack.enter_context(servers.schedulers(directory, pki, theirs, ours, source))
         yield sides
 
 
 def run(sides: list[Side], trials: dict[str, Trial]) -> list[Result]:
-    """Run one trial for each place, in both servers at once."""
+    """Run one trial for each place, in both servers."""
     batches = {
         name: Batch(next(_marks), [e.condition for e in t.expressions], t.variables, t.old, t.specs)
         for name, t in trials.items()
     }
 
-    def outcomes_of(side: Side) -> dict[str, Outcomes]:
-        # All are stored first, because Kubernetes takes up to a second to load a policy.
-        refused = {name: side[name].store(batch) for name, batch in batches.items()}
+    # All are stored first, because Kubernetes takes up to a second to load a policy.
+    their_refusals = {name: sides[0][name].store(batch) for name, batch in batches.items()}
+    our_refusals = {
+        name: sides[1][name].store(replace(batch, doubtful=tuple(their_refusals[name])))
+        for name, batch in batches.items()
+    }
+
+    def outcomes_of(side: Side, refused: dict[str, dict[int, str]]) -> dict[str, Outcomes]:
         found = {}
         for name, batch in reversed(batches.items()):
+            side[name].disconnect()
             stored = [n for n in range(len(batch.conditions)) if n not in refused[name]]
             found[name] = side[name].evaluate(batch, stored)
             found[name] |= {index: [why] for index, why in refused[name].items()}
@@ -113,7 +121,7 @@ def run(sides: list[Side], trials: dict[str, Trial]) -> list[Result]:
         return found
 
     with ThreadPoolExecutor() as pool:
-        theirs, ours = pool.map(outcomes_of, sides)
+        theirs, ours = pool.map(outcomes_of, sides, (their_refusals, our_refusals))
     return [
         Result(name, expression, theirs[name][index], ours[name][index])
         for name, trial in trials.items()

@@ -45,6 +45,8 @@ class Batch:
     old: str
     """The name of the stored object that is updated."""
     specs: list[Object]
+    doubtful: tuple[int, ...] = ()
+    """Conditions to try apart, so that their refusal does not make a server compile all again."""
 
 
 def fields_in(text: str, spec: Object) -> Object:
@@ -121,7 +123,7 @@ class Place(ABC):
 
     def _store_accepted(self, batch: Batch, write: Writer) -> dict[int, str]:
         """Write the conditions without the refused ones, until the server takes the rest."""
-        refused: dict[int, str] = {}
+        refused = self._try(write, list(batch.doubtful)) if batch.doubtful else {}
         indices = range(len(batch.conditions))
         while more := self._try(write, [n for n in indices if n not in refused]):
             refused |= more
@@ -182,7 +184,7 @@ class Rules(Place):
     name = "rules"
     features = frozenset({"objects", "schema"})
     roots = ("self", "self", "oldSelf")
-    batch_size = 120
+    batch_size = 100
 
     def prepare(self, olds: dict[str, Object]) -> None:
         self._define(samples.SCHEMA, olds)
@@ -234,7 +236,7 @@ class Policies(Place):
     name = "policies"
     features = frozenset({"objects", "untyped", "variables"})
     roots = ("object.spec",) * 9 + ("oldObject.spec",)
-    batch_size = 40
+    batch_size = 80
     _field = "validations"
 
     def prepare(self, olds: dict[str, Object]) -> None:
@@ -304,7 +306,7 @@ class Conditions(Policies):
 
     name = "conditions"
     features = frozenset({"objects", "untyped"})
-    batch_size = 20
+    batch_size = 40
     _field = "matchConditions"
 
     def _spec(self, batch: Batch, texts: list[str]) -> Object:
@@ -320,7 +322,7 @@ class Lists(Policies):
 
     name = "lists"
     features = frozenset({"objects", "untyped", "lists"})
-    batch_size = 20
+    batch_size = 30
 
     def _write(self, spec: Object) -> list[Object]:
         if self._etcd_port is None:
