@@ -324,6 +324,16 @@ class Lists(Policies):
     features = frozenset({"objects", "untyped", "lists"})
     batch_size = 30
 
+    def store(self, batch: Batch) -> dict[int, str]:
+        """Leave out `[?x]` and `{?k: x}`: in a stored policy they can make kube-apiserver exit."""
+        skipped = {
+            index: "refused: not tried"
+            for index, text in enumerate(batch.conditions)
+            if re.search(r"(?<![\w\])}])[\[{]\?", text)
+        }
+        rest = ["true" if n in skipped else text for n, text in enumerate(batch.conditions)]
+        return super().store(replace(batch, conditions=rest)) | skipped
+
     def _write(self, spec: Object) -> list[Object]:
         if self._etcd_port is None:
             return super()._write(spec)
