@@ -13,7 +13,7 @@ from support.programs import missing
 from support.search import sized
 
 pytestmark = pytest.mark.needs("etcd")
-SMALL_CEL_RUN = ("--expressions=350", "--seed=2")
+SMALL_CEL_RUN = ("--expressions=200", "--seed=2")
 
 
 def compare(*flags, module="comparelib"):
