@@ -131,12 +131,14 @@ def run(sides: list[Side], trials: dict[str, Trial]) -> list[Result]:
 
 def random_trial(random: Random, place: type[Place], olds: Sequence[str]) -> Trial:
     generator = Generator(random, place.features, place.roots)
-    return Trial(
+    trial = Trial(
         [generator.expression() for _ in range(place.batch_size)],
         {name: each.text for name, each in generator.variables.items()},
         random.choice(olds),
         [samples.random_spec(random) for _ in range(3)],
     )
+    extra = Generator(Random(trial.specs[0]["serial"]), frozenset(), place.roots)  # noqa: S311
+    return replace(trial, expressions=[*trial.expressions, *(extra.early_exit() for _ in range(3))])
 
 
 class Findings:

@@ -110,6 +110,9 @@ class Generator:
             if made.parts:  # more than a literal or a field
                 return made
 
+    def early_exit(self) -> Expression:
+        return self._expand("early_exit", 1, {})
+
     def _expand(self, typ: str, depth: int, scope: Mapping[str, str]) -> Expression:
         random = self._random
         names = [name for name, each in scope.items() if each == typ]
@@ -126,7 +129,9 @@ class Generator:
             text = _CHOICE.sub(lambda found: random.choice(found[1].split("¦")), text)
         text = re.sub(r"\bU\b", random.choice((*self._elements, *[*scope.values()] * 8)), text)
         text = re.sub(r"\$", lambda _: random.choice(self._roots), text)
-        return self._fill(text, "bool" if typ in ("loop", "listed") else typ, depth, scope)
+        return self._fill(
+            text, "bool" if typ in ("loop", "listed", "early_exit") else typ, depth, scope
+        )
 
     def _fill(self, production: str, typ: str, depth: int, scope: Mapping[str, str]) -> Expression:
         declared: dict[str, str] = {}
