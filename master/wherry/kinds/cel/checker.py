@@ -18,12 +18,15 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 from wherry.kinds.cel import engine, tree
 from wherry.kinds.cel.errors import CompileError, ExpressionError
 from wherry.kinds.cel.library import DECLARED, SHARED, TYPE_NAMES
+from wherry.kinds.cel.library.conversion import SPELLINGS, respell_literal
 from wherry.kinds.cel.library.function import Overload
 from wherry.kinds.cel.types import DYN, IDENTIFIER, STRING, Type
 from wherry.kinds.custom.pattern import compiled
 from wherry.wire.cel import syntax_pb2
 from wherry.wire.cel.syntax_pb2 import Expr
 
+TESTED_VARIABLES: Final = "__defined"
+"""The name of `variables` in `has(variables.x)`. It is as long, so errors keep their columns."""
 _IMPORTS: Final = (duration_pb2.DESCRIPTOR, struct_pb2.DESCRIPTOR, timestamp_pb2.DESCRIPTOR)
 _SCALARS: Final = {
     "bool": Field.TYPE_BOOL,
@@ -49,7 +52,7 @@ _INITIALIZER: Final = re.compile(
 )
 """Matches a CEL initializer such as `Object.spec{`, and comments and strings so as to skip them."""
 _LITERALS: Final = {
-    "duration": "duration(text.replace('µ', 'u').replace('μ', 'u'))",
+    "duration": "duration(text)",
     "timestamp": "timestamp(text)",
     "matches": "''.matches(text)",
 }
@@ -65,6 +68,7 @@ class Checked:
     types: Mapping[int, Type]
     text: str
     positions: Mapping[int, int]
+    variables: Mapping[str, Type]
 
     def error(self, node: Expr, message: str) -> CompileError:
         """Return a `CompileError` with the line and column of `node`, in CEL's usual format."""
@@ -101,6 +105,10 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
     if patches:
         messages.add_patch_types(engine.parse(text))
         text = _INITIALIZER.sub(_as_object, text)
+    if "variables" in variables and words >= {"variables", "has"}:
+        text = _mark_presence_tests(text)
+        named[TESTED_VARIABLES] = variables["variables"]
+        words |= {TESTED_VARIABLES}
     declared = [
         {"name": name, **messages.declare(typ)}
         for name, typ in {**named, **variables}.items()
@@ -115,12 +123,28 @@ def check(text: str, variables: Mapping[str, Type], *, patches: bool = False) ->
         for name, overloads in DECLARED.items()
         if name.strip("_").rpartition(".")[2] in text
     ]
-    found = engine.check(text, messages.pool(), declared, functions)
+    try:
+        found = engine.check(text, messages.pool(), declared, functions)
+    except CompileError as error:
+        raise CompileError(str(error).replace(TESTED_VARIABLES, "variables")) from error
     types = {node: messages.read(typ) for node, typ in found.type_map.items()}
     _follow_schemas(found.expr, variables, types)
-    checked = Checked(found.expr, types, source, found.source_info.positions)
+    checked = Checked(found.expr, types, source, found.source_info.positions, variables)
     _check_literals(checked)
     return checked
+
+
+def _mark_presence_tests(text: str) -> str:
+    """Replace `variables` by `TESTED_VARIABLES` in each `has(variables.x)`.
+
+    The engine's checker would resolve `variables.x` as one name, and drop the `has`.
+    """
+    parsed = engine.parse_with_positions(text)
+    for node in tree.walk_unshadowed(parsed.expr, "variables"):
+        if node.select.test_only and node.select.operand.ident.name.lstrip(".") == "variables":
+            start = parsed.source_info.positions[node.select.operand.id]
+            text = text[:start] + text[start:].replace("variables", TESTED_VARIABLES, 1)
+    return text
 
 
 def _as_object(found: re.Match[str]) -> str:
@@ -259,11 +283,14 @@ def _check_literals(checked: Checked) -> None:
         argument = tree.children(node)[:2][-1]
         if not argument.constant.HasField("string_value"):
             continue
+        text = argument.constant.string_value
+        if function in SPELLINGS:
+            text = respell_literal(function, text)
         try:
             if function in _LITERALS:
-                engine.calculate(_LITERALS[function], text=argument.constant.string_value)
+                engine.calculate(_LITERALS[function], text=text)
             else:
-                compiled(argument.constant.string_value)
+                compiled(text)
         except ValueError as error:
             raise CompileError(f"program instantiation failed: {error}") from error
         except ExpressionError as error:

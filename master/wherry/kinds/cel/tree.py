@@ -33,9 +33,19 @@ def children(node: Expr) -> list[Expr]:
 
 
 def walk(node: Expr) -> Iterator[Expr]:
-    """Yield all nodes of a CEL tree, children first; the caller may overwrite each node."""
-    for child in children(node):
-        yield from walk(child)
+    """Return all nodes of a CEL tree, children first; the caller may overwrite each node."""
+    found, stack = [], [node]
+    while stack:
+        found.append(stack.pop())
+        stack += children(found[-1])
+    return reversed(found)
+
+
+def walk_unshadowed(node: Expr, name: str) -> Iterator[Expr]:
+    """Yield the nodes of a CEL tree in which no loop's variable hides the variable `name`."""
+    hides = name in (node.loop.iter_var, node.loop.iter_var2, node.loop.accu_var)
+    for child in children(node)[: 2 if hides else None]:
+        yield from walk_unshadowed(child, name)
     yield node
 
 

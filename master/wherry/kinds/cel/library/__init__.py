@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from wherry.kinds.cel.library import (
     authorizer,
+    conversion,
     lists,
     network,
     printing,
@@ -22,7 +23,7 @@ from wherry.kinds.cel.library.function import Opaque, Overload, Table
 
 _TABLE: Final[Table] = {
     signature: implementation
-    for module in (authorizer, lists, network, printing, quantity, semver, text, url)
+    for module in (authorizer, conversion, lists, network, printing, quantity, semver, text, url)
     for signature, implementation in module.TABLE.items()
 }
 _COMPARISONS: Final = [
@@ -52,13 +53,6 @@ IN_CEL: Final = {
     "format": "string(bytes(NATIVE))",
 }
 """The functions that are written in CEL itself, as templates for `rewrite.py`."""
-AS_IN_GO: Final = {
-    ("getMilliseconds", "duration"): "__0.getSeconds() * 1000 + NATIVE",
-    ("string", "timestamp"): "__call('@trimFraction', [NATIVE])",
-    ("string", "duration"): "__call('@trimFraction', [NATIVE])",
-    ("duration", "string"): "duration(__0.replace('µ', 'u').replace('μ', 'u'))",
-}
-"""Templates for calls in which the engine differs from cel-go, by function and type of the first operand."""
 TYPE_NAMES: Final = {"net.IP": "IP", "net.CIDR": "CIDR"}
 """The opaque types that an expression can name. At run time such a type is its name."""
 EMPTY_SUM: Final = {"duration": "duration('0s')", "double": "0.0", "uint": "0u"}
