@@ -183,8 +183,14 @@ def _start(layout: Layout, steps: Steps) -> None:
             wait_for_nodes(layout, processes)
 
 
-def launch(layout: Layout, processes: Processes, at: Sequence[Host], process: str) -> None:
-    """Start one process on several hosts.
+def launch(
+    layout: Layout,
+    processes: Processes,
+    at: Sequence[Host],
+    process: str,
+    flags: Sequence[str] = (),
+) -> None:
+    """Start one process on several hosts, with `flags` after its usual ones.
 
     Raises:
         LabError: it runs already, a port it needs is taken, or it ended at once.
@@ -196,7 +202,7 @@ def launch(layout: Layout, processes: Processes, at: Sequence[Host], process: st
             write_lists(machine)
         processes.check_dead(host, process)
         check_ports(layout, host, process)
-        command = components.command(layout, host, process)
+        command = [*components.command(layout, host, process), *flags]
         if process in ("containerd", "agent"):
             command = mounts.inside(layout, host, command)
         elif process in kubelet.PORTS:

@@ -11,7 +11,7 @@ from contextlib import closing
 from functools import partial
 from typing import Final, NamedTuple
 
-from lablib import bringup, demo, network
+from lablib import bringup, demo
 from lablib.chaos.experiment import Experiment, aside, pods_on, restore
 from lablib.chaos.verdict import Verdict
 from lablib.errors import LabError
@@ -75,7 +75,7 @@ async def _lose_announcer(experiment: Experiment, address: str, when: str) -> No
         load = tasks.create_task(_load(tasks, address, requests))
         victim = await experiment.wait(steady, f"answers from {address}", timeout_s=READY_S)
         host, began_s = experiment.node_host(victim), CLOCK.monotonic()
-        await aside(network.cut, experiment.layout, host)
+        await experiment.cut(host)
         await experiment.kill(host, "proxy")
         await asyncio.sleep(OBSERVE_S)
         load.cancel()

@@ -46,7 +46,7 @@ class Applications:
             hosts = [f"{member}.patroni" for member in MEMBERS]
             command = ("python3", "-c", ROWS_PROGRAM.read_text(), *hosts)
             spec = json.dumps({"apiVersion": "v1", "spec": {"terminationGracePeriodSeconds": 0}})
-            pod = ("rows", "--image=patroni", f"--overrides={spec}")
+            pod = ("rows", "--image=patroni", "--restart=Never", f"--overrides={spec}")
             await aside(kubectl, "run", *pod, "--command", "--", *command)
 
     async def settle(self, kubectl: Kubectl) -> None:

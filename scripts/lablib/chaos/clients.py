@@ -3,17 +3,22 @@
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from enum import Enum
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from lablib.demo import FULL_NAME
-from lablib.errors import LabError
-from lablib.kubectl import Kubectl, wait_ready
-from lablib.waiting import until
+from lablib.kubectl import Kubectl
 
 PROGRAM: Final = Path(__file__).with_name("client_program.py")
-READY_S: Final = 180
+
+
+class Probe(Enum):
+    """What a client tries; its errors begin with the name, in lower case."""
+
+    HTTP = "requests to the Service"
+    DNS = "DNS queries"
+    POD = "requests to pods"
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +31,18 @@ class Second:
     dns_ok: int
     dns_failed: int
     errors: tuple[str, ...] = ()
+    pod_ok: int = 0
+    pod_failed: int = 0
+
+    def counts(self, probe: Probe) -> tuple[int, int]:
+        """Return the successes and the failures."""
+        match probe:
+            case Probe.HTTP:
+                return self.http_ok, self.http_failed
+            case Probe.DNS:
+                return self.dns_ok, self.dns_failed
+            case Probe.POD:
+                return self.pod_ok, self.pod_failed
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +56,11 @@ class Report:
         """The attempts that began between two moments (Unix time)."""
         return Report(self.node, [s for s in self.seconds if first <= s.second <= last])
 
+    def reaches(self, moment: float, probes: Iterable[Probe]) -> bool:
+        """Tell whether each probe has a sample after `moment`, so that no earlier one still hangs."""
+        later = [each for each in self.seconds if each.second > moment]
+        return all(any(sum(each.counts(probe)) for each in later) for probe in probes)
+
 
 def parse(node: str, lines: Iterable[str]) -> Report:
     """Read a client pod's log; other lines than its reports (a traceback) are left out."""
@@ -50,7 +72,13 @@ def parse(node: str, lines: Iterable[str]) -> Report:
         (http_ok, http_failed), (dns_ok, dns_failed) = value["http"], value["dns"]
         seconds.append(
             Second(
-                value["second"], http_ok, http_failed, dns_ok, dns_failed, tuple(value["errors"])
+                value["second"],
+                http_ok,
+                http_failed,
+                dns_ok,
+                dns_failed,
+                tuple(value["errors"]),
+                *value.get("pod", ()),
             )
         )
     return Report(node, seconds)
@@ -81,41 +109,13 @@ def manifest(namespace: str, node: str, service_ip: str) -> str:
     )
 
 
-class Clients:
-    """The client pods of one experiment."""
+def witness(namespace: str, node: str, service_ip: str, peers: Sequence[str]) -> Any:
+    """Return a client pod that also asks `peers`. It never restarts, which would replace its log."""
+    pod = json.loads(manifest(namespace, node, service_ip))
+    pod["spec"]["restartPolicy"] = "Never"
+    pod["spec"]["containers"][0]["command"] += peers
+    return pod
 
-    def __init__(self, kubectl: Kubectl, namespace: str, nodes: Sequence[str]) -> None:
-        self._kubectl = kubectl
-        self._namespace = namespace
-        self._nodes = nodes
 
-    def start(self, service_ip: str) -> None:
-        """Start all pods and wait until each has had a successful request.
-
-        Raises:
-            LabError: one does not run, or cannot reach the Service before the fault.
-        """
-        for node in self._nodes:
-            pod = manifest(self._namespace, node, service_ip)
-            self._kubectl("apply", "-f", "-", stdin=pod)
-        pods = [f"client-{node}" for node in self._nodes]
-        until(
-            partial(wait_ready, self._kubectl, pods, self._namespace, READY_S),
-            "the client pods being ready",
-            timeout_s=READY_S,
-        )
-
-    def reports(self) -> list[Report]:
-        """The reports of all pods so far.
-
-        Raises:
-            LabError: a log cannot be read, or holds nothing.
-        """
-        found = []
-        for node in self._nodes:
-            text = self._kubectl("logs", f"client-{node}", "-n", self._namespace)
-            report = parse(node, text.splitlines())
-            if not report.seconds:
-                raise LabError(f"the client on {node} has reported nothing", details=text[-2000:])
-            found.append(report)
-        return found
+def read_report(kubectl: Kubectl, node: str) -> Report:
+    return parse(node, kubectl("logs", f"client-{node}").splitlines())

@@ -6,6 +6,7 @@ from typing import Final
 
 from lablib import cgroups, processes
 from lablib.chaos.experiment import Experiment, aside, restore
+from lablib.chaos.timeline import Kind
 from lablib.chaos.upgrade import ROOT
 from lablib.images import on_demand
 from lablib.images.applications import APPLICATIONS
@@ -37,6 +38,7 @@ async def database(experiment: Experiment) -> None:
     for written, (victim, kill) in enumerate(faults.items(), 1):
         with experiment.steps.step(f"the {victim} is killed and returns"):
             await aside(sql, "INSERT INTO faults DEFAULT VALUES")
+            experiment.mark(Kind.FAULT, f"killed the {victim}")
             await aside(kill)
             await aside(restore, layout, experiment.processes, experiment.steps)
             rows = int(await answer(partial(sql, "SELECT count(*) FROM faults")))

@@ -4,26 +4,23 @@ import asyncio
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
 from enum import StrEnum
 from functools import partial
 from typing import Final
 
 from lablib import bringup, network
 from lablib.chaos.applications import Applications
-from lablib.chaos.experiment import Experiment, aside, restore, traffic
-from lablib.chaos.verdict import judge_traffic
+from lablib.chaos.contract import SEEN_S, Clause
+from lablib.chaos.experiment import Experiment, aside, restore
+from lablib.chaos.scenarios import check_changes
+from lablib.chaos.timeline import Kind
 from lablib.chaos.watchers import COUNT, LANGUAGES, Watchers
 from lablib.errors import LabError
 from lablib.etcdctl import leader
 from lablib.kubectl import Kubectl
-from lablib.layout import APISERVER_PORT
 from lablib.names import MASTER_PROCESSES, Host, Role
-from lablib.processes import send
 from lablib.waiting import CLOCK
 
-SEEN_S: Final = 45.0
-"""How soon every watcher sees a later change; a Go client of Kubernetes needs as long."""
 GIVE_UP_S: Final = 75.0
 RETURN_S: Final = 180.0
 THAW_S: Final = 10.0
@@ -47,45 +44,49 @@ async def lose_master(
     watchers = await _watchers(experiment)
     applications = None if watchers_only else Applications(experiment)
     if applications is not None:
-        await applications.install(_through(experiment))
+        await applications.install(experiment.namespaced())
     for number, loss in enumerate(loss for loss in losses for _ in range(rounds)):
         with experiment.steps.step("new watchers, and all masters serve"):
             await _all_serve(experiment)
             if applications is not None:
-                await applications.settle(_through(experiment))
+                await applications.settle(experiment.namespaced())
             victim = await aside(_start_with_victim, experiment, watchers, number)
-        living = _through(experiment, besides=victim)
+        living = experiment.namespaced(besides=victim)
         leads = victim == await aside(leader, experiment.layout)
         title = f"{loss} {victim.name}" + (", the store's leader" if leads else "")
         if applications is not None:
             await aside(applications.report_connections, living, victim, title)
         lost_at = CLOCK.now()
+        experiment.mark(Kind.FAULT, title)
         async with _lost(experiment, victim, loss), asyncio.TaskGroup() as tasks:
-            experiment.steps.note(f"  {title}")
-            await aside(watchers.change, living)
-            if applications is not None:
-                tasks.create_task(applications.disturb(living, lost_at, title))
-            await _judge_watchers(experiment, watchers, living, lost_at, title)
+            async with experiment.checking(Clause.WATCHES, victim):
+                await aside(watchers.change, living)
+                experiment.mark(Kind.WRITE, "the watched ConfigMap is changed")
+                if applications is not None:
+                    tasks.create_task(applications.disturb(living, lost_at, title))
+                await _judge_watchers(experiment, watchers, living, lost_at, title)
+            await experiment.sabotage_workloads()
+            await check_changes(experiment, victim)
+        experiment.mark(Kind.RECOVERY, f"{victim.name} is back")
     if applications is not None:
         await _all_serve(experiment)
-        await applications.judge_primaries(_through(experiment))
-    judge_traffic(experiment.verdict, await traffic(experiment))
+        await applications.judge_primaries(experiment.namespaced())
 
 
 async def stall_masters(experiment: Experiment, seconds: float) -> None:
     """Freeze all API servers, then all masters, then restart them in turn: no proxy may act."""
-    watchers, kubectl = await _watchers(experiment), _through(experiment)
+    watchers, kubectl = await _watchers(experiment), experiment.namespaced()
     masters = experiment.layout.of(Role.MASTER)
 
     async def stall(processes: Sequence[str]) -> None:
         try:
-            _signal(experiment, masters, processes, signal.SIGSTOP)
+            experiment.send_signal(masters, processes, signal.SIGSTOP)
             await asyncio.sleep(seconds)
             for number, host in enumerate(masters):
                 await asyncio.sleep(THAW_S / (len(masters) - 1) if number else 0)
-                _signal(experiment, [host], processes, signal.SIGCONT)
+                experiment.send_signal([host], processes, signal.SIGCONT)
         finally:
-            _signal(experiment, masters, processes, signal.SIGCONT)
+            experiment.send_signal(masters, processes, signal.SIGCONT)
 
     async def restart() -> None:
         for host in masters:
@@ -105,7 +106,9 @@ async def stall_masters(experiment: Experiment, seconds: float) -> None:
             await _all_serve(experiment)
             await aside(watchers.start, kubectl)
             before = _ended_by_proxies(experiment)
+            experiment.mark(Kind.FAULT, title)
             await fault()
+            experiment.mark(Kind.RECOVERY, "all masters run again")
             await asyncio.sleep(_PROXY_HAS_ACTED_S)
             await aside(watchers.change, kubectl)
             seen = partial(watchers.all_have_seen, kubectl)
@@ -121,19 +124,9 @@ async def stall_masters(experiment: Experiment, seconds: float) -> None:
 
 
 async def _watchers(experiment: Experiment) -> Watchers:
-    if len(experiment.layout.of(Role.MASTER)) < 3:
-        raise LabError("this experiment needs three masters", "scripts/lab up --masters 3")
     watchers = Watchers(experiment.layout)
-    await aside(watchers.prepare, _through(experiment))
+    await aside(watchers.prepare, experiment.namespaced())
     return watchers
-
-
-def _through(experiment: Experiment, besides: Host | None = None) -> Kubectl:
-    """Return a kubectl for the experiment's namespace that asks a master other than `besides`."""
-    layout = experiment.layout
-    master = next(host for host in layout.of(Role.MASTER) if host != besides)
-    server = f"https://{layout.address(master)}:{APISERVER_PORT}"
-    return replace(experiment.kubectl, server=server, namespace=experiment.namespace)
 
 
 async def _all_serve(experiment: Experiment) -> None:
@@ -150,7 +143,7 @@ async def _all_serve(experiment: Experiment) -> None:
 
 def _start_with_victim(experiment: Experiment, watchers: Watchers, number: int) -> Host:
     """Start new watchers, and return a master that has watchers of every language."""
-    kubectl, masters = _through(experiment), experiment.layout.of(Role.MASTER)
+    kubectl, masters = experiment.namespaced(), experiment.layout.of(Role.MASTER)
     while True:
         watchers.start(kubectl)
         counts = watchers.by_master(kubectl)
@@ -168,22 +161,13 @@ async def _lost(experiment: Experiment, host: Host, loss: Loss) -> AsyncIterator
                 for process in MASTER_PROCESSES:
                     await aside(experiment.processes.kill, host, process)
             case Loss.FREEZE:
-                _signal(experiment, [host], MASTER_PROCESSES, signal.SIGSTOP)
+                experiment.send_signal([host], MASTER_PROCESSES, signal.SIGSTOP)
             case Loss.CUT:
                 await aside(network.cut, experiment.layout, host)
         yield
     finally:
-        _signal(experiment, [host], MASTER_PROCESSES, signal.SIGCONT)
+        experiment.send_signal([host], MASTER_PROCESSES, signal.SIGCONT)
         await aside(restore, experiment.layout, experiment.processes, experiment.steps)
-
-
-def _signal(
-    experiment: Experiment, hosts: Sequence[Host], processes: Sequence[str], number: signal.Signals
-) -> None:
-    for host in hosts:
-        for process in processes:
-            if (identity := experiment.processes.identity(host, process)) is not None:
-                send(identity, number)
 
 
 async def _judge_watchers(
@@ -197,13 +181,11 @@ async def _judge_watchers(
     for language in LANGUAGES:
         delays = [at - lost_at for name, at in seen_at.items() if name.startswith(language)]
         hit, last_s = sum(name.startswith(language) for name in ended), max(delays, default=0)
-        experiment.verdict.say(
+        experiment.verdict.record(
+            Clause.WATCHES,
             f"{title}: {len(delays)} of {COUNT} {language} watchers saw the change, the last "
-            f"after {last_s:.1f} s; {hit} had to watch again"
-        )
-        experiment.verdict.demand(
-            len(delays) == COUNT and last_s < SEEN_S,
-            f"{title}: not every {language} watcher saw the change within {SEEN_S:g} s",
+            f"after {last_s:.1f} s; {hit} had to watch again",
+            holds=len(delays) == COUNT and last_s < SEEN_S,
         )
 
 

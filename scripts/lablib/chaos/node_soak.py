@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from lablib import processes
 from lablib.chaos import census
-from lablib.chaos.experiment import Experiment, aside, traffic
-from lablib.chaos.verdict import judge_traffic
+from lablib.chaos.experiment import Experiment, aside
+from lablib.chaos.timeline import Kind
 from lablib.errors import LabError
 from lablib.names import Role
 from lablib.waiting import CLOCK
@@ -60,7 +60,6 @@ async def soak(experiment: Experiment, seconds: float, seed: int) -> None:
         experiment.verdict.say("no process, mount, address or cgroup is left")
     except LabError as left:  # the verdict still tells of status and traffic
         experiment.verdict.demand(holds=False, otherwise=left.what)
-    judge_traffic(experiment.verdict, await traffic(experiment))
 
 
 def _forced_deletions(
@@ -105,7 +104,7 @@ def _kill_in_pod(experiment: Experiment, victim: str, chance: float) -> None:
         pause = pauses[int(chance * len(pauses))]
         target = pause.process if victim == "pause" else _shim(pause)
         if target is not None and processes.send(target, signal.SIGKILL):
-            experiment.steps.note(f"  killed the {victim} process of pod {pause.pod_uid}")
+            experiment.mark(Kind.FAULT, f"killed the {victim} process of pod {pause.pod_uid}")
             return
     raise LabError(f"found no {victim} process to kill: nothing was tested")
 

@@ -11,9 +11,11 @@ from pathlib import Path
 from typing import Final
 
 from lablib import bringup
-from lablib.chaos.experiment import Experiment, aside, pods_on, traffic
-from lablib.chaos.scenarios import WORST_S, new_deployment
-from lablib.chaos.verdict import Window, excuse_names, judge_gap, judge_traffic, longest_gap
+from lablib.chaos.contract import WORST_S
+from lablib.chaos.experiment import Experiment, aside, pods_on
+from lablib.chaos.scenarios import new_deployment
+from lablib.chaos.timeline import Kind
+from lablib.chaos.verdict import Window, judge_gap, longest_gap
 from lablib.names import Host, Role
 from lablib.shell import run
 from lablib.waiting import CLOCK
@@ -27,7 +29,6 @@ READY_S: Final = 120.0
 async def upgrade(experiment: Experiment, checkout: Path) -> None:
     """Restart every process from another checkout, masters first; pods and traffic go on."""
     layout, verdict = experiment.layout, experiment.verdict
-    windows: list[Window] = []
     nodes = [host.name for host in layout.of(Role.NODE)]
     before = {node: await aside(pods_on, experiment.kubectl, node) for node in nodes}
     for host in (*layout.of(Role.MASTER), *layout.of(Role.NODE)):
@@ -35,15 +36,13 @@ async def upgrade(experiment: Experiment, checkout: Path) -> None:
             if process not in FOREIGN:
                 window = await _replace(experiment, host, process, checkout)
                 if process == "dns":
-                    windows.append(window)
+                    experiment.dns_down.append(window)
     await aside(bringup.wait_for_nodes, layout, experiment.processes)
     after = {node: await aside(pods_on, experiment.kubectl, node) for node in nodes}
     await new_deployment(experiment)
     verdict.say(f"pods: {sum(map(len, before.values()))} before, all the same: {before == after}")
     verdict.demand(after == before, f"the pods are not the same: {before} became {after}")
     judge_gap(verdict, longest_gap(experiment.ledger.acks), worst_s=WORST_S)
-    # A node's pods ask the node's own dns process, which is away for a moment.
-    judge_traffic(verdict, excuse_names(verdict, await traffic(experiment), windows))
 
 
 async def _replace(experiment: Experiment, host: Host, process: str, checkout: Path) -> Window:
@@ -60,8 +59,10 @@ async def _replace(experiment: Experiment, host: Host, process: str, checkout: P
         timeout_s=READY_S,
     )
     ended = CLOCK.monotonic()
-    experiment.steps.note(
-        f"  {process} on {host.name}: ended after {stopped - began:.1f} s, ready after "
-        f"{ended - stopped:.1f} s more"
+    experiment.mark(
+        Kind.FAULT,
+        f"{process} on {host.name}: ended after {stopped - began:.1f} s, ready after "
+        f"{ended - stopped:.1f} s more",
+        began,
     )
     return Window(host.name, began_s, CLOCK.now())

@@ -4,9 +4,24 @@ import statistics
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import combinations, groupby, pairwise, takewhile
+from typing import Final
 
-from lablib.chaos.clients import Report
+from lablib.chaos.clients import Probe, Report
+from lablib.chaos.contract import Clause
 from lablib.chaos.writers import Ack, Ledger
+
+PROBES: Final = {Clause.POD_TRAFFIC: Probe.POD, Clause.SERVICES: Probe.HTTP, Clause.DNS: Probe.DNS}
+MAX_GAP_S: Final = 3
+"""A request that succeeds may take 2 s to connect and 2 s to be answered."""
+MAX_HANG_S: Final = 45
+"""How long a failed attempt may block its probe: the resolver tries each search domain twice."""
+
+
+@dataclass(frozen=True, slots=True)
+class Measurement:
+    clause: Clause
+    value: str
+    holds: bool
 
 
 @dataclass(slots=True)
@@ -15,6 +30,31 @@ class Verdict:
 
     lines: list[str] = field(default_factory=list)
     broken: list[str] = field(default_factory=list)
+    measurements: list[Measurement] = field(default_factory=list)
+
+    def record(self, clause: Clause, value: str, *, holds: bool = True) -> None:
+        """Add a measured value of a clause."""
+        self.measurements.append(Measurement(clause, value, holds))
+        self.demand(holds, f"{clause}: {value}")
+
+    def has_measured(self, clause: Clause) -> bool:
+        return any(each.clause is clause for each in self.measurements)
+
+    def require(self, clauses: Sequence[Clause]) -> None:
+        """Fail each of the clauses that has no measurement."""
+        for clause in clauses:
+            if not self.has_measured(clause):
+                self.record(clause, "nothing was tested", holds=False)
+
+    def render(self, clauses: Sequence[Clause]) -> list[str]:
+        """Return a line for each measurement of these clauses, and then the other lines."""
+        measured = [
+            f"{'✓' if each.holds else '✗'} {clause!s:<16}{each.value}"
+            for clause in clauses
+            for each in self.measurements
+            if each.clause is clause
+        ]
+        return ["Measured:", *measured, *self.lines]
 
     def say(self, line: str) -> None:
         """Add a line."""
@@ -40,14 +80,17 @@ def judge_writes(verdict: Verdict, ledger: Ledger, kept: Mapping[str, int]) -> N
     older = sorted(
         name for name, value in ledger.counters.items() if name in kept and kept[name] < value
     )
-    verdict.say(
-        f"writes: {len(ledger.acks)} acknowledged of {ledger.attempts} sent, "
-        f"{ledger.unanswered} without an answer; "
-        f"acknowledged and gone: {len(missing)}, acknowledged and reverted: {len(older)}"
-    )
-    verdict.demand(bool(ledger.acks), "no write was acknowledged at all: nothing was tested")
-    verdict.demand(not missing, f"acknowledged objects are gone: {' '.join(missing[:10])}")
-    verdict.demand(not older, f"acknowledged changes are gone: {' '.join(older[:10])}")
+    value = f"{len(ledger.acks)} acknowledged writes; gone: {len(missing)}, reverted: {len(older)}"
+    if lost := missing + older:
+        value += f" ({' '.join(lost[:10])})"
+    if not ledger.acks:
+        value = "no write was acknowledged: nothing was tested"
+    verdict.record(Clause.DURABILITY, value, holds=bool(ledger.acks) and not lost)
+    if ledger.unanswered:
+        verdict.say(
+            f"Writes retried after a 5xx, a 429 or no answer: {ledger.unanswered}. "
+            "Only an acknowledged write can be lost."
+        )
     verdict.demand(not ledger.refused, f"writes were refused: {ledger.refused[:3]}")
 
 
@@ -118,26 +161,77 @@ def judge_primaries(verdict: Verdict, rows: Sequence[Row], now: float) -> None:
     verdict.demand(len(writing) == 1, f"{len(writing)} primaries accept writes at the end")
 
 
-def judge_traffic(verdict: Verdict, reports: Sequence[Report], *, allowed: bool = False) -> None:
-    """Check that no request and no DNS query failed; `allowed` failures are only reported."""
+def longest_silence(report: Report, probe: Probe, awake: Collection[int]) -> int:
+    """Return the most seconds of `awake` in a row in which a client began no attempt.
+
+    `awake` has the seconds in which the experiment's own process ran on time. A machine that stalls
+    silences the client too, but it hides nothing, since the cluster stalls with it:
+
+        second    1 2 3 4 5 6 7 8
+        awake     x x . . . x x x
+        sampled   x . . . . . . x      the silence is 3 s: the seconds 2, 6 and 7
+
+    The wait of an attempt that failed is no silence either, because that failure is judged.
+    """
+    sampled = {each.second for each in report.seconds if sum(each.counts(probe))}
+    failed = {each.second for each in report.seconds if each.counts(probe)[1]}
+    longest = silence = hangs_until = 0
+    for second in sorted({*sampled, *awake}):
+        if second in sampled:
+            silence = 0
+            hangs_until = second + MAX_HANG_S if second in failed else 0
+        elif second > hangs_until:
+            silence += 1
+            longest = max(longest, silence)
+    return longest
+
+
+def judge_evidence(
+    verdict: Verdict,
+    reports: Sequence[Report],
+    probes: Collection[Probe],
+    *,
+    awake: Collection[int],
+    ended: float,
+    dead: Collection[str],
+) -> bool:
+    """Check that each client lived and sampled until `ended`; `dead` has the nodes of dead ones."""
+    problems, longest = [], 0
     for report in reports:
-        http_ok = sum(s.http_ok for s in report.seconds)
-        http_failed = sum(s.http_failed for s in report.seconds)
-        dns_ok = sum(s.dns_ok for s in report.seconds)
-        dns_failed = sum(s.dns_failed for s in report.seconds)
-        verdict.say(
-            f"from {report.node}: {http_ok + http_failed} requests to the Service, {http_failed} "
-            f"failed; {dns_ok + dns_failed} names asked, {dns_failed} not resolved"
-        )
-        errors = sorted({error for s in report.seconds for error in s.errors})
-        for error in errors[:5]:
+        gap_s = max(longest_silence(report, probe, awake) for probe in probes)
+        longest = max(longest, gap_s)
+        if report.node in dead:
+            problems.append(f"the client on {report.node} died")
+        elif gap_s > MAX_GAP_S:
+            problems.append(f"the samples from {report.node} have a gap of {gap_s} s")
+        elif not report.reaches(ended, probes):
+            problems.append(f"the samples from {report.node} end early")
+    value = "; ".join(problems) or f"every client lived; longest gap in the samples: {longest} s"
+    verdict.record(Clause.EVIDENCE, value, holds=not problems)
+    return not problems
+
+
+def judge_traffic(
+    verdict: Verdict, clause: Clause, reports: Sequence[Report], *, complete: bool = True
+) -> None:
+    """Check that no attempt of the clause's probe failed; samples that are not `complete` fail it."""
+    probe = PROBES[clause]
+    total, failures, details = 0, 0, []
+    for report in reports:
+        ok = sum(each.counts(probe)[0] for each in report.seconds)
+        failed = sum(each.counts(probe)[1] for each in report.seconds)
+        total, failures = total + ok + failed, failures + failed
+        if failed:
+            details.append(f"{failed} from {report.node}")
+        elif not ok:
+            details.append(f"nothing was tested from {report.node}")
+        errors = {e for each in report.seconds if each.counts(probe)[1] for e in each.errors}
+        for error in sorted(e for e in errors if e.startswith(probe.name.lower()))[:5]:
             verdict.say(f"    {error}")
-        if not allowed:
-            verdict.demand(http_failed == 0, f"{http_failed} requests from {report.node} failed")
-            verdict.demand(dns_failed == 0, f"{dns_failed} names on {report.node} not resolved")
-        verdict.demand(
-            http_ok + dns_ok > 0, f"the client on {report.node} got no answer: nothing was tested"
-        )
+    if not (complete and reports):
+        details.append("samples are missing")
+    value = f"{failures} of {total} {probe.value} failed"
+    verdict.record(clause, "; ".join([value, *details]), holds=not details)
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +259,8 @@ def excuse_names(
             if any(w.covers(report.node, s.second) for w in windows)
         }
         failed = sum(s.dns_failed for s in report.seconds if s.second in excused)
-        verdict.say(f"from {report.node}: {failed} names not resolved while its dns was away")
+        if excused:
+            verdict.say(f"from {report.node}: {failed} names not resolved while its dns was away")
         seconds = [replace(s, dns_failed=0) if s.second in excused else s for s in report.seconds]
         kept.append(Report(report.node, seconds))
     return kept
@@ -197,10 +292,8 @@ def judge_resumption(
 ) -> None:
     """Check that writes resumed in time after each kill."""
     if not outages_s:
-        verdict.demand(holds=False, otherwise="writes never resumed")
+        verdict.record(Clause.FAILOVER, "writes never resumed", holds=False)
         return
     p50, worst = statistics.median(outages_s), max(outages_s)
-    each = " ".join(f"{outage:.2f}" for outage in outages_s)
-    verdict.say(f"writes resumed after: p50 {p50:.2f} s, worst {worst:.2f} s (each: {each})")
-    verdict.demand(p50 < p50_s, f"p50 of {p50:.2f} s is not under {p50_s:g} s")
-    verdict.demand(worst < worst_s, f"worst of {worst:.2f} s is not under {worst_s:g} s")
+    value = f"writes resumed after {p50:.2f} s (median of {len(outages_s)}), at worst {worst:.2f} s"
+    verdict.record(Clause.FAILOVER, value, holds=p50 < p50_s and worst < worst_s)

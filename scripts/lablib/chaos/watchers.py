@@ -123,6 +123,7 @@ def _pod(name: str, language: str, node: str) -> dict[str, Any]:
         "metadata": {"name": name, "labels": {"app": "watchers"}},
         "spec": {
             "nodeName": node,
+            "restartPolicy": "Never",  # restarted watchers would see the change by listing
             "terminationGracePeriodSeconds": 0,
             "containers": [container],
             "volumes": [{"name": "kubectl", "hostPath": {"path": str(program), "type": "File"}}],

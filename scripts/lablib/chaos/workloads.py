@@ -11,8 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from lablib import bringup, demo, network
-from lablib.chaos.experiment import Experiment, aside, traffic
-from lablib.chaos.verdict import judge_traffic
+from lablib.chaos.experiment import Experiment, aside, check_traffic
 from lablib.errors import LabError
 from lablib.kubectl import has_condition
 from lablib.names import Host, Role
@@ -56,11 +55,7 @@ async def _rollout(experiment: Experiment) -> None:
     async with _without_leader(experiment):
         status = partial(experiment.kubectl, "rollout", "status", *rollout, timeout_s=DONE_S)
         await aside(status)
-    ended_s = CLOCK.now()
-    await asyncio.sleep(1)  # the clients report each second when it is over
-    judge_traffic(
-        experiment.verdict, [r.between(began_s, ended_s) for r in await traffic(experiment)]
-    )
+    await check_traffic(experiment, began_s, CLOCK.now())
 
 
 async def _lost_node(experiment: Experiment) -> None:

@@ -8,28 +8,29 @@ from support import ROOT
 from support.clusters.lab import CONTRACT_PAUSE_S, Lab, call
 from support.pauses import attempts
 
-EXPERIMENTS = {
-    "kill_leader": ("--kills", "7"),  # for a median: single failovers vary much
-    "kill_agent": ("--seconds", "5"),
-    "kill_containerd": ("--seconds", "5"),
-    "kill_all_masters": ("--seconds", "15"),
-    "cut_node": (),
-}
+IN_CI = (
+    "kill_leader --kills 7",  # for a median: single failovers vary much
+    "kill_agent --seconds 5",
+    "kill_all_masters --seconds 15",
+)
+BEFORE_A_RELEASE = (
+    "kill_leader --kills 3 --whole --freeze",
+    *(f"kill_{process} --seconds 5" for process in ("containerd", "proxy", "overlay", "dns")),
+    "cut_node",
+    "cut_master",
+    "reset_master",
+    "fill_store",
+    "fill_store --disk",
+)
 
 
 @pytest.mark.parametrize(
-    "experiment",
-    [
-        "kill_leader",
-        "kill_agent",
-        pytest.param("kill_containerd", marks=pytest.mark.release),
-        "kill_all_masters",
-        pytest.param("cut_node", marks=pytest.mark.release),
-    ],
+    "command",
+    [*IN_CI, *(pytest.param(each, marks=pytest.mark.release) for each in BEFORE_A_RELEASE)],
 )
-def test_the_failure_contract_holds(lab: Lab, experiment: str) -> None:
+def test_the_failure_contract_holds(lab: Lab, command: str) -> None:
     for attempt in attempts(pause_s=CONTRACT_PAUSE_S):
-        lab.holds_the_contract(attempt, experiment, *EXPERIMENTS[experiment])
+        lab.holds_the_contract(attempt, *command.split())
     assert {line.split()[-1] for line in lab("status").splitlines()[1:]} == {"running"}
 
 

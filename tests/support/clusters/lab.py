@@ -86,8 +86,11 @@ class Lab:
         done = self.chaos(experiment, *arguments)
         said = done.stdout + done.stderr
         print(said)  # shown with a failure
-        assert "acknowledged and gone: 0, acknowledged and reverted: 0" in said, said
+        assert "acknowledged writes; gone: 0, reverted: 0" in said, said
         assert not re.search("are not the same|were refused|nothing was tested", said), said
+        assert not re.search("could not go on| died|did not resume", said), said
+        timed = {"failover", "pod-traffic", "services", "dns", "evidence"}
+        assert set(re.findall(r"^✗ (\S+)", said, re.MULTILINE)) <= timed, said
         _, broken, promises = said.partition("the failure contract is broken")
         assert broken if done.returncode else "the failure contract holds" in said, said
         attempt.expect(not broken, " ".join(promises.split()))

@@ -1,0 +1,62 @@
+"""Each clause of the failure contract is broken on purpose, and its experiment must name it."""
+
+import re
+
+import pytest
+
+from lablib.chaos.contract import CONTRACT
+from support.clusters.lab import Lab
+
+WORKLOADS = "pods pod-traffic services dns"
+RUNS = {
+    "kill_leader --kills=1": f"{WORKLOADS} failover durability",
+    "lose_master --loss=freeze --watchers-only": "watches changes",
+    "reset_master": f"{WORKLOADS} changes catch-up report durability",
+    "kill_all_masters --seconds=1": f"{WORKLOADS} restarts reconnect durability",
+    "kill_agent --seconds=1": f"{WORKLOADS} durability",
+    "kill_proxy --seconds=1": "adoption policy-wait",  # `adoption` would break `pods` as well
+    "cut_node": "replacement subnet services dns durability",
+    "fill_store": "reads deletions leases node-status room durability",
+    "cut_master": "majority minority-writes minority-reads durability",
+}
+
+
+def run_sabotaged(lab: Lab, command: str, clauses: str, *flags: str) -> str:
+    done = lab.chaos(*command.split(), *flags, *(f"--sabotage={c}" for c in clauses.split()))
+    print(done.stdout, done.stderr)
+    assert done.returncode == 1
+    assert "the failure contract is broken" in done.stderr
+    assert not re.search("nothing was tested|could not go on", done.stderr)
+    for clause in clauses.split():
+        assert f"\n✗ {clause} " in done.stdout
+        assert f"\n{clause}: " in done.stderr
+    return done.stdout
+
+
+def test_every_clause_of_every_row_is_sabotaged():
+    for failure in CONTRACT:
+        runs = [
+            names for command, names in RUNS.items() if command.split()[0] in failure.experiments
+        ]
+        assert set(" ".join(runs).split()) == set(map(str, failure.clauses))
+
+
+def test_dead_pods_a_dead_witness_and_a_lost_write_are_named(lab: Lab, tmp_path):
+    plot = tmp_path / "leader.svg"
+    printed = run_sabotaged(
+        lab, "kill_leader --kills=1", "pods durability evidence", f"--plot={plot}"
+    )
+    story = (
+        r"The promise: .*Timeline:.* leads in term \d+.* killed store .* wins the election for term "
+        r".* first acknowledged write.*Measured:.*bystander-node-1, client-node-1 died"
+        r".*✗ services [^\n]*samples are missing.*gone: 1,"
+    )
+    assert re.match(story, printed, re.DOTALL)
+    assert "wins the election" in plot.read_text()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("command", RUNS)
+def test_sabotaged_clauses_are_named(lab: Lab, command: str):
+    printed = run_sabotaged(lab, command, RUNS[command], "--timeout=20")
+    assert "samples are missing" not in printed
