@@ -76,6 +76,14 @@ def is_alive(process: Identity) -> bool:
     return identify(process.pid) == process
 
 
+def _has_dying_threads(pid: int) -> bool:
+    """Whether a zombie still has other threads, which keep its ports and locks."""
+    try:
+        return identify(pid) is None and len(list((PROC / str(pid) / "task").iterdir())) > 1
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
 def send(process: Identity, number: signal.Signals) -> bool:
     """Signal exactly this process; False if it is gone."""
     try:
@@ -179,6 +187,12 @@ class Processes:
             )
         self._killed_file(host, process).touch()
         wait_for_end([identity], timeout_s=timeout_s)
+        until(
+            lambda: not _has_dying_threads(identity.pid),
+            f"the end of the threads of {process}",
+            timeout_s=timeout_s,
+            interval_s=0.01,
+        )
         return identity.pid
 
     def identity(self, host: Host, process: str) -> Identity | None:
