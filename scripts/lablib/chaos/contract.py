@@ -25,7 +25,9 @@ class Clause(Enum):
     SERVICES = "no request to a Service fails"
     DNS = "names resolve on every node whose dns runs"
     DURABILITY = "no acknowledged write is lost"
-    FAILOVER = f"writes resume in under {WORST_S:g} s; after a kill, the median is under {P50_S:g} s"
+    FAILOVER = (
+        f"writes resume in under {WORST_S:g} s; after a kill, the median is under {P50_S:g} s"
+    )
     WATCHES = f"watchers see later changes within {SEEN_S:g} s"
     CHANGES = "a new Deployment runs meanwhile"
     CATCH_UP = "a store with an empty or older directory catches up"
@@ -42,8 +44,8 @@ class Clause(Enum):
     NODE_STATUS = "a node's status can be written"
     ROOM = "other writes resume when there is room"
     MAJORITY = "the side with the majority accepts writes"
-    MINORITY_WRITES = "the other side refuses writes"
-    MINORITY_READS = "the other side refuses linearizable reads"
+    MINORITY_WRITES = "the other side serves no writes"
+    MINORITY_READS = "the other side serves no linearizable reads"
 
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")

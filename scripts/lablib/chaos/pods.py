@@ -8,7 +8,7 @@ from typing import Any
 from lablib import processes
 from lablib.chaos import census
 from lablib.errors import LabError
-from lablib.kubectl import Kubectl, wait_ready
+from lablib.kubectl import Kubectl, has_condition
 from lablib.layout import Layout
 from lablib.waiting import until
 
@@ -49,11 +49,13 @@ def start(kubectl: Kubectl, pods: Sequence[Any], timeout_s: float) -> None:
 
 
 def wait_until_ready(kubectl: Kubectl, names: Sequence[str], timeout_s: float) -> None:
-    until(
-        lambda: wait_ready(kubectl, names, kubectl.namespace, timeout_s),
-        f"the start of {', '.join(names)}",
-        timeout_s=timeout_s,
-    )
+    def all_ready() -> bool:
+        ready = {p["metadata"]["name"] for p in kubectl.items("pods") if has_condition(p, "Ready")}
+        if waiting := [name for name in names if name not in ready]:
+            raise LabError(f"not ready: {', '.join(waiting)}")
+        return True
+
+    until(all_ready, "the start of new pods", timeout_s=timeout_s, interval_s=0.5)
 
 
 def containers(layout: Layout, uids: Collection[str]) -> list[census.Contained]:

@@ -37,7 +37,9 @@ async def kill_leader(
             await experiment.sabotage_workloads()
             await asyncio.sleep(seconds)
     await stores.settled_leader(experiment)
-    judge_resumption(experiment.verdict, outages_s, p50_s=WORST_S if freeze else P50_S, worst_s=WORST_S)
+    judge_resumption(
+        experiment.verdict, outages_s, p50_s=WORST_S if freeze else P50_S, worst_s=WORST_S
+    )
 
 
 @asynccontextmanager

@@ -58,5 +58,7 @@ def test_dead_pods_a_dead_witness_and_a_lost_write_are_named(lab: Lab, tmp_path)
 @pytest.mark.release
 @pytest.mark.parametrize("command", RUNS)
 def test_sabotaged_clauses_are_named(lab: Lab, command: str):
-    printed = run_sabotaged(lab, command, RUNS[command], "--timeout=20")
+    # Unsabotaged, `changes` may have to wait for the Lease of a lost controller manager.
+    timeout_s = 45 if command == "reset_master" else 20
+    printed = run_sabotaged(lab, command, RUNS[command], f"--timeout={timeout_s}")
     assert "samples are missing" not in printed

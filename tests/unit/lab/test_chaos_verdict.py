@@ -4,13 +4,15 @@ import json
 
 import pytest
 
-from lablib.chaos.clients import Report, Second, manifest, parse
+from lablib.chaos.clients import Probe, Report, Second, manifest, parse, witness
+from lablib.chaos.contract import Clause
 from lablib.chaos.verdict import (
     Fault,
     Row,
     Verdict,
     Window,
     excuse_names,
+    judge_evidence,
     judge_gap,
     judge_primaries,
     judge_resumption,
@@ -33,8 +35,8 @@ def ledger(created: set[str], counters: dict[str, int]) -> Ledger:
     [
         ({"a": 2, "b": 0}, []),
         ({"a": 3, "b": 1, "unknown": 0}, []),  # unacknowledged writes may have been applied
-        ({"a": 2}, ["acknowledged objects are gone: b"]),
-        ({"a": 1, "b": 0}, ["acknowledged changes are gone: a"]),
+        ({"a": 2}, ["durability: 4 acknowledged writes; gone: 1, reverted: 0 (b)"]),
+        ({"a": 1, "b": 0}, ["durability: 4 acknowledged writes; gone: 0, reverted: 1 (a)"]),
     ],
 )
 def test_an_acknowledged_write_must_be_there(kept: dict[str, int], broken: list[str]) -> None:
@@ -46,7 +48,7 @@ def test_an_acknowledged_write_must_be_there(kept: dict[str, int], broken: list[
 def test_an_experiment_without_load_proves_nothing() -> None:
     verdict = Verdict()
     judge_writes(verdict, Ledger(), {})
-    judge_traffic(verdict, [Report("node-1")])
+    judge_traffic(verdict, Clause.SERVICES, [Report("node-1")])
     assert len(verdict.broken) == 2
 
 
@@ -55,19 +57,63 @@ def report(*, http_failed: int = 0, dns_failed: int = 0) -> Report:
 
 
 @pytest.mark.parametrize(
-    ("given", "allowed", "broken"),
+    ("given", "complete", "broken"),
     [
-        (report(), False, 0),
-        (report(http_failed=1), False, 1),
-        (report(dns_failed=1), False, 1),
-        (report(http_failed=1, dns_failed=1), True, 0),
+        (report(), True, []),
+        (report(http_failed=1), True, ["services"]),
+        (report(dns_failed=1), True, ["dns"]),
+        (report(), False, ["services", "dns"]),
     ],
 )
-def test_one_failed_request_breaks_the_contract(given: Report, allowed: bool, broken: int) -> None:
+def test_one_failed_request_or_missing_samples_break_the_clause(given, complete, broken) -> None:
     verdict = Verdict()
-    judge_traffic(verdict, [given], allowed=allowed)
-    assert len(verdict.broken) == broken
-    assert "http: refused" in "\n".join(verdict.lines)
+    for clause in (Clause.SERVICES, Clause.DNS):
+        judge_traffic(verdict, clause, [given], complete=complete)
+    assert [line.partition(":")[0] for line in verdict.broken] == broken
+    assert ("    http: refused" in verdict.lines) == (broken == ["services"])
+
+
+@pytest.mark.parametrize(
+    ("samples", "awake", "dead", "problem"),
+    [
+        ("xxxxxxxxx", "xxxxxxxx", [], ""),
+        ("xx...xxxx", "xxxxxxxx", [], ""),  # one slow request
+        ("x......xx", "xx....xx", [], ""),  # the whole machine stalled
+        ("xF.....xx", "xxxxxxxx", [], ""),  # an attempt hung, and counts as a failure
+        ("xx....xxx", "xxxxxxxx", [], "have a gap of 4 s"),
+        (".....xxxx", "xxxxxxxx", [], "have a gap of 5 s"),  # the log of a restarted container
+        ("x......xx", "xxx..xxx", [], "have a gap of 4 s"),
+        ("Fx....xxx", "xxxxxxxx", [], "have a gap of 4 s"),
+        ("xxxxxxx..", "xxxxxxxx", [], "end early"),
+        ("xF.......", "xxxxxxxx", [], "end early"),
+        (".........", "........", [], "end early"),
+        ("xxxxxxxxx", "xxxxxxxx", ["node-1"], "died"),
+    ],
+)
+def test_a_dead_witness_or_a_gap_in_one_probe_is_a_failure(samples, awake, dead, problem) -> None:
+    seconds = [Second(at, int(s == "x"), int(s == "F"), 20, 0) for at, s in enumerate(samples, 100)]
+    verdict = Verdict()
+    complete = judge_evidence(
+        verdict,
+        [Report("node-1", seconds)],
+        [Probe.HTTP, Probe.DNS],
+        awake=[at for at, state in enumerate(awake, 100) if state == "x"],
+        ended=107.5,
+        dead=dead,
+    )
+    assert complete == (not problem)
+    assert "".join(verdict.broken).partition("node-1 ")[2] == problem
+
+
+def test_a_clause_without_a_measurement_is_broken() -> None:
+    verdict = Verdict()
+    verdict.record(Clause.PODS, "8 of 8")
+    verdict.require([Clause.PODS, Clause.RESTARTS])
+    assert verdict.broken == ["restarts: nothing was tested"]
+
+
+def test_a_witness_keeps_its_log_when_it_dies() -> None:
+    assert witness("chaos-1", "node-1", "10.96.0.7", [])["spec"]["restartPolicy"] == "Never"
 
 
 def test_resumption_counts_only_writes_sent_after_the_fault() -> None:
@@ -79,7 +125,7 @@ def test_resumption_counts_only_writes_sent_after_the_fault() -> None:
 
 @pytest.mark.parametrize(
     ("outages", "broken"),
-    [([0.5, 0.9, 1.9], 0), ([0.5, 0.6, 2.1], 1), ([1.1, 1.2, 1.3], 1), ([1.1, 2.5], 2), ([], 1)],
+    [([0.5, 0.9, 1.9], 0), ([0.5, 0.6, 2.1], 1), ([1.1, 1.2, 1.3], 1), ([1.1, 2.5], 1), ([], 1)],
 )
 def test_writes_resume_in_time(outages: list[float], broken: int) -> None:
     verdict = Verdict()
