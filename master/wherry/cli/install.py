@@ -13,7 +13,8 @@ import os
 import shlex
 import sys
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Annotated, NoReturn
 
@@ -21,10 +22,13 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.volumes import rehearsal
+from wherry.cli.consent import NOTHING_CHANGED, Consent, EtcdObjectsFlag
 from wherry.client.clock import SystemClock
 from wherry.machine import life_cycle
 from wherry.machine.backup import runtime_settings
+from wherry.machine.backup.prepare import Prepared, Request
 from wherry.machine.certificates.obtain import TIMEOUT_S
+from wherry.machine.datastore.flags import ENDPOINT, Datastore
 from wherry.machine.install import checks, packages, paths, steps, texts, upgrade
 from wherry.machine.install.commands import as_root
 from wherry.machine.install.facts import Facts, Wanted
@@ -32,6 +36,7 @@ from wherry.machine.install.observe import observe, observe_installed, read_reco
 from wherry.machine.install.perform import Performer
 from wherry.machine.install.plan import plan
 from wherry.machine.install.record import Record
+from wherry.machine.install.wanted import data_directory
 from wherry.machine.install.wanted import wanted as wanted_from
 from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.run import join
@@ -43,6 +48,7 @@ from wherry.machine.recovery.volumes import restore_volumes
 from wherry.machine.settings.flags import parse
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.settings.values import NOT_KEPT, Values, as_list
+from wherry.machine.step_back.rollback import keep_pod_security, plan_rollback
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE, Argument, Command, Flag
 from wherry.system.text import read_text
@@ -82,6 +88,7 @@ def command(
     force: Annotated[
         bool, "With --restore: even if a majority of the old masters answers."
     ] = False,
+    etcd_objects: EtcdObjectsFlag = None,
     registry_mirror: Annotated[
         str | None,
         "A registry to use instead of all others, by HTTP unless it begins with https://.",
@@ -119,7 +126,7 @@ def command(
         bool,
         "Go back to the version before the last upgrade; the cluster's objects stay as they are.",
     ] = False,
-    dry_run: Annotated[bool, "List every change, and make none."] = False,
+    consent: Consent,
 ) -> None:
     """Install or upgrade Wherry on this machine, with real containers.
 
@@ -128,78 +135,197 @@ def command(
     --disable ADD-ON removes an add-on.
     """
     if rollback:
-        _roll_back()
+        _roll_back(consent)
     given = parse(up_flags)
     if refused := [flag for flag in NOT_KEPT if flag in given]:
         raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
     token = _token(server, token, token_file)
     recovery = _recovery(recovery_file, server, has_flags=keep_nodes or force or rehearse)
+    if etcd_objects and (recovery is None or rehearse):
+        raise click.UsageError("--etcd-objects needs --restore FILE, without --rehearse")
     reaches_out = given.keys() & {"enable", "api-address", "datastore-endpoint"}
     if rehearse and (keep_nodes or force or daily_backup or reaches_out):
         raise click.UsageError(
             "--rehearse takes none of --keep-nodes, --force, --daily-backup, --enable, "
             "--api-address and --datastore-endpoint"
         )
-    if recovery is not None:  # the saved master may have run no pods
-        given["role"] = ["master", "node"]
     if registry_mirror:
         texts.mirror(registry_mirror)
-    daily_backup = daily_backup and _directory(daily_backup)
-    clock = SystemClock()
+    installer = _Installer(
+        # The saved master may have run no pods.
+        given=given if recovery is None else {**given, "role": ["master", "node"]},
+        mirror=registry_mirror,
+        daily_backup=daily_backup and _directory(daily_backup),
+        firewall=firewall,
+        snapshot=snapshot,
+        trial=trial,
+        ignored_checks=ignore_check,
+        timeout_s=timeout_s,
+        consent=consent,
+    )
+    request = Request(
+        name=str(given.get("name", "")),
+        address=str(given.get("address", "")),
+        force=force or rehearse,
+        datastore=Datastore.of(given) if ENDPOINT in given else None,
+        etcd_objects=etcd_objects,
+    )
+    with as_root("install"):
+        if consent.dry_run:
+            _list_changes(installer, server, recovery, request, rehearse=rehearse)
+        elif recovery is not None and rehearse:
+            _rehearse(installer, recovery, request)
+        elif recovery is not None:
+            _restore(installer, recovery, request, keep_nodes=keep_nodes)
+        elif server is not None:
+            _join(installer, server, token)
+        else:
+            _install(installer)
 
-    said: set[str] = set()
 
-    def examine(*, joining: bool = False) -> tuple[Wanted, Facts]:
-        wanted = wanted_from(given, joining=joining)
-        wanted = replace(wanted, mirror=registry_mirror, firewall=firewall, snapshot=snapshot)
-        wanted = replace(wanted, daily_backup=daily_backup)
-        wanted = wanted if trial else replace(wanted, trial=None)
-        facts = observe(wanted, clock.now())
-        _check(wanted, facts, ignore_check, said)
+@dataclass(frozen=True, kw_only=True)
+class _Installer:
+    """The flags and steps that all modes share; `given` has the flags of `wherry up`."""
+
+    given: Values
+    mirror: str | None
+    daily_backup: str | None
+    firewall: bool | None
+    snapshot: bool
+    trial: bool
+    ignored_checks: tuple[str, ...]
+    timeout_s: float
+    consent: Consent
+    warned: set[str] = field(default_factory=set)
+
+    @cached_property
+    def data_dir(self) -> Path:
+        return data_directory(self.given)
+
+    @cached_property
+    def performer(self) -> Performer:
+        return Performer(
+            Record(data_dir=str(self.data_dir)), click.echo, SystemClock(), self.timeout_s
+        )
+
+    def examine(self, *, joining: bool = False) -> tuple[Wanted, Facts]:
+        """Return the desired installation and the machine's state, once the checks have passed."""
+        wanted = wanted_from(self.given, joining=joining)
+        wanted = replace(
+            wanted,
+            mirror=self.mirror,
+            firewall=self.firewall,
+            snapshot=self.snapshot,
+            daily_backup=self.daily_backup,
+            trial=wanted.trial if self.trial else None,
+        )
+        facts = observe(wanted, SystemClock().now())
+        _check(wanted, facts, self.ignored_checks, self.warned)
         return wanted, facts
 
-    with as_root("install"):
-        fetches = recovery is not None and recovered.needs_store(
-            recovery, wanted_from(given).data_dir, rehearse=rehearse
-        )
-        wanted, facts = examine(joining=server is not None)
-        performer = Performer(Record(data_dir=str(wanted.data_dir)), click.echo, clock, timeout_s)
-        if recovery is not None and dry_run:
-            click.echo(f"restore the cluster and its volumes from {shown(recovery.location)}")
-        elif recovery is not None:
-            if fetches:
-                performer.perform(recovered.restic_steps(wanted, facts))
-                recovered.restore_master(
-                    recovery, wanted, facts, given, click.echo, force=force, rehearse=rehearse
-                )
-            performer.perform(runtime_settings.put_back(wanted.data_dir))
-            wanted, facts = examine()
-        elif not dry_run and (restored := recovered.runtime_steps(wanted, facts)):
-            performer.perform(restored)
-            wanted, facts = examine()
-        if server is not None:
-            click.echo(f"join the cluster of {server}, with its certificates in {wanted.data_dir}")
-        if server is not None and not dry_run:
-            # First, so that a wrong token changes nothing; and the cluster tells its ranges.
-            _join(wanted.data_dir, token, server, given, timeout_s)
-            wanted, facts = examine()
-        planned = plan(wanted, facts)
-        if dry_run:
-            click.echo("\n".join([*map(steps.describe, planned), "--dry-run: nothing was changed"]))
-            return
-        performer.perform(planned)
-        if recovery is not None:
-            asyncio.run(
-                restore_volumes(
-                    recovery,
-                    wanted.data_dir,
-                    click.echo,
-                    keep_nodes=keep_nodes,
-                    pulls_images=performer.pulls_images,
-                )
-            )
-            life_cycle.end(wanted.data_dir, Stage.RECOVERING)
+
+def _install(installer: _Installer) -> None:
+    """Install or upgrade this machine, also after a `wherry restore`."""
+    wanted, facts = installer.examine()
+    if restored := recovered.runtime_steps(wanted, facts):
+        installer.performer.perform(restored)
+        wanted, facts = installer.examine()
+    installer.performer.perform(plan(wanted, facts))
     click.echo("\n".join(_greeting(wanted, facts)))
+
+
+def _join(installer: _Installer, server: str, token: str) -> None:
+    """Join before installing, so that a wrong token changes nothing and the ranges are known."""
+    given, (wanted, _) = installer.given, installer.examine(joining=True)
+    click.echo(_describe_join(server, wanted))
+    join(
+        wanted.data_dir,
+        token,
+        server,
+        roles=tuple(as_list(given.get("role"))) or ("node",),
+        name=str(given.get("name", "")),
+        address=str(given.get("address", "")),
+        timeout_s=max(TIMEOUT_S, installer.timeout_s),
+    )
+    _install(installer)
+
+
+def _restore(
+    installer: _Installer, recovery: Recovery, request: Request, *, keep_nodes: bool
+) -> None:
+    """Make this machine the cluster of a backup location."""
+    if prepared := _fetch_archive(installer, recovery, request, rehearse=False):
+        installer.consent.review(prepared.plan, force=request.force)
+        recovered.restore_master(recovery, prepared, click.echo)
+    _start_with_volumes(installer, recovery, keep_nodes=keep_nodes)
+
+
+def _rehearse(installer: _Installer, recovery: Recovery, request: Request) -> None:
+    """Make this machine an isolated copy. The real cluster loses nothing, so nobody is asked."""
+    if prepared := _fetch_archive(installer, recovery, request, rehearse=True):
+        replace(installer.consent, yes=True).review(prepared.plan, force=True)
+        recovered.restore_master(recovery, prepared, click.echo)
+    _start_with_volumes(installer, recovery, keep_nodes=False)
+
+
+def _list_changes(
+    installer: _Installer,
+    server: str | None,
+    recovery: Recovery | None,
+    request: Request,
+    *,
+    rehearse: bool,
+) -> None:
+    """Print what the other modes would do."""
+    if recovery is not None:
+        if prepared := _fetch_archive(installer, recovery, request, rehearse=rehearse):
+            installer.consent.review(prepared.plan, force=request.force)
+        click.echo(f"restore the cluster and its volumes from {shown(recovery.location)}")
+    wanted, facts = installer.examine(joining=server is not None)
+    if server is not None:
+        click.echo(_describe_join(server, wanted))
+    click.echo("\n".join([*map(steps.describe, plan(wanted, facts)), NOTHING_CHANGED]))
+
+
+def _fetch_archive(
+    installer: _Installer, recovery: Recovery, request: Request, *, rehearse: bool
+) -> Prepared | None:
+    """Return the restore of the masters' archive; None if an earlier run has completed that."""
+    if not recovered.needs_store(recovery, installer.data_dir, rehearse=rehearse):
+        return None
+    (wanted, facts), dry_run = installer.examine(), installer.consent.dry_run
+    if not dry_run:
+        installer.performer.perform(recovered.restic_steps(wanted, facts))
+    elif "restic" not in facts.programs:
+        click.echo(
+            "warning: what is lost or returns is unknown: install restic to see it", err=True
+        )
+        return None
+    return recovered.prepare_master(
+        recovery, wanted, facts, request, click.echo, rehearse=rehearse, dry_run=dry_run
+    )
+
+
+def _start_with_volumes(installer: _Installer, recovery: Recovery, *, keep_nodes: bool) -> None:
+    performer = installer.performer
+    performer.perform(runtime_settings.put_back(installer.data_dir))
+    wanted, facts = installer.examine()
+    performer.perform(plan(wanted, facts))
+    asyncio.run(
+        restore_volumes(
+            recovery,
+            wanted.data_dir,
+            click.echo,
+            keep_nodes=keep_nodes,
+            pulls_images=performer.pulls_images,
+        )
+    )
+    life_cycle.end(wanted.data_dir, Stage.RECOVERING)
+    click.echo("\n".join(_greeting(wanted, facts)))
+
+
+def _describe_join(server: str, wanted: Wanted) -> str:
+    return f"join the cluster of {server}, with its certificates in {wanted.data_dir}"
 
 
 def _directory(text: str) -> str:
@@ -208,16 +334,21 @@ def _directory(text: str) -> str:
     return str(Path(text).absolute())
 
 
-def _roll_back() -> NoReturn:
+def _roll_back(consent: Consent) -> NoReturn:
     """Replace this process with `wherry install` of the version before the last upgrade.
 
     The earlier version's installer writes the systemd units that the earlier version needs.
     """
     with as_root("install"):
         record = read_record()
-        installed = observe_installed(Path(record.data_dir) if record else paths.DATA)
+        data_dir = Path(record.data_dir) if record else paths.DATA
+        installed = observe_installed(data_dir)
         earlier = upgrade.rollback_target(installed)
-    click.echo(f"go back to Wherry {installed.release_of(earlier)} in {earlier}")
+        click.echo(f"go back to Wherry {installed.release_of(earlier)} in {earlier}")
+        step_back = plan_rollback(data_dir, installed.release_of(earlier))
+        consent.review(step_back)
+        if not consent.dry_run:
+            keep_pod_security(data_dir, step_back, click.echo)
     command = upgrade.rollback_command(installed, earlier, sys.argv[1:])
     try:
         os.execv(command[0], command)  # noqa: S606  # no shell
@@ -264,18 +395,6 @@ def _check(wanted: Wanted, facts: Facts, ignored: tuple[str, ...], said: set[str
         raise ConfigError(
             f"nothing was installed:{''.join(failed)}\nto go on anyway: --ignore-check NAME"
         )
-
-
-def _join(directory: Path, token: str, server: str, given: Values, timeout_s: float) -> None:
-    join(
-        directory,
-        token,
-        server,
-        roles=tuple(as_list(given.get("role"))) or ("node",),
-        name=str(given.get("name", "")),
-        address=str(given.get("address", "")),
-        timeout_s=max(TIMEOUT_S, timeout_s),
-    )
 
 
 def _greeting(wanted: Wanted, facts: Facts) -> Iterator[str]:

@@ -7,12 +7,14 @@ import click
 from click.core import ParameterSource
 
 from wherry.api.times import format_time
-from wherry.machine.backup.restore import restore
+from wherry.cli.consent import NOTHING_CHANGED, Consent, EtcdObjectsFlag
+from wherry.machine.backup.prepare import Request, prepare_restore, refuse_in_use
+from wherry.machine.backup.restore import perform_restore
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.settings.last_start import last_settings
-from wherry.process.flags import DIRECTORY, Command, File
+from wherry.process.flags import DIRECTORY, FILE, Command, File
 
 
 @click.command("restore", cls=Command)
@@ -27,29 +29,46 @@ def command(
     name: Annotated[str, "This master's name.  [default: that of the saved one]"] = "",
     address: Annotated[str, "The address others reach it at.  [default: the saved one]"] = "",
     datastore: Datastore,
+    etcd_objects: EtcdObjectsFlag = None,
+    snapshot: Annotated[
+        Path | None, FILE, "Restore this snapshot's objects, with the keys and settings of FILE."
+    ] = None,
     keep_credentials: Annotated[
-        bool, "Keep this master's keys, certificates and tokens, as after a 'wherry rotate'."
+        bool,
+        "Keep this master's keys, certificates, tokens and encryption keys, as after a 'wherry rotate'.",
     ] = False,
     force: Annotated[
         bool, "Even if a majority of the old cluster answers, or revoked credentials return."
     ] = False,
+    consent: Consent,
 ) -> None:
     """Restore a FILE of 'wherry backup', making this machine the cluster's only master.
 
     Stop all masters of the cluster first: the command refuses while a majority of them answers. The
-    replaced files are kept in the data directory, and volumes are not touched.
+    replaced files are kept in the data directory, and volumes are not touched. It first prints
+    what is lost and which access returns.
     """
     directory = (data_dir or default_directory()).absolute()
     source = click.get_current_context().get_parameter_source("datastore_endpoint")
-    done = restore(
-        file,
-        directory,
+    if snapshot and etcd_objects == "keep":
+        raise click.UsageError("--etcd-objects keep restores no objects, so it takes no --snapshot")
+    if not consent.dry_run:
+        refuse_in_use(directory)
+    request = Request(
         name=name,
         address=address,
         force=force,
         keep_credentials=keep_credentials,
         datastore=None if source is ParameterSource.DEFAULT else datastore,
+        etcd_objects=etcd_objects,
+        snapshot=snapshot,
     )
+    prepared = prepare_restore(file, directory, request)
+    consent.review(prepared.plan, force=force)
+    if consent.dry_run:
+        click.echo(NOTHING_CHANGED)
+        return
+    done = perform_restore(prepared)
     click.echo(
         f"Restored master {done.host.name} ({done.host.address}) to {directory}: {done.keys} keys, "
         f"saved at {format_time(done.saved_at)}. The file holds no volumes."

@@ -13,7 +13,7 @@ from typing import Annotated, Final, TypeVar
 import click
 
 from wherry.api import kinds
-from wherry.api.errors import ConfigError
+from wherry.api.errors import ConfigError, ForbiddenError
 from wherry.api.yaml_text import encode_all
 from wherry.cli.access import Access
 from wherry.client.clock import SystemClock
@@ -137,8 +137,17 @@ def convert_(name: _Name, flags: _Project) -> None:
 
 @command.command()
 def ls(*, access: Access) -> None:
-    """List the stacks, including removed ones whose PersistentVolumeClaims still exist."""
-    click.echo(stacks(access.run(lambda api: find(api, _LISTED))))
+    """List the stacks, including removed ones whose PersistentVolumeClaims still exist.
+
+    A user who may not list all namespaces sees the stack in the kubeconfig's namespace.
+    """
+    try:
+        found = access.run(lambda api: find(api, _LISTED))
+    except ForbiddenError:
+        namespace = access.load().namespace
+        found = access.run(lambda api: find(api, _LISTED, namespace))
+        _say(f"only namespace {namespace} is shown: you may not list all namespaces", err=True)
+    click.echo(stacks(found))
 
 
 @command.command()

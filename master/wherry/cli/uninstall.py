@@ -6,6 +6,7 @@ from typing import Annotated
 
 import click
 
+from wherry.cli.consent import NOTHING_CHANGED, Consent
 from wherry.client.clock import SystemClock
 from wherry.machine.install import paths, provisioned, steps
 from wherry.machine.install.commands import as_root
@@ -15,6 +16,8 @@ from wherry.machine.install.plan import first_record
 from wherry.machine.install.removal import plan_removal
 from wherry.machine.install.wanted import wanted as wanted_from
 from wherry.machine.masters.leave import leave, set_store_aside
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.step_back.purge import plan_purge
 from wherry.process.flags import Command
 
 
@@ -25,13 +28,14 @@ def command(
     keep_member: Annotated[
         bool, "On one of several masters: stay a member of the store, which then counts it as down."
     ] = False,
-    dry_run: Annotated[bool, "List every change, and make none."] = False,
+    consent: Consent,
 ) -> None:
     """Stop this machine's pods, and remove their mounts, network and cgroups, and Wherry's units.
 
     On one of several masters, the master first leaves the store's cluster; if it cannot, nothing is
-    changed.
+    changed. --purge first lists the volumes and objects that are lost.
     """
+    dry_run = consent.dry_run
     with as_root("uninstall"):
         record, first = read_record(), list[steps.Step]()
         if record is None and provisioned.unit_flags(read(paths.UNIT)) is not None:
@@ -45,6 +49,9 @@ def command(
             click.echo(f"Wherry is not installed here: there is no {paths.RECORD}")
             return
         data = Path(record.data_dir)
+        if purge:
+            others = _has_other_masters(data, keep_member=keep_member)
+            consent.review(plan_purge(data, has_other_masters=others))
         performer = Performer(record, click.echo, SystemClock())
         left = not keep_member and asyncio.run(leave(data, click.echo, dry_run=dry_run))
         if left and not dry_run:
@@ -53,6 +60,13 @@ def command(
         installed = observe_installed(data)
         planned = [*first, *plan_removal(record, installed, purge=purge)]
         if dry_run:
-            click.echo("\n".join([*map(steps.describe, planned), "--dry-run: nothing was changed"]))
+            click.echo("\n".join([*map(steps.describe, planned), NOTHING_CHANGED]))
         else:
             performer.perform(planned)
+
+
+def _has_other_masters(data: Path, *, keep_member: bool) -> bool:
+    cluster = read_masters(data)
+    if keep_member or cluster.datastore:
+        return len(cluster.masters) > 1
+    return asyncio.run(leave(data, lambda _line: None, dry_run=True))  # a learner does not count

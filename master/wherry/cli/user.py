@@ -21,6 +21,7 @@ from wherry.api import Json, kinds
 from wherry.api.errors import (
     AlreadyExistsError,
     ConfigError,
+    ConflictError,
     ForbiddenError,
     NotFoundError,
     UnauthorizedError,
@@ -43,6 +44,8 @@ _TOKEN: Final = "kubernetes.io/service-account-token"  # noqa: S105  # a type of
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?")
 _NAMESPACE: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 _WAIT_S: Final = 120.0
+_LAG_S: Final = 5.0
+"""A token that gets 401 for so long is dead, and not just unknown to an API server's cache."""
 _POLL_S: Final = 0.2
 
 
@@ -90,7 +93,8 @@ def add(
 ) -> None:
     """Give NAME a role in a namespace, and print the user's kubeconfig.
 
-    For a user who exists, it adds the namespace or changes the role, and prints the same token.
+    For a user who exists, it adds the namespace or changes the role, and prints the same token. A
+    token that no longer works is replaced.
     """
     config = access.load()
     token = asyncio.run(_add(config, name, namespace, role))
@@ -135,17 +139,32 @@ async def _add(config: ClientConfig, name: str, namespace: str, role: str) -> st
         await _keep_namespace(api, namespace)
         await _keep_account(api, name, namespace if role != "view" else "")
         await _keep_binding(api, name, namespace, role)
-        token = await _until(lambda: _token(api, name), "the controller manager made no token")
-    own = replace(config, credentials=StaticCredentials(token=token), headers=())
-    async with RestApi(own) as api:
+        return await _wait_for_token(api, config, name, namespace)
 
-        async def accepted() -> str:
-            with suppress(UnauthorizedError, ForbiddenError):  # this server's caches may lag
-                await api.list(kinds.POD, namespace, limit=1)
-                return token
+
+async def _wait_for_token(api: RestApi, config: ClientConfig, name: str, namespace: str) -> str:
+    """Return a token that the API server accepts; a restore may have left one of a retired key."""
+    await _until(lambda: _token(api, name), "the controller manager made no token")
+    now = asyncio.get_running_loop().time
+    first, dead_at = await _get(api, kinds.SECRET, name, fence.USERS), now() + _LAG_S
+
+    async def try_token() -> str:
+        if not (token := await _token(api, name)):
             return ""
+        own = replace(config, credentials=StaticCredentials(token=token), headers=())
+        try:
+            async with RestApi(own) as as_user:
+                await as_user.list(kinds.POD, namespace, limit=1)
+        except ForbiddenError:  # this server's caches may lag
+            return ""
+        except UnauthorizedError:
+            if now() > dead_at:
+                with suppress(ConflictError):  # it is replaced already
+                    await _delete(api, kinds.SECRET, first)
+            return ""
+        return token
 
-        return await _until(accepted, "the API server does not accept the token")
+    return await _until(try_token, "the API server does not accept the token")
 
 
 async def _keep_namespace(api: RestApi, namespace: str) -> None:

@@ -25,6 +25,7 @@ from wherry.api.errors import (
 )
 from wherry.api.exchange import PatchType
 from wherry.api.kinds import Kind
+from wherry.api.objects import fence
 from wherry.client.rest import RestApi
 from wherry.stack import nodes, storage
 from wherry.stack.model import ROLLBACK, STACK, Stack, Workload
@@ -55,6 +56,10 @@ _OTHERS: Final = (
 _KINDS: Final = {kind.kind: kind for kind in (*WORKLOADS, *_OTHERS, CLAIM)}
 _MANAGER: Final = "wherry-stack"
 _DNS: Final = (kinds.CONFIG_MAP, "coredns-custom")
+_FENCED_PORTS: Final = (
+    "a fenced namespace has no LoadBalancer: in `ports:`, name only the container's port to get a "
+    "node port, or have an administrator raise the quota (see 'wherry docs users#fence-a-namespace')"
+)
 _POLL_S: Final = 1.0
 _NODE_STATUS_S: Final = 15.0
 """How long to wait for a Node's status to list an image, which takes up to 10 s after `wherry
@@ -241,6 +246,8 @@ class Deployer:
                     await self._try(obj, old, namespace)
                 except StatusError as error:
                     problems.append(f"{shown(obj)}: {error}")
+                    if fence.LIMITS in str(error) and "services.loadbalancers" in str(error):
+                        problems.append(_FENCED_PORTS)
         _refuse(problems)
 
     async def _try(self, obj: Object, old: Object | None, namespace: str) -> None:

@@ -125,7 +125,7 @@ def test_a_new_cluster_runs_the_readmes_shop_and_is_saved_and_restored(etcd, tmp
         assert "Stop all masters" in Master(tmp_path / "other").refused("restore", file, "--force")
     assert "objects are in etcd" in master.refused("up")
 
-    master.done("restore", file)
+    master.done("restore", file, "--etcd-objects=replace")
     with master.up(f"--datastore-endpoint=https://127.0.0.1:1,{etcd.flags[1]}"):  # a new member
         assert master.maps() == {"saved"}
         assert master.has_expired(version)

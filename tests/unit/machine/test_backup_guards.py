@@ -12,13 +12,14 @@ from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.client.clock import SystemClock
 from wherry.machine.backup.contents import LAST_START, LastStart
-from wherry.machine.backup.credentials import revoke_in
+from wherry.machine.backup.credentials import OUTDATED
 from wherry.machine.backup.restore import restore
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
 from wherry.machine.recovery.nightly import archive
+from wherry.machine.step_back.stores import apply_writes
 from wherry.pki.certificates import create_signing_key
 from wherry.store import retired
 from wherry.store.kv import Put
@@ -95,9 +96,9 @@ def test_a_restore_that_keeps_the_credentials_deletes_the_join_tokens() -> None:
     secrets = [b"/registry/secrets/kube-system/" + name for name in (b"bootstrap-token-a", b"mine")]
     writes = [*(Put(key, b"{}") for key in secrets), retired.put({"old": "ca"})]
     state.apply(encode_command(transaction(NOBODY, (), writes, ())))
-    revoke_in(state, {"new": "token"})
+    apply_writes(state, OUTDATED)
     assert [state.current(key) is not None for key in secrets] == [False, True]
-    assert retired.parse(state.current(retired.KEY).value) == {"old": "ca", "new": "token"}
+    assert retired.parse(state.current(retired.KEY).value) == {"old": "ca"}
 
 
 def test_an_empty_machine_has_no_credentials_to_keep(master: Path, tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import msgspec
 
 from wherry.apiserver.encryption.providers import AesCbc, AesGcm, Identity, Provider
 from wherry.kinds.catalogue import BUILT_IN, KINDS
-from wherry.process.config_file import read_config
+from wherry.process.config_file import parse_config, read_config
 
 REGISTRY: Final = b"/registry/"
 """Only keys below this prefix are encrypted: flannel reads its own keys from the store."""
@@ -123,7 +123,14 @@ def resource_at(key: bytes) -> tuple[str, str] | None:
     return None
 
 
-def listed_keys(path: Path) -> list[tuple[list[str], list[tuple[str, bytes]]]]:
+def _read_entries(file: Path | bytes) -> list[_Entry]:
+    """Read a file, or parse its content; an error in a given content is a `ValueError`."""
+    return (
+        read_config(file, _File) if isinstance(file, Path) else parse_config(file, _File)
+    ).resources
+
+
+def listed_keys(path: Path | bytes) -> list[tuple[list[str], list[tuple[str, bytes]]]]:
     """Return (resources, keys) for each entry of an EncryptionConfiguration file.
 
     Each key is a pair of a description, such as `aesgcm key "key1"`, and its secret.
@@ -133,7 +140,7 @@ def listed_keys(path: Path) -> list[tuple[list[str], list[tuple[str, bytes]]]]:
     """
     return [
         (entry.resources, [each for one in entry.providers for each in one.secrets()])
-        for entry in read_config(path, _File).resources
+        for entry in _read_entries(path)
     ]
 
 
@@ -146,10 +153,10 @@ class Encryption:
         ConfigError: the file cannot be used.
     """
 
-    def __init__(self, path: Path | None = None) -> None:
+    def __init__(self, path: Path | bytes | None = None) -> None:
         self._entries = [
             (set(entry.resources), [each for one in entry.providers for each in one.build()])
-            for entry in (read_config(path, _File).resources if path else ())
+            for entry in (_read_entries(path) if path else ())
         ]
         self._in_directory = lru_cache(4096)(self._find)
 

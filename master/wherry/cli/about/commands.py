@@ -63,7 +63,7 @@ HEADINGS: Final = {
     },
     "Processes, which 'wherry up' starts": {
         "store": Entry(
-            "wherry.store.command", "Replicated key-value store (as etcd), and its tools."
+            "wherry.cli.maintain.store", "Replicated key-value store (as etcd), and its tools."
         ),
         "apiserver": Entry("wherry.apiserver.command", "Kubernetes API server, REST and gRPC."),
         "scheduler": Entry("wherry.scheduler.command", "Binds pods to nodes."),

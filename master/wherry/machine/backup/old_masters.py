@@ -1,19 +1,21 @@
-"""Checks before a restore that the old cluster has no majority, and no newer credentials."""
+"""Asks the old cluster's masters before a restore whether they have a quorum, and what they hold."""
 
 import asyncio
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from random import SystemRandom
 
 from wherry.api.errors import ConfigError, WherryError
+from wherry.apiserver.encryption.config import Encryption
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.plan import at
+from wherry.machine.step_back.state import StoreState
+from wherry.machine.step_back.stores import read_store
 from wherry.pki.tls import TlsFiles
-from wherry.store import retired
-from wherry.store.retired import Fingerprints
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.probe import Found, NotFound
 from wherry.store.tools import old_cluster
@@ -31,14 +33,22 @@ def old_masters(directory: Path, saved: Mapping[str, bytes]) -> ClusterFile:
     return ClusterFile(tuple(unique.values()), first.flags)
 
 
-def ask_old_masters(directory: Path, saved: Mapping[str, bytes]) -> Fingerprints:
-    """Return the retired credentials that the living masters know.
+@dataclass(frozen=True, slots=True)
+class OldCluster:
+    """The content of the living masters' stores; the other fields are those of `Surroundings`."""
 
-    They are asked with the certificates of both the backup and the directory.
+    majority: str
+    other_authority: Sequence[str]
+    stores: Sequence[StoreState]
+
+
+def ask_old_masters(
+    directory: Path, saved: Mapping[str, bytes], readers: Sequence[Encryption], *, force: bool
+) -> OldCluster:
+    """Ask the masters with the certificates of both the backup and the directory.
 
     Raises:
-        ConfigError: a majority of them answers, one has an authority that neither knows, or one
-            stops answering.
+        ConfigError: without `force`, one stops answering.
     """
     lists = [parse_cluster_file(saved.get(FILE_NAME, b"")) or ClusterFile(())]
     if (directory / FILE_NAME).is_file():
@@ -47,37 +57,35 @@ def ask_old_masters(directory: Path, saved: Mapping[str, bytes]) -> Fingerprints
     with _saved_certificate(saved) as of_backup:
         certificates = [TlsFiles.of(directory, "apiserver"), *of_backup]
         answers = asyncio.run(old_cluster.ask(endpoints, certificates))
-        if majority := old_cluster.majority_in(answers, len(endpoints)):
-            raise old_cluster.refusal(majority)
-        if newer := [where for where, one in answers.items() if one is NotFound.OTHER_AUTHORITY]:
-            raise ConfigError(
-                f"the master at {', '.join(newer)} has another authority than this backup, which "
-                "would bring back the certificates that a 'wherry rotate ca' has revoked; nothing "
-                "was changed. Restore on that master with --keep-credentials, or take a newer "
-                "backup. --force goes on anyway"
-            )
-        living = [where for where, one in answers.items() if isinstance(one, Found)]
-        return asyncio.run(_retired_at(living, certificates))
+        majority, stores = old_cluster.majority_in(answers, len(endpoints)), []
+        for endpoint, answer in sorted(answers.items()):
+            if not isinstance(answer, Found):
+                continue
+            try:
+                stores.append(asyncio.run(_read_master(endpoint, answer, certificates, readers)))
+            except WherryError as error:
+                if not (force or majority):
+                    raise ConfigError(
+                        f"cannot ask the master at {endpoint} for revoked credentials: {error}; "
+                        "nothing was changed. Try again, or stop that master"
+                    ) from error
+    newer = [where for where, one in answers.items() if one is NotFound.OTHER_AUTHORITY]
+    return OldCluster(majority and str(old_cluster.refusal(majority)), newer, stores)
 
 
-async def _retired_at(endpoints: Sequence[str], certificates: Sequence[TlsFiles]) -> Fingerprints:
-    found: Fingerprints = {}
-    for endpoint in endpoints:
-        *others, network = old_cluster.networks_of(certificates)
-        for other in others:
-            if isinstance(await old_cluster.probe_patiently(endpoint, other), Found):
-                network = other  # its certificate is accepted
-        store = StoreClient([endpoint], network, SystemRandom(), timeout_s=old_cluster.PATIENCE_S)
-        try:
-            found |= await retired.read(store, serializable=True)
-        except WherryError as error:
-            raise ConfigError(
-                f"cannot ask the master at {endpoint} for revoked credentials: {error}; nothing "
-                "was changed. Try again, or stop that master"
-            ) from error
-        finally:
-            await store.close()
-    return found
+async def _read_master(
+    endpoint: str, found: Found, certificates: Sequence[TlsFiles], readers: Sequence[Encryption]
+) -> StoreState:
+    *others, network = old_cluster.networks_of(certificates)
+    for other in others:
+        if isinstance(await old_cluster.probe_patiently(endpoint, other), Found):
+            network = other  # its certificate is accepted
+    store = StoreClient([endpoint], network, SystemRandom(), timeout_s=old_cluster.PATIENCE_S)
+    try:
+        source = f"master {found.status.name}"
+        return await read_store(store, readers, found.status.cluster, source, serializable=True)
+    finally:
+        await store.close()
 
 
 @contextmanager

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import Final
 
@@ -17,7 +17,7 @@ from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
 from wherry.machine.layout import Host
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.machine.settings.values import Values
+from wherry.machine.settings.values import Values, combine
 
 _LEAST_BUMP: Final = 1_000_000_000
 _OF_THE_MACHINE: Final = ("ipv6-address", "extra-bind-address")
@@ -35,6 +35,23 @@ class Restored:
     peer_port: int
     notes: tuple[str, ...]
     datastore: Datastore
+    flags: Values
+    secure_port: int
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """What a restore does not take from the backup.
+
+    Attributes:
+        datastore: The store to use instead of the saved one.
+        flags: They win over the saved ones.
+        masters: The cluster goes on in its etcd, so its other masters still belong to it.
+    """
+
+    datastore: Datastore | None = None
+    flags: Values = field(default_factory=dict)
+    masters: bool = False
 
 
 def first_revision(saved: int, now_s: float) -> int:
@@ -64,7 +81,7 @@ def restored(
     *,
     in_place: bool,
     old: ClusterFile | None = None,
-    datastore: Datastore | None = None,
+    kept: Kept | None = None,
 ) -> Restored:
     """Return the files to write so that a backup becomes the data directory of a single master.
 
@@ -76,7 +93,7 @@ def restored(
         in_place: The files from outside the data directory are where they were, unchanged; flags
             then go on naming them. Otherwise they name copies in the data directory.
         old: The masters of the cluster that it leaves.
-        datastore: The store to use instead of the saved one.
+        kept: What stays as it is.
 
     Raises:
         ConfigError: a file would lie in the store or among the volumes.
@@ -92,21 +109,31 @@ def restored(
     for name in found.keys() & saved.referring:
         text = _moved(found[name].decode(errors="surrogateescape"), moves)
         found[name] = text.encode(errors="surrogateescape")
-    flags = _flags(saved, host, moves)
+    kept = kept or Kept()
+    flags = combine(_flags(saved, host, moves), kept.flags)
     before = parse_cluster_file(files.get(cluster_file.FILE_NAME, b"")) or ClusterFile(())
-    datastore = Datastore.of(flags) if datastore is None else datastore
+    datastore = Datastore.of(flags) if kept.datastore is None else kept.datastore
     flags = {**{k: v for k, v in flags.items() if k not in (ENDPOINT, *FILES)}, **datastore.flags}
     shared = {k: v for k, v in before.flags.items() if k not in (ENDPOINT, *FILES)}
     cluster = ClusterFile((host,), {**shared, **datastore.flags})
     found[cluster_file.FILE_NAME] = format_cluster(cluster)
     found[machine_file.FILE_NAME] = (_HEAD + yaml.safe_dump(flags, sort_keys=False)).encode()
     former = tuple(m for m in old.masters if m.address != host.address) if old else ()
-    found[FORMER_MASTERS] = format_cluster(ClusterFile(former, before.flags))
+    found[FORMER_MASTERS] = format_cluster(
+        ClusterFile(() if kept.masters else former, before.flags)
+    )
     if saved.all_flags:  # for a backup before the next start
         found[LAST_START] = msgspec.json.encode(LastStart(flags, str(directory), "/"))
-    notes = [f"{path} is restored as {copy}." for path, copy in copies.items()]
-    notes += _notes(saved, files, host, before)
-    return Restored(found, cluster.ports["peer"], tuple(notes), datastore)
+    written = {str(place) for name in found for place in (name, *PurePath(name).parents)}
+    notes = [
+        f"{path} is restored as {copy}."
+        for path, copy in copies.items()
+        if outside[path] in written
+    ]
+    notes += _notes(saved, files, host, cluster if kept.masters else before)
+    return Restored(
+        found, cluster.ports["peer"], tuple(notes), datastore, flags, cluster.ports["secure"]
+    )
 
 
 def _flags(saved: Contents, host: Host, moves: Mapping[str, str]) -> Values:
@@ -131,7 +158,9 @@ def _notes(
     saved: Contents, files: Mapping[str, bytes], host: Host, before: ClusterFile
 ) -> list[str]:
     notes = []
-    if others := [master.name for master in before.masters if master.name != saved.name]:
+    if others := [
+        master.name for master in before.masters if master.name != saved.name and master != host
+    ]:
         notes.append(
             f"It is the only master. Keep {', '.join(others)} stopped, or they are a second "
             "cluster; 'wherry docs emergencies' says how they join again."

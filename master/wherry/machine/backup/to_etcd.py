@@ -1,22 +1,24 @@
-"""Restores the objects of a backup into an etcd."""
+"""Restores the objects of a backup into an etcd, or takes over those that it has."""
 
 import asyncio
-import os
 import tempfile
-from collections.abc import AsyncIterator, Collection, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.datastore import keys
+from wherry.apiserver.encryption.config import Encryption
+from wherry.machine.datastore import keys, room
 from wherry.machine.datastore.flags import FILES, Datastore
 from wherry.machine.plan import at
-from wherry.store import retired
+from wherry.machine.step_back.state import StoreState, TargetEtcd
+from wherry.machine.step_back.stores import Write, live_keys, read_store
 from wherry.store.etcd.record import Record
-from wherry.store.kv import KeyValue, Range, Store, prefix_end
+from wherry.store.kv import KeyValue, NoSpaceError, Range, Store, prefix_end
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.retired import Fingerprints
+from wherry.store.tools.archive import save
 
 _ANSWER_S: Final = 3.0
 _LEASE_S: Final = 20
@@ -37,36 +39,48 @@ def with_saved_files(
         yield Datastore.of(flags)
 
 
-async def check_etcd(
-    datastore: Datastore, ours: Collection[str], port: int, *, force: bool
-) -> Fingerprints:
-    """Return the retired credentials in etcd, if a restore may replace its keys.
+async def inspect_etcd(
+    datastore: Datastore,
+    state: MvccState,
+    saved: StoreState,
+    readers: Sequence[Encryption],
+    *,
+    own: str,
+    port: int,
+) -> TargetEtcd:
+    """Return what a plan needs to know of the etcd that is to get `state`.
+
+    Args:
+        datastore: That etcd.
+        state: The objects to restore.
+        saved: Their summary.
+        readers: The encryption keys.
+        own: The cluster id of this machine's last start.
+        port: Where API servers listen.
 
     Raises:
-        ConfigError: etcd does not answer, or a master uses it; or without `force`, it holds a
-            cluster whose id is not among `ours`.
+        ConfigError: etcd does not answer.
     """
     try:
         async with keys.opened(datastore) as etcd:
-            found = await keys.read_record(etcd)
+            found, store = await keys.read_record(etcd), None
             serving = await _serving(etcd, port)
-            gone = await retired.read(etcd)
+            if found is not None and found.id:
+                store = await read_store(etcd, readers, found.id, "etcd")
     except ConfigError as error:
         raise ConfigError(
             f"{error}; nothing was changed. Name another etcd with the --datastore flags, or "
             "restore into Wherry's own store with --datastore-endpoint ''"
         ) from error
-    if found is not None and not force and {found.id, found.source}.isdisjoint(ours):
-        raise ConfigError(
-            "this etcd holds the keys of another cluster or program; nothing was changed. Take an "
-            "empty one, or have --force delete them"
-        )
-    if serving:
-        raise ConfigError(
-            f"an API server ({', '.join(serving)}) uses this etcd; nothing was changed. Stop all "
-            "masters first. For a drill, add --datastore-endpoint '' to use Wherry's own store"
-        )
-    return gone
+    is_same = store is not None and store.is_same_cluster(saved)
+    is_ours = found is None or is_same or any({found.id, found.source} & {saved.cluster, own})
+    return TargetEtcd(
+        store=store,
+        is_same_cluster=is_same,
+        is_foreign=not is_ours,
+        serving=serving,
+        room=await room.ask_room(datastore, room.estimate_bytes(live_keys(state))),
+    )
 
 
 async def _serving(etcd: Store, port: int) -> list[str]:
@@ -91,13 +105,27 @@ async def restore_etcd(
     """Save etcd's keys as the snapshot `before`, and replace them with those of `state`."""
 
     async def saved() -> AsyncIterator[list[KeyValue]]:
-        yield keys.of_cluster(filter(None, map(state.current, state.all_keys())))
+        yield keys.of_cluster(live_keys(state))
 
     async with keys.opened(datastore) as etcd:
-        if (found := await keys.read_record(etcd)) is not None:
-            with os.fdopen(os.open(before, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
-                async for piece in keys.export(etcd, found.id or record.source):
-                    file.write(piece)
-                file.flush()
-                os.fsync(file.fileno())
-        await keys.fill(etcd, saved(), record)
+        found = await keys.read_record(etcd)
+        if found is not None and (found.id or not found.source):  # not the half of a restore
+            await save(before, keys.export(etcd, found.id or record.source))
+        try:
+            await keys.fill(etcd, saved(), record, partial(room.free_room, datastore, etcd))
+        except NoSpaceError as error:
+            raise ConfigError(
+                f"the restore broke off ({error}): raise --quota-backend-bytes on every member of "
+                "etcd, follow 'wherry docs etcd#when-etcd-is-full', and run this again"
+            ) from error
+
+
+async def take_over_etcd(
+    datastore: Datastore, cluster: str, writes: Sequence[Write], replaced: str
+) -> int:
+    """Apply `writes`, and take the master `replaced` off etcd's list; return the number of keys."""
+    async with keys.opened(datastore, cluster) as etcd:
+        for write in writes:
+            await etcd.txn((), [write])
+        await keys.remove_host(etcd, replaced)
+        return (await etcd.range(Range(b"\0", b"\0", count_only=True))).count

@@ -26,13 +26,14 @@ async def ask_etcd(datastore: Datastore, directory: Path) -> Etcd:
     tls, addresses = tls_of(datastore), datastore.addresses()
     ours = tls and replace(TlsFiles.of(directory, "proxy"), ca=tls.ca)
     members, accepted = await asyncio.gather(
-        asyncio.gather(*(_member(address, tls) for address in addresses)),
+        asyncio.gather(*(ask_member(address, tls) for address in addresses)),
         asyncio.gather(*(_reads(address, ours) for address in addresses)),
     )
     return Etcd(members, [each for each, reads in zip(addresses, accepted, strict=True) if reads])
 
 
-async def _member(address: str, tls: TlsFiles | None) -> EtcdMember:
+async def ask_member(address: str, tls: TlsFiles | None) -> EtcdMember:
+    """Return the state of one member, or why it does not answer."""
     try:
         endpoints = Endpoints([address], tls)
     except ConfigError as error:

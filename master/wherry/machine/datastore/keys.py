@@ -4,7 +4,7 @@
 /wherry/masters/NAME    a master's address; it writes that at each start
 """
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from random import SystemRandom
 from typing import Final
@@ -95,11 +95,17 @@ async def keys_of(store: Store, revision: int = 0) -> AsyncIterator[list[KeyValu
         yield of_cluster(page.kvs)
 
 
-async def fill(etcd: Store, keys: AsyncIterator[list[KeyValue]], record: Record) -> int:
+async def fill(
+    etcd: Store,
+    keys: AsyncIterator[list[KeyValue]],
+    record: Record,
+    free_room: Callable[[], Awaitable[None]] | None = None,
+) -> int:
     """Replace all of etcd's keys, and return how many were written.
 
     The record has no id until the last write, so that no API server uses a part. Each write
-    depends on that record, so that of two commands at once, one fails.
+    depends on that record, so that of two commands at once, one fails. `free_room` is called
+    between deleting and writing.
 
     Raises:
         ConfigError: another command has begun to do the same.
@@ -115,6 +121,8 @@ async def fill(etcd: Store, keys: AsyncIterator[list[KeyValue]], record: Record)
         first, last = (page.kvs[0].key, page.kvs[-1].key + _ALL) if page.kvs else (KEY, KEY)
         parts = ((first, min(last, KEY)), (max(first, KEY + _ALL), last))
         await write([DeleteRange(begin, end) for begin, end in parts if begin < end])
+    if free_room is not None:
+        await free_room()
     lease, count = await etcd.lease_grant(_LEASE_S), 0
     batch, size = list[Put](), 0
     async for kvs in keys:

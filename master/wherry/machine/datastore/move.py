@@ -108,7 +108,8 @@ class _Move:
         found = await keys.read_record(self._etcd)
         if found is not None and (found.source != source or await keys.read_hosts(self._etcd)):
             raise ConfigError(
-                "this etcd is not empty, and the move would delete its keys: take another"
+                "this etcd is not empty, and the move would delete its keys: take another, or "
+                "empty it (see 'wherry docs etcd#leave-etcd')"
             )
         order = Order(secrets.token_hex(8), datastore.flags)
         lease = await store.lease_grant(LEASE_S)

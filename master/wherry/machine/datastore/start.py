@@ -48,7 +48,10 @@ def check_store(machine: Machine) -> None:
     store, order = directory / "store", read_order(directory)
     if was and not machine.datastore:
         back = SetFlags(service_of(directory), was.flags)
-        raise ConfigError(f"this cluster's objects are in etcd: {back}")
+        raise ConfigError(
+            f"this cluster's objects are in etcd: {back}. To go back to Wherry's own store, see "
+            "'wherry docs etcd#leave-etcd'"
+        )
     if machine.datastore and order and order.done:
         write_pin(pin_file(directory / "store.sock"), order.id)
         if store.exists():
@@ -58,8 +61,9 @@ def check_store(machine: Machine) -> None:
         sync_directory(directory)
     if machine.datastore and any(store.glob("*.wal")):
         raise ConfigError(
-            f"this cluster's objects are in {store}, and --datastore-endpoint would leave them "
-            "behind: run it without that flag, and then 'wherry datastore move' (see 'wherry docs etcd')"
+            f"{store} holds objects, and --datastore-endpoint would leave them behind: run it "
+            "without that flag, and then 'wherry datastore move'. If etcd has the cluster already, "
+            "see 'wherry docs etcd#take-over-a-healthy-etcd'"
         )
 
 

@@ -7,13 +7,18 @@ restore the snapshot.
 
 import shlex
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
 from wherry.machine.backup.contents import BEFORE_UPGRADE
+from wherry.machine.datastore.flags import ENDPOINT
 from wherry.machine.install import paths, texts
 from wherry.machine.install.facts import Installed, Release
 from wherry.machine.install.record import digest
+from wherry.machine.step_back.plan import Reason, plan_step_back
+from wherry.machine.step_back.report import format_refusal
+from wherry.machine.step_back.state import State
 
 
 def current_copy(installed: Installed) -> Path | None:
@@ -37,16 +42,24 @@ def command_of(directory: Path) -> tuple[str, ...]:
 def why_no_way_back(installed: Installed, earlier: Path, newer: Release, data_dir: Path) -> str:
     """Return why a rollback from `newer` to the virtual environment `earlier` is impossible.
 
-    The message includes the commands that restore the backup instead. Return "" if the earlier
-    release can read the store, or the machine has no store.
+    The message includes the way to go back nevertheless. Return "" if the earlier release can read
+    the cluster's objects, or the machine has none.
     """
-    older = installed.release_of(earlier)
-    if "store" not in installed.data or older.data_format >= newer.data_format:
+    present = State(
+        flags={ENDPOINT: True} if installed.on_etcd else {},
+        release=newer,
+        has_store="store" in installed.data,
+    )
+    plan = plan_step_back(present, replace(present, release=installed.release_of(earlier)))
+    if not plan.refusals:
         return ""
+    why = format_refusal(plan, plan.refusals[0])
+    if plan.refusals[0].reason is not Reason.DATA_FORMAT:
+        return why
     wherry = shlex.join(command_of(earlier))
     restore = shlex.join(["restore", str(snapshot_file(data_dir)), "--data-dir", str(data_dir)])
     return (
-        f"Wherry {older} cannot read the store of {newer}. To go back, and lose all writes since "
+        f"{why}. To go back, and lose all writes since "
         "the upgrade, stop the other masters and run as root (see 'wherry docs upgrades'):\n"
         f"  systemctl stop {paths.SERVICE}\n  {wherry} {restore}\n  {wherry} install --no-snapshot"
     )
@@ -77,6 +90,10 @@ def rollback_command(installed: Installed, earlier: Path, arguments: Sequence[st
 
     `--no-snapshot` is added to keep the backup from before the upgrade, because the newer version
     may have damaged objects since. The installer of 0.1.0 saves none, and lacks that flag.
+    `--yes` is left out, which releases up to 0.3.0 lack.
     """
-    command = [*command_of(earlier), *(word for word in arguments if word != "--rollback")]
+    command = [
+        *command_of(earlier),
+        *(word for word in arguments if word not in ("--rollback", "--yes")),
+    ]
     return command if installed.release_of(earlier) == Release() else [*command, "--no-snapshot"]

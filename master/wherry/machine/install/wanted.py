@@ -7,6 +7,7 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
 from wherry.machine import addons, machine_file, preflight
+from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.install import paths, provisioned
 from wherry.machine.install.facts import Trial, Wanted
 from wherry.machine.install.observe import read
@@ -42,15 +43,21 @@ def _provisioned() -> Values:
     return installed.adopted(config | given)
 
 
+def data_directory(given: Values) -> Path:
+    """Return the data directory of the installation with the `given` flags."""
+    return Path(str((_own() | given).get("data-dir") or paths.DATA))
+
+
 def wanted(given: Values, *, joining: bool = False) -> Wanted:
     """Return the desired installation: this machine's saved settings, changed by `given` flags.
 
     Raises:
         ConfigError, click.UsageError: `wherry up` would refuse the resulting flags.
     """
-    own = _own()
-    data_dir = Path(str((own | given).get("data-dir") or paths.DATA))
+    own, data_dir = _own(), data_directory(given)
     kept = move(own, data_dir)
+    if given.get(ENDPOINT) == "":
+        given = {**dict.fromkeys(FILES, ""), **given}
     merged = merge(kept.flags, given, addons.installed())
     have = machine_file.parse_machine(read_or_empty(data_dir / machine_file.FILE_NAME))
     joined: dict[str, object] | None = None

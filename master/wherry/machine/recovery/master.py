@@ -5,7 +5,9 @@ command may be run again, and it never restores the store twice.
 """
 
 import asyncio
+import dataclasses
 import shutil
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,8 +21,8 @@ from wherry.api.volumes.rehearsal import MARKER
 from wherry.client.clock import SystemClock
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import open_archive
-from wherry.machine.backup.restore import restore
-from wherry.machine.datastore.flags import ENDPOINT, Datastore
+from wherry.machine.backup.prepare import Prepared, Request, prepare_restore
+from wherry.machine.backup.restore import perform_restore
 from wherry.machine.datastore.start import has_objects
 from wherry.machine.install import paths, steps
 from wherry.machine.install.facts import Facts, Wanted
@@ -29,7 +31,6 @@ from wherry.machine.install.plan import first_record
 from wherry.machine.life_cycle import Stage, end, is_in, marker
 from wherry.machine.recovery import rehearsal
 from wherry.machine.recovery.file import ARCHIVE, Recovery, shown
-from wherry.machine.settings.values import Values
 from wherry.process.files import atomic_write
 
 
@@ -100,22 +101,21 @@ async def newest_archive(recovery: Recovery) -> Snapshot:
     )
 
 
-def restore_master(
+def prepare_master(
     recovery: Recovery,
     wanted: Wanted,
     facts: Facts,
-    given: Values,
+    request: Request,
     say: Callable[[str], None],
     *,
-    force: bool,
-    rehearse: bool = False,
-) -> None:
-    """Fetch the masters' newest archive, and restore it into the data directory.
+    rehearse: bool,
+    dry_run: bool,
+) -> Prepared:
+    """Fetch the masters' newest archive, and return its restore into the data directory.
 
-    The master keeps its saved address if this machine has it and `--address` is not given.
+    The master keeps its saved address if this machine has it and `request` names none.
     """
-    directory = wanted.data_dir
-    newest, scratch = asyncio.run(newest_archive(recovery)), (directory / ARCHIVE).parent
+    directory, newest = wanted.data_dir, asyncio.run(newest_archive(recovery))
     say(f"fetch the masters' archive {newest.id[:8]} from {shown(recovery.location)}")
     now = SystemClock().now()
     if ahead := [each for each in asyncio.run(snapshots(recovery.masters)) if each.is_future(now)]:
@@ -123,32 +123,39 @@ def restore_master(
             f"warning: archive {ahead[-1].id[:8]} is dated {format_time(ahead[-1].at)}, in the future, "
             f"and counts as the oldest; this machine's clock says {format_time(now)}"
         )
+    scratch = (directory / ARCHIVE).parent
     try:
-        shutil.rmtree(scratch, ignore_errors=True)
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        scratch.mkdir(mode=0o700)
+        if dry_run:
+            scratch = Path(tempfile.mkdtemp(prefix="wherry-"))
+        else:
+            shutil.rmtree(scratch, ignore_errors=True)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            scratch.mkdir(mode=0o700)
         fetch = ("restore", "--no-lock", newest.id, f"--target={scratch}")
         asyncio.run(Restic(recovery.masters).run(*fetch))
         file = next(scratch.rglob("*.tar"), directory / ARCHIVE)
         with open_archive(file) as archive:
             address = archive.contents.address
-        if "address" in given or all(str(own.ip) != address for _, own in facts.addresses):
+        if request.address or all(str(own.ip) != address for _, own in facts.addresses):
             address = wanted.address
         if rehearse:
             rehearsal.rewrite(file, address)
+        return prepare_restore(file, directory, dataclasses.replace(request, address=address))
+    except OSError as error:
+        raise ConfigError(f"cannot write to {scratch.parent}: {error.strerror}") from error
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+
+
+def restore_master(recovery: Recovery, prepared: Prepared, say: Callable[[str], None]) -> None:
+    """Write the restore of `prepare_master`."""
+    directory, address = prepared.directory, prepared.host.address
+    try:
         atomic_write(marker(directory, Stage.RECOVERING), recovery.cluster.encode())
-        done = restore(
-            file,
-            directory,
-            name=str(given.get("name", "")),
-            address=address,
-            force=force or rehearse,
-            datastore=Datastore.of(given) if ENDPOINT in given else None,
-        )
+        done = perform_restore(prepared)
     except OSError as error:
         raise ConfigError(f"cannot write to {directory}: {error.strerror}") from error
     finally:
-        shutil.rmtree(scratch, ignore_errors=True)
         if not has_objects(directory) and not is_in(directory, Stage.RESTORING):
             end(directory, Stage.RECOVERING)
     saved = format_time(done.saved_at)
@@ -156,6 +163,8 @@ def restore_master(
     for note in done.notes:
         if not note.startswith(str(paths.CERTS)):
             say(note)
+    if done.kept:
+        say(f"What it replaces is kept in {' and '.join(map(str, done.kept))}.")
 
 
 def runtime_steps(wanted: Wanted, facts: Facts) -> list[steps.Step]:

@@ -1,9 +1,15 @@
 """What the owner must still do after a rotation. Pure."""
 
 from collections.abc import Mapping, Sequence
+from typing import Final
 
 from wherry.machine.remedy import Restart, Service, Stop
 from wherry.machine.rotation.steps import Credential
+
+_NEW_KUBECONFIGS: Final = (
+    "Give each user of 'wherry user list' a new kubeconfig: "
+    "wherry user add NAME --namespace NAMESPACE --role ROLE"
+)
 
 
 def afterwards(
@@ -29,6 +35,7 @@ def afterwards(
             result = "Every master refuses the tokens of the old key."
             tasks.append("Restart pods that read their token only once; they get 401 now.")
             tasks.append("Make anew the tokens of 'kubectl create token' that are still needed.")
+            tasks.append(_NEW_KUBECONFIGS)
             if renewed := ", ".join(name for name, new in secrets.items() if new):
                 tasks.append(f"Replace the copies of the tokens in these Secrets: {renewed}")
             if stale := ", ".join(name for name, new in secrets.items() if not new):
@@ -40,6 +47,7 @@ def afterwards(
             tasks += [
                 f"Replace all copies of {directory}/admin.kubeconfig; for kubectl's own file: "
                 f"wherry kubeconfig merge {data_dir}",
+                _NEW_KUBECONFIGS,
                 "Give other users the new pki/ca.crt, and new certificates.",
                 "Restart pods that read ca.crt only once, unless they started after the step trust.",
                 "After a leak, go on with 'wherry docs rotation#after-a-leak'.",

@@ -8,7 +8,8 @@
     rebuild.py     a new member's directory out of a state                    (snapshot restore)
     recovery.py    a cluster of one out of the survivors                      (recover)
     rejoin.py      a place in that cluster for those who lost theirs          (rejoin)
-    command.py, recover_command.py, rejoin_command.py: the subcommands of `wherry store`
+    command.py, recover_command.py, rejoin_command.py: the subcommands of `wherry store`;
+    `snapshot restore` is in cli/maintain/store.py
 
 Nothing here runs in a member. The tools only read a member's directory, except `recover` and `rejoin`,
 which put a new one in its place and keep the old one beside it.

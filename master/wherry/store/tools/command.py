@@ -17,7 +17,7 @@ from wherry.store.tools import archive
 from wherry.store.tools.files import ReadOnly, in_use
 from wherry.store.tools.flags import SOCKET, Socket, WriteOut
 from wherry.store.tools.inspection import Inspection, inspect, load
-from wherry.store.tools.recover_command import recover_command, restore_command
+from wherry.store.tools.recover_command import recover_command
 from wherry.store.tools.rejoin_command import rejoin_command
 from wherry.store.tools.words import describe_members, describe_segment, prefixes
 
@@ -178,9 +178,6 @@ def _size(count: int) -> str:
             return f"{size:.{0 if unit == 'B' else 1}f} {unit}"
         size /= 1000
     return f"{size:.1f} GB"
-
-
-snapshot.add_command(restore_command)
 
 
 class StoreCommand(click.Group):

@@ -16,7 +16,7 @@ different snapshots of the old one: Raft then brings them to the newest.
 
 import shutil
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -34,6 +34,9 @@ from wherry.store.tools.files import in_use
 from wherry.store.tools.inspection import load
 
 DEFAULT_BUMP: Final = 1_000_000
+_FIRST_INDEX: Final = 2
+"""Every empty log begins with a committed entry 1 of term 0. A leader whose snapshot ended at entry
+1, as an export of etcd does, would contradict that entry instead of sending its snapshot."""
 _SESSION_BITS: Final = 28
 _SEGMENT_BYTES: Final = 1 << 16  # for a handful of records; a member that starts reserves more
 
@@ -74,6 +77,7 @@ def build(
         fresh: Whether its vote counts only with everybody's, as that of a new disk: false for
             a cluster of one.
     """
+    origin = replace(origin, index=max(origin.index, _FIRST_INDEX))
     clear(path)
     disk = Directory(path)
     try:
@@ -160,21 +164,26 @@ def require_empty(path: Path) -> None:
         raise ConfigError(f'data-dir "{path}" not empty or could not be read')
 
 
+def require_member(member: str, peers: dict[str, str]) -> None:
+    """Raise `ConfigError` unless `member` is one of `peers`."""
+    if member not in peers:
+        raise ConfigError(
+            f'couldn\'t find local name "{member}" in the initial cluster configuration'
+        )
+
+
 def restore(
-    file: Path, path: Path, member: str, peers: dict[str, str], cluster: str, *, bump: int
+    file: Path | Origin, path: Path, member: str, peers: dict[str, str], cluster: str, *, bump: int
 ) -> Origin:
-    """Build a member of a new cluster from a snapshot file, and return its initial state.
+    """Build a member of a new cluster from a snapshot file or its content; return that.
 
     Raises:
         ConfigError: the directory is not empty, or the member is not one of `peers`.
         CorruptError: the file is damaged.
     """
-    if member not in peers:
-        raise ConfigError(
-            f'couldn\'t find local name "{member}" in the initial cluster configuration'
-        )
+    require_member(member, peers)
     require_empty(path)
-    origin = origin_of(file)
+    origin = origin_of(file) if isinstance(file, Path) else file
     path.parent.mkdir(parents=True, exist_ok=True)
     built = path.with_name(f".{path.name}.restoring")
     names = sorted(peers)

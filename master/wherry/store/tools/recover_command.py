@@ -1,4 +1,4 @@
-"""The commands `wherry store snapshot restore` and `wherry store recover`."""
+"""The command `wherry store recover`."""
 
 import contextlib
 import sys
@@ -12,20 +12,17 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
-from wherry.process.flags import DIRECTORY, FILE, Command, File, Flag, Output
+from wherry.process.flags import DIRECTORY, FILE, Command, Flag, Output
 from wherry.process.text_table import format_columns
-from wherry.store.members.membership import cluster_id, decode
-from wherry.store.raft import snapshot
 from wherry.store.rpc.net import parse_cluster
 from wherry.store.tools import old_cluster, recovery
-from wherry.store.tools.archive import locate
 from wherry.store.tools.files import held, in_use
-from wherry.store.tools.rebuild import DEFAULT_BUMP, require_empty, restore
+from wherry.store.tools.rebuild import DEFAULT_BUMP
 from wherry.store.tools.recovery import Choice, Survivor
 
 _COLUMNS: Final = ("member", "term", "last entry", "committed", "revision", "keys", "last write")
 
-_Bump = Annotated[
+Bump = Annotated[
     int,
     click.IntRange(0),
     "How far the revision jumps, past all that anybody may have seen; what is before is "
@@ -33,68 +30,9 @@ _Bump = Annotated[
 ]
 
 
-@click.command("restore", cls=Command)
-def restore_command(
-    *,
-    file: File,
-    data_dir: Annotated[Path, DIRECTORY, "To be made; must be empty."],
-    name: Annotated[str, "This member; one of --initial-cluster."],
-    initial_cluster: Annotated[
-        str,
-        "All members of the new cluster, and their peer addresses.",
-        Flag(metavar="NAME=HOST:PORT,..."),
-    ],
-    initial_cluster_token: Annotated[
-        str, "One that no earlier restore has used, the same for every member of the new cluster."
-    ],
-    force: Annotated[bool, old_cluster.FORCE_HELP] = False,
-    bump_revision: _Bump = DEFAULT_BUMP,
-) -> None:
-    """Create the data directory of a member of a new cluster from the snapshot FILE.
-
-    Stop the old cluster first. Run this on every member of the new cluster, with the same file and
-    the same flags except --name and --data-dir; then start all members with these flags.
-    """
-    peers = parse_cluster(initial_cluster)
-    require_empty(data_dir)
-    snapshot.verify(*locate(file))
-    saved = snapshot.header(*locate(file))
-    cluster = _restored_id(peers, initial_cluster_token, saved.cluster)
-    if not force:
-        _check_stopped(data_dir, saved, peers, cluster)
-    origin = restore(file, data_dir, name, peers, cluster, bump=bump_revision)
-    old_cluster.renew_pin(data_dir, cluster)
-    click.echo(
-        f"restored {origin.state.live_count} keys to {data_dir}: member {name} of cluster "
-        f"{cluster}, revision {origin.state.revision + bump_revision}"
-    )
-
-
-def _random_id() -> str:
+def random_id() -> str:
+    """Return the id of a new cluster."""
     return f"{SystemRandom().getrandbits(64):016x}"
-
-
-def _restored_id(peers: Mapping[str, str], token: str, old: str) -> str:
-    """Return the restored cluster's id, which differs from `old`, the snapshot's.
-
-    It is random for a single member; otherwise all members derive the same id from names and
-    `token`.
-    """
-    if len(peers) == 1:
-        return _random_id()
-    cluster = cluster_id(tuple(peers), token)
-    return cluster_id(tuple(peers), token + old) if cluster == old else cluster
-
-
-def _check_stopped(
-    path: Path, saved: snapshot.Header, peers: Mapping[str, str], cluster: str
-) -> None:
-    """Refuse a restore while the old cluster has a majority; only warn at other addresses."""
-    old = {one.peer for one in decode(saved.members).voters} if saved.members else set()
-    if majority := old_cluster.majority_beside(path, old, cluster):
-        if old_cluster.is_masters(path) or not old.isdisjoint(peers.values()):
-            raise old_cluster.refusal(majority)
-        click.echo(f"warning: {majority}; this is a copy of it at other addresses", err=True)
 
 
 @click.command("recover", cls=Command)
@@ -121,7 +59,7 @@ def recover_command(
         "Even if the survivors could elect a leader, or a majority of the old cluster answers.",
     ] = False,
     yes: Annotated[bool, "Do not ask."] = False,
-    bump_revision: _Bump = DEFAULT_BUMP,
+    bump_revision: Bump = DEFAULT_BUMP,
 ) -> None:
     """Turn the most up-to-date surviving member into a one-member cluster, after quorum is lost.
 
@@ -219,7 +157,7 @@ def _recover(path: Path, member: str, peers: Mapping[str, str], bump: int) -> No
         raise ConfigError(
             f"say --initial-cluster, as when the members are started: {member} is not in {peers}"
         )
-    cluster = _random_id()
+    cluster = random_id()
     aside = recovery.recover(path, recovery.founding_of(cluster, member, peers), bump=bump)
     old_cluster.renew_pin(path, cluster)
     click.echo(

@@ -1,0 +1,99 @@
+"""`wherry store` with `snapshot restore`, whose plan needs more of the machine than its store."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated
+
+import click
+
+from wherry.cli.consent import NOTHING_CHANGED, Consent
+from wherry.process.flags import DIRECTORY, File, Flag
+from wherry.store.command import command
+from wherry.store.members.membership import cluster_id, decode
+from wherry.store.raft import snapshot
+from wherry.store.rpc.net import parse_cluster
+from wherry.store.tools import old_cluster
+from wherry.store.tools.archive import locate
+from wherry.store.tools.command import snapshot as snapshot_commands
+from wherry.store.tools.rebuild import (
+    DEFAULT_BUMP,
+    origin_of,
+    require_empty,
+    require_member,
+    restore,
+)
+from wherry.store.tools.recover_command import Bump, random_id
+
+__all__ = ["command"]
+
+
+@snapshot_commands.command("restore")
+def restore_command(
+    *,
+    file: File,
+    data_dir: Annotated[Path, DIRECTORY, "To be made; must be empty."],
+    name: Annotated[str, "This member; one of --initial-cluster."],
+    initial_cluster: Annotated[
+        str,
+        "All members of the new cluster, and their peer addresses.",
+        Flag(metavar="NAME=HOST:PORT,..."),
+    ],
+    initial_cluster_token: Annotated[
+        str, "One that no earlier restore has used, the same for every member of the new cluster."
+    ],
+    force: Annotated[bool, old_cluster.FORCE_HELP] = False,
+    bump_revision: Bump = DEFAULT_BUMP,
+    consent: Consent,
+) -> None:
+    """Create the data directory of a member of a new cluster from the snapshot FILE.
+
+    Stop the old cluster first. Run this on every member of the new cluster, with the same file and
+    the same flags except --name and --data-dir; then start all members with these flags. Move the
+    old directory to DATA-DIR.old: the command compares with it, and keeps removed users out.
+    """
+    # Late: a member of the store has no use for it.
+    from wherry.machine.step_back.snapshot import prepare_snapshot
+
+    peers = parse_cluster(initial_cluster)
+    require_member(name, peers)
+    if not consent.dry_run:
+        require_empty(data_dir)
+    snapshot.verify(*locate(file))
+    saved = snapshot.header(*locate(file))
+    cluster = _restored_id(peers, initial_cluster_token, saved.cluster)
+    majority = "" if force else _find_majority(data_dir, saved, peers, cluster)
+    plan, origin = prepare_snapshot(origin_of(file), saved.cluster, data_dir.absolute(), majority)
+    consent.review(plan, force=force)
+    if consent.dry_run:
+        click.echo(NOTHING_CHANGED)
+        return
+    restore(origin, data_dir, name, peers, cluster, bump=bump_revision)
+    old_cluster.renew_pin(data_dir, cluster)
+    click.echo(
+        f"restored {origin.state.live_count} keys to {data_dir}: member {name} of cluster "
+        f"{cluster}, revision {origin.state.revision + bump_revision}"
+    )
+
+
+def _restored_id(peers: Mapping[str, str], token: str, old: str) -> str:
+    """Return the restored cluster's id, which differs from `old`, the snapshot's.
+
+    It is random for a single member; otherwise all members derive the same id from names and
+    `token`.
+    """
+    if len(peers) == 1:
+        return random_id()
+    cluster = cluster_id(tuple(peers), token)
+    return cluster_id(tuple(peers), token + old) if cluster == old else cluster
+
+
+def _find_majority(
+    path: Path, saved: snapshot.Header, peers: Mapping[str, str], cluster: str
+) -> str:
+    """Return the refusal while the old cluster has a majority; only warn at other addresses."""
+    old = {one.peer for one in decode(saved.members).voters} if saved.members else set()
+    if majority := old_cluster.majority_beside(path, old, cluster):
+        if old_cluster.is_masters(path) or not old.isdisjoint(peers.values()):
+            return str(old_cluster.refusal(majority))
+        click.echo(f"warning: {majority}; this is a copy of it at other addresses", err=True)
+    return ""

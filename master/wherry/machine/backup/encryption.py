@@ -1,0 +1,94 @@
+"""The encryption keys of a backup and of the present, and the change from one to the other.
+
+`--keep-credentials` encrypts the restored objects anew. Listing both keys instead would keep the
+leaked one in use, in a file that is not the owner's, and would fail if both have the same name.
+"""
+
+import hashlib
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from wherry.api.errors import ConfigError
+from wherry.apiserver.encryption.config import Encryption, listed_keys
+from wherry.apiserver.encryption.providers import Identity, prefix_of
+from wherry.apiserver.encryption.store import decode
+from wherry.machine.backup.archive import Archive
+from wherry.machine.settings.values import Values, argument, as_list
+from wherry.machine.shared.own import ENCRYPTION
+from wherry.machine.shared.settings import IDENTITY, Encrypted, Key
+from wherry.store.kv import KeyValue, Put
+
+
+@dataclass(frozen=True, slots=True)
+class KeyFile:
+    """An EncryptionConfiguration; the defaults stand for none, or one that cannot be read."""
+
+    path: Path | None = None
+    encryption: Encryption = field(default_factory=Encryption)
+    entries: tuple[Encrypted, ...] = ()
+
+    @property
+    def flags(self) -> Values:
+        """Return the flag of `wherry up` that names the file."""
+        return {"kube-apiserver-arg": [f"{ENCRYPTION}={self.path}"]}
+
+
+def config_path(flags: Values, working_directory: str = "/") -> Path | None:
+    """Return the API server's `--encryption-provider-config` among the flags of `wherry up`."""
+    given = argument(as_list(flags.get("kube-apiserver-arg")), ENCRYPTION)
+    return Path(working_directory, given) if given else None
+
+
+def read_key_file(path: Path | None, data: bytes | None = None) -> KeyFile:
+    """Read the file `path`, or parse `data` as its content."""
+    if path is None:
+        return KeyFile()
+    try:
+        data = path.read_bytes() if data is None else data
+        entries = tuple(
+            Encrypted(tuple(resources), tuple(_name_key(*each) for each in keys))
+            for resources, keys in listed_keys(data)
+        )
+        return KeyFile(path, Encryption(data), entries)
+    except (OSError, ValueError):
+        return KeyFile()
+
+
+def _name_key(description: str, secret: bytes) -> Key:
+    name = description.partition('"')[2].removesuffix('"')
+    return Key(name, hashlib.sha256(secret).hexdigest()) if secret else IDENTITY
+
+
+def saved_config(archive: Archive) -> KeyFile:
+    """Return the keys in a backup."""
+    path = config_path(archive.contents.flags)
+    return read_key_file(path, archive.files.get(archive.contents.named.get(str(path), ""), b""))
+
+
+def kept_config(
+    present: KeyFile, saved: KeyFile, *, keep_credentials: bool, keep_objects: bool
+) -> KeyFile | None:
+    """Return the file of this machine that stays in use; None if the backup's is restored.
+
+    etcd's objects need the newest keys. On an empty machine, the owner puts those at the saved path.
+    """
+    if keep_objects and present.path is None:
+        present = read_key_file(saved.path)
+    return present if present.path and (keep_credentials or keep_objects) else None
+
+
+def reencrypt(kvs: Iterable[KeyValue], old: Encryption, new: Encryption) -> Iterator[Put]:
+    """Yield the writes that store each value as `new` would; one that `old` cannot read stays."""
+    for kv in kvs:
+        prefix, writer = prefix_of(kv.value), next(iter(new.providers(kv.key)), Identity())
+        if not kv.value or not (prefix or writer.prefix):
+            continue
+        with suppress(ConfigError):
+            clear = kv.value
+            if prefix:
+                decode(old, kv)  # AES-CBC alone does not notice a wrong key
+                reader = next(each for each in old.providers(kv.key) if each.prefix == prefix)
+                clear = reader.decrypt(kv.key, kv.value[len(prefix) :])
+            yield Put(kv.key, writer.prefix + writer.encrypt(kv.key, clear), kv.lease)

@@ -1,0 +1,249 @@
+"""The part of a restore that changes nothing: reads the backup and the present, and makes the plan."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path, PurePath
+
+from wherry.api.errors import ConfigError
+from wherry.apiserver.encryption.config import Encryption
+from wherry.machine import lock
+from wherry.machine.backup import credentials, encryption
+from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
+from wherry.machine.backup.encryption import KeyFile
+from wherry.machine.backup.old_masters import ask_old_masters, old_masters
+from wherry.machine.backup.restore_plan import Kept, Restored, is_outside, restored
+from wherry.machine.backup.to_etcd import inspect_etcd, with_saved_files
+from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
+from wherry.machine.init import parse_host
+from wherry.machine.join.token_files import TOKENS
+from wherry.machine.layout import Host
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.settings.values import Values, combine
+from wherry.machine.step_back import present, revoked, stores
+from wherry.machine.step_back.plan import Plan, plan_step_back
+from wherry.machine.step_back.state import EtcdObjects, State, StoreState, Surroundings, TargetEtcd
+from wherry.store.rpc.pin import pin_file, read_pin
+from wherry.store.tools import stopped
+from wherry.store.tools.archive import locate
+from wherry.store.tools.inspection import load
+from wherry.store.tools.rebuild import Origin
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """The flags of a restore.
+
+    Attributes:
+        name, address: By default those of the saved master.
+        keep_credentials: The directory's keys, certificates, tokens and encryption keys stay.
+        datastore: Where the objects go; by default to the etcd of this master or of the backup.
+        snapshot: A file whose objects are restored instead of the backup's.
+    """
+
+    name: str = ""
+    address: str = ""
+    force: bool = False
+    keep_credentials: bool = False
+    datastore: Datastore | None = None
+    etcd_objects: EtcdObjects | None = None
+    snapshot: Path | None = None
+
+    @property
+    def keeps_objects(self) -> bool:
+        return self.etcd_objects == "keep"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Prepared:
+    """A restore that is ready to be written.
+
+    Attributes:
+        origin: The objects to restore.
+        cluster: The id of their cluster; with `keeps_objects`, of that in etcd.
+        writes: The revocations, for `origin` or for the objects that etcd keeps.
+    """
+
+    request: Request
+    directory: Path
+    plan: Plan
+    host: Host
+    saved_name: str
+    saved_at: int
+    target: Restored
+    origin: Origin
+    cluster: str
+    writes: Sequence[stores.Write]
+
+
+def refuse_in_use(directory: Path) -> None:
+    """Raise `ConfigError` if a command runs on `directory`, before a large store is read."""
+    if (other := lock.holder(directory)) is not None and other.pid:
+        raise ConfigError(lock.in_use(directory, other))
+
+
+def prepare_restore(file: Path, directory: Path, request: Request) -> Prepared:
+    """Return the restore of the backup `file` with its plan, which may have refusals.
+
+    Raises:
+        ConfigError: the backup is damaged, or the etcd that it is to use does not answer.
+    """
+    with open_archive(file) as archive:
+        origin, cluster = _load_objects(archive, request.snapshot)
+    contents = archive.contents
+    host = parse_host(f"{request.name or contents.name}={request.address or contents.address}")
+    now, own_keys = present.read_machine(directory)
+    saved_keys = encryption.saved_config(archive)
+    kept_keys = encryption.kept_config(
+        own_keys,
+        saved_keys,
+        keep_credentials=request.keep_credentials,
+        keep_objects=request.keeps_objects,
+    )
+    target = _choose_files(archive, directory, request, host, kept_keys)
+    flags = _resulting_flags(directory, target)
+    if kept_keys is None and saved_keys.path is None and encryption.config_path(flags):
+        kept_keys = own_keys  # `config.yaml` goes on naming the file
+    keys = kept_keys or saved_keys
+    if kept_keys:
+        kvs = stores.live_keys(origin.state)
+        stores.apply_writes(
+            origin.state, encryption.reencrypt(kvs, saved_keys.encryption, keys.encryption)
+        )
+    saved = stores.summarize_state(origin.state, [keys.encryption], cluster)
+
+    readers = [keys.encryption, own_keys.encryption]
+    old = ask_old_masters(directory, archive.files, readers, force=request.force)
+    etcd = _inspect_target(directory, target, origin, saved, readers)
+    in_etcd = etcd.store if etcd else None
+    witnesses = _read_witnesses(archive, directory, target, [in_etcd, *old.stores], readers)
+    store = present.choose_present(witnesses, saved)
+    gone = {**now.retired, **credentials.replaced_since(archive, cluster, directory)}
+    gone |= {key: name for each in witnesses for key, name in each.retired.items()}
+
+    base = in_etcd if in_etcd and request.keeps_objects else saved
+    held = credentials.fingerprints_in(target.files)
+    edits = revoked.revocations(store, base, keeps_keys=now.credentials == held)
+    listed = {key: name for key, name in {**base.retired, **gone}.items() if key not in held}
+    left, writes = stores.edit_store(base, edits, listed, keys.encryption)
+    result = State(
+        store=left,
+        flags=flags,
+        credentials=held,
+        static_tokens=present.parse_static_tokens(target.files.get(TOKENS, b"")),
+        encryption=keys.entries,
+    )
+    around = Surroundings(
+        majority=old.majority,
+        other_authority=old.other_authority,
+        etcd=etcd,
+        etcd_objects=request.etcd_objects,
+        revoked=revoked.keys_to_report(edits),
+    )
+    return Prepared(
+        request=request,
+        directory=directory,
+        plan=plan_step_back(replace(now, store=store, retired=gone), result, around),
+        host=host,
+        saved_name=contents.name,
+        saved_at=contents.saved_at,
+        target=target,
+        origin=origin,
+        cluster=base.cluster,
+        writes=writes,
+    )
+
+
+def _load_objects(archive: Archive, snapshot: Path | None) -> tuple[Origin, str]:
+    header, state = load(*locate(snapshot)) if snapshot else load(archive.store, SNAPSHOT)
+    if not snapshot and LOG in archive.store.names():
+        header = stopped.replay(state, header.cluster, archive.store, LOG)
+    return Origin(state, header.index, header.term), header.cluster
+
+
+def _choose_files(
+    archive: Archive, directory: Path, request: Request, host: Host, keys: KeyFile | None
+) -> Restored:
+    contents, files = archive.contents, dict(archive.files)
+    if keys and keys.path:
+        files.pop(contents.named.get(str(encryption.config_path(contents.flags)), ""), None)
+        if keys.path.is_relative_to(directory):
+            files[str(keys.path.relative_to(directory))] = keys.path.read_bytes()
+    outside = {
+        name: data
+        for name, data in archive.files.items()
+        if name in files and is_outside(contents, name)
+    }
+    if request.keep_credentials:
+        files = credentials.with_present(files, directory)
+    datastore = request.datastore
+    if datastore is None:
+        datastore = read_masters(directory).datastore or None
+    return restored(
+        contents,
+        files,
+        host,
+        directory,
+        in_place=all(holds(Path("/", *PurePath(n).parts[1:]), d) for n, d in outside.items()),
+        old=old_masters(directory, archive.files),
+        kept=Kept(datastore, keys.flags if keys else {}, masters=request.keeps_objects),
+    )
+
+
+def holds(path: Path, data: bytes) -> bool:
+    """Tell whether the file `path` has exactly this content."""
+    try:
+        return path.is_file() and path.stat().st_size == len(data) and path.read_bytes() == data
+    except OSError:
+        return False
+
+
+def _resulting_flags(directory: Path, target: Restored) -> Values:
+    """Return the flags after the restore: an installation keeps those that the backup lacks."""
+    installed = present.read_installed_flags(directory)
+    return combine(
+        {k: v for k, v in installed.items() if k not in (ENDPOINT, *FILES)}, target.flags
+    )
+
+
+def _inspect_target(
+    directory: Path,
+    target: Restored,
+    origin: Origin,
+    saved: StoreState,
+    readers: Sequence[Encryption],
+) -> TargetEtcd | None:
+    if not target.datastore:
+        return None
+    own = read_pin(pin_file(directory / "store.sock"))
+    with with_saved_files(target.datastore, directory, target.files) as datastore:
+        return asyncio.run(
+            inspect_etcd(datastore, origin.state, saved, readers, own=own, port=target.secure_port)
+        )
+
+
+def _read_witnesses(
+    archive: Archive,
+    directory: Path,
+    target: Restored,
+    remote: Sequence[StoreState | None],
+    readers: Sequence[Encryption],
+) -> list[StoreState]:
+    """Return each store that may know the present: this master's first, then the `remote` ones.
+
+    Without this master's, the etcd that the backup names and copies of the store are read too.
+    """
+    own_etcd, saved_etcd = read_masters(directory).datastore, Datastore.of(archive.contents.flags)
+    is_target = bool(own_etcd) and own_etcd == target.datastore
+    own = None if is_target else present.read_objects(directory, readers)
+    found = [own, *remote]
+    if own is None:
+        found.insert(0, present.read_member(directory / "store", readers) if own_etcd else None)
+        found.append(present.read_copy(directory / "store", readers))
+    if own is None and not own_etcd and saved_etcd and not target.datastore:
+        files = {
+            path: archive.files.get(name, b"") for path, name in archive.contents.named.items()
+        }
+        with with_saved_files(saved_etcd, directory, files) as datastore:
+            found.append(present.read_etcd(datastore, readers))
+    return [each for each in found if each is not None]

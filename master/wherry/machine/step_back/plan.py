@@ -1,0 +1,318 @@
+"""Compares a cluster's present with what a restore, a rollback or a purge would leave. Pure.
+
+The comparison does not know the command. A restore leaves other objects, keys and flags, a
+rollback another program, and a purge no volumes and perhaps no store. The result is taken as the
+command would really write it, after `revoked.py`: so a user whom that misses is still reported.
+
+Where the present objects cannot be read, or are another cluster's, nothing is known of what was
+revoked. The plan then lists everybody who will have access.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from wherry.api.objects import fence
+from wherry.machine.datastore.flags import ENDPOINT
+from wherry.machine.settings.values import as_list
+from wherry.machine.shared.encryption import keys_for
+from wherry.machine.shared.settings import IDENTITY
+from wherry.machine.step_back import features
+from wherry.machine.step_back.features import OnRestore
+from wherry.machine.step_back.state import (
+    ACCOUNTS,
+    BINDINGS,
+    CLAIMS,
+    JOIN_TOKENS,
+    NAMESPACES,
+    USERS,
+    State,
+    StoredObject,
+    StoreState,
+    Surroundings,
+    TargetEtcd,
+)
+
+ENFORCE: Final = "pod-security.kubernetes.io/enforce"
+_STRICTNESS: Final = {"baseline": 1, "restricted": 2}
+_RBAC: Final = (
+    *(BINDINGS, "/registry/clusterrolebindings/"),
+    *("/registry/roles/", "/registry/clusterroles/"),
+)
+_PROTECTIONS: Final = (
+    *("/registry/networkpolicies/", "/registry/validatingwebhookconfigurations/"),
+    *("/registry/validatingadmissionpolicies/", "/registry/validatingadmissionpolicybindings/"),
+)
+_NOTHING_AROUND: Final = Surroundings()
+
+
+class Effect(Enum):
+    """What happens to a thing; a plan is in this order."""
+
+    UNKNOWN = auto()
+    HAS_ACCESS = auto()
+    ACCESS_RETURNS = auto()
+    STAYS_REVOKED = auto()
+    PROTECTION_ENDS = auto()
+    UNSUPPORTED = auto()
+    UNREADABLE = auto()
+    LOST = auto()
+    REVERTED = auto()
+    UNDELETED = auto()
+
+
+class Topic(Enum):
+    """The kind of thing."""
+
+    PRESENT = auto()
+    ETCD_QUOTA = auto()
+    USER = auto()
+    STATIC_TOKEN = auto()
+    CREDENTIAL = auto()
+    RETIRED_CREDENTIALS = auto()
+    ENCRYPTION = auto()
+    ENCRYPTION_KEY = auto()
+    FENCE = auto()
+    POD_SECURITY = auto()
+    VOLUME = auto()
+    SETTING = auto()
+    ADDON = auto()
+    OBJECT = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Consequence:
+    """One line of a plan. The name of an object is its key without `/registry/`."""
+
+    effect: Effect
+    topic: Topic
+    name: str = ""
+
+
+class Reason(Enum):
+    """Why a command refuses; `report.py` has the messages."""
+
+    OLD_MAJORITY = auto()
+    OTHER_AUTHORITY = auto()
+    FOREIGN_ETCD = auto()
+    RETIRED_CREDENTIALS = auto()
+    ETCD_IN_USE = auto()
+    NEWER_ETCD = auto()
+    NOTHING_TO_KEEP = auto()
+    MISSING_KEY = auto()
+    ETCD_ALARM = auto()
+    ETCD_TOO_SMALL = auto()
+    UNUSED_STORE = auto()
+    DATA_FORMAT = auto()
+    NO_ETCD_SUPPORT = auto()
+    UNSUPPORTED_SETTINGS = auto()
+
+
+FORCIBLE: Final = frozenset(
+    {Reason.OLD_MAJORITY, Reason.OTHER_AUTHORITY, Reason.FOREIGN_ETCD, Reason.RETIRED_CREDENTIALS}
+)
+"""The refusals that `--force` overrides."""
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """A reason, and the names or numbers for its message."""
+
+    reason: Reason
+    details: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What a step back would do; `source` is where the present objects were read."""
+
+    consequences: tuple[Consequence, ...]
+    refusals: tuple[Refusal, ...] = ()
+    source: str = ""
+
+    def names(self, effect: Effect, topic: Topic) -> list[str]:
+        """Return the names of the things of one kind to which `effect` happens."""
+        return [c.name for c in self.consequences if (c.effect, c.topic) == (effect, topic)]
+
+    @property
+    def needs_consent(self) -> bool:
+        """Tell whether data is lost, access returns or a protection ends, or that may be so."""
+        harmless = (Effect.STAYS_REVOKED, Effect.UNDELETED)
+        return any(each.effect not in harmless for each in self.consequences)
+
+
+def plan_step_back(present: State, result: State, around: Surroundings = _NOTHING_AROUND) -> Plan:
+    """Return what is lost, returns or ends between `present` and `result`, and the refusals."""
+    found = {
+        *_compare_stores(present, result),
+        *_compare_volumes(present, result),
+        *_compare_credentials(present, result),
+        *_compare_encryption(present, result),
+        *_compare_settings(present, result),
+        *_find_missing_features(present, result),
+        *(_name_object(Effect.STAYS_REVOKED, key) for key in around.revoked),
+    }
+    if around.etcd and around.etcd_objects != "keep" and around.etcd.room.quota_bytes is None:
+        found.add(Consequence(Effect.UNKNOWN, Topic.ETCD_QUOTA))
+    plan = Plan(tuple(sorted(found, key=lambda c: (c.effect.value, c.topic.value, c.name))))
+    refusals = (*_refuse_restore(plan, result, around), *_refuse_release(plan, present, result))
+    return Plan(plan.consequences, refusals, present.store.source if present.store else "")
+
+
+def _name_each(effect: Effect, topic: Topic, names: Iterable[str]) -> Iterator[Consequence]:
+    return (Consequence(effect, topic, name) for name in names)
+
+
+def _name_object(effect: Effect, key: str) -> Consequence:
+    if key.startswith(USERS) and key != f"{USERS}default" and effect is not Effect.REVERTED:
+        return Consequence(effect, Topic.USER, key.removeprefix(USERS))
+    if key.startswith(CLAIMS) and effect in (Effect.LOST, Effect.UNDELETED):
+        return Consequence(effect, Topic.VOLUME, key.removeprefix(CLAIMS))
+    return Consequence(effect, Topic.OBJECT, key.removeprefix("/registry/"))
+
+
+def _compare_stores(present: State, result: State) -> Iterator[Consequence]:
+    now, then = present.store, result.store or StoreState()
+    if now is then:
+        return
+    is_other = now is not None and bool(then.objects) and not now.is_same_cluster(then)
+    if now is None or not now.is_current or is_other:
+        yield Consequence(Effect.UNKNOWN, Topic.PRESENT)
+        yield from _name_each(Effect.HAS_ACCESS, Topic.USER, then.users)
+    for key, restored in then.objects.items():
+        if not restored.readable:
+            yield _name_object(Effect.UNREADABLE, key)
+    if now is not None:
+        yield from _compare_objects(now, StoreState() if is_other else then)
+
+
+def _compare_objects(now: StoreState, then: StoreState) -> Iterator[Consequence]:
+    for key, actual in now.objects.items():
+        restored = then.objects.get(key)
+        if restored is None or actual.is_replaced_by(restored):
+            ends = key.startswith(_PROTECTIONS) and bool(then.objects)
+            yield _name_object(Effect.PROTECTION_ENDS if ends else Effect.LOST, key)
+        elif actual.digest != restored.digest:
+            effect = Effect.ACCESS_RETURNS if key.startswith(_RBAC) else Effect.REVERTED
+            yield _name_object(effect, key)
+        if restored is not None and key.startswith(NAMESPACES):
+            yield from _compare_namespace(key.removeprefix(NAMESPACES), actual, restored)
+    for key, restored in then.objects.items():
+        if restored.is_replaced_by(now.objects.get(key)):
+            grants = restored.is_token or key.startswith((*_RBAC, ACCOUNTS, JOIN_TOKENS))
+            yield _name_object(Effect.ACCESS_RETURNS if grants else Effect.UNDELETED, key)
+
+
+def _compare_namespace(name: str, now: StoredObject, then: StoredObject) -> Iterator[Consequence]:
+    if fence.is_fenced(now.labels) and not fence.is_fenced(then.labels):
+        yield Consequence(Effect.PROTECTION_ENDS, Topic.FENCE, name)
+    before, after = (_STRICTNESS.get(each.labels.get(ENFORCE, ""), 0) for each in (now, then))
+    if after < before:
+        yield Consequence(Effect.PROTECTION_ENDS, Topic.POD_SECURITY, name)
+
+
+def _compare_volumes(present: State, result: State) -> Iterator[Consequence]:
+    """Yield the directories that are removed, each by the name of its PVC if that is known."""
+    claims = present.store.below(CLAIMS) if present.store else {}
+    names = {c.body.get("spec", {}).get("volumeName"): name for name, c in claims.items()}
+    for path in set(present.volumes) - set(result.volumes):
+        volume = path.rpartition("/")[2].partition(".")[0]
+        yield Consequence(Effect.LOST, Topic.VOLUME, names.get(volume, path))
+
+
+def _compare_credentials(present: State, result: State) -> Iterator[Consequence]:
+    revived = (name for key, name in result.credentials.items() if key in present.retired)
+    yield from _name_each(Effect.ACCESS_RETURNS, Topic.CREDENTIAL, revived)
+    lost = (name for key, name in present.credentials.items() if key not in result.credentials)
+    yield from _name_each(Effect.LOST, Topic.CREDENTIAL, lost)
+    now, then = present.static_tokens, result.static_tokens or {}
+    if now is None:
+        yield from _name_each(Effect.HAS_ACCESS, Topic.STATIC_TOKEN, then.values())
+        return
+    returning, ending = (then[k] for k in then.keys() - now), (now[k] for k in now.keys() - then)
+    yield from _name_each(Effect.ACCESS_RETURNS, Topic.STATIC_TOKEN, returning)
+    yield from _name_each(Effect.LOST, Topic.STATIC_TOKEN, ending)
+
+
+def _compare_encryption(present: State, result: State) -> Iterator[Consequence]:
+    now, then = present.encryption, result.encryption
+    if now is None or then is None:
+        return
+    for resource in {name for entry in (*now, *then) for name in entry.resources}:
+        writer = keys_for(then, resource)[0]
+        if writer == keys_for(now, resource)[0]:
+            continue
+        if writer == IDENTITY:
+            yield Consequence(Effect.PROTECTION_ENDS, Topic.ENCRYPTION, resource)
+        else:
+            yield Consequence(Effect.ACCESS_RETURNS, Topic.ENCRYPTION_KEY, writer.name)
+
+
+def _compare_settings(present: State, result: State) -> Iterator[Consequence]:
+    if present.flags is None or result.flags is None:
+        return
+    for name, feature in features.BY_SETTING.items():
+        now, then = present.flags.get(name), result.flags.get(name)
+        differs = set(as_list(now)) != set(then) if isinstance(then, list) else now != then
+        if differs and (now or then) and feature.on_restore is OnRestore.REVERTS:
+            yield Consequence(Effect.REVERTED, Topic.SETTING, name)
+
+
+def _find_missing_features(present: State, result: State) -> Iterator[Consequence]:
+    flags, release = result.flags or {}, result.release
+    for topic, table, used in (
+        (Topic.SETTING, features.BY_SETTING, list(flags)),
+        (Topic.ADDON, features.BY_ADDON, as_list(flags.get("enable"))),
+    ):
+        missing = (name for name in used if name in table and table[name].is_missing_in(release))
+        yield from _name_each(Effect.UNSUPPORTED, topic, missing)
+    if present.retired and features.RETIRED_CREDENTIALS.is_missing_in(release):
+        yield Consequence(Effect.PROTECTION_ENDS, Topic.RETIRED_CREDENTIALS)
+    if result.store and features.FENCES.is_missing_in(release):
+        namespaces = result.store.below(NAMESPACES)
+        if fenced := [name for name, each in namespaces.items() if fence.is_fenced(each.labels)]:
+            yield from _name_each(Effect.PROTECTION_ENDS, Topic.FENCE, fenced)
+            yield from _name_each(Effect.HAS_ACCESS, Topic.USER, result.store.users)
+
+
+def _refuse_restore(plan: Plan, result: State, around: Surroundings) -> Iterator[Refusal]:
+    if around.fills_unused_store:
+        yield Refusal(Reason.UNUSED_STORE)
+    if around.majority:
+        yield Refusal(Reason.OLD_MAJORITY, (around.majority,))
+    if around.other_authority:
+        yield Refusal(Reason.OTHER_AUTHORITY, tuple(around.other_authority))
+    etcd, keeps = around.etcd or TargetEtcd(), around.etcd_objects == "keep"
+    if keeps and not etcd.is_same_cluster:
+        yield Refusal(Reason.NOTHING_TO_KEEP)
+    if etcd.is_foreign:
+        yield Refusal(Reason.FOREIGN_ETCD)
+    if etcd.serving:
+        yield Refusal(Reason.ETCD_IN_USE, tuple(etcd.serving))
+    if revived := plan.names(Effect.ACCESS_RETURNS, Topic.CREDENTIAL):
+        yield Refusal(Reason.RETIRED_CREDENTIALS, tuple(revived))
+    if not keeps:
+        yield from _refuse_filling(etcd, result, has_chosen=around.etcd_objects is not None)
+    elif unreadable := plan.names(Effect.UNREADABLE, Topic.OBJECT):
+        yield Refusal(Reason.MISSING_KEY, (unreadable[0],))
+
+
+def _refuse_filling(etcd: TargetEtcd, result: State, *, has_chosen: bool) -> Iterator[Refusal]:
+    now, then, room = etcd.store, result.store, etcd.room
+    if now and then and not (has_chosen or etcd.is_foreign) and any(_compare_objects(now, then)):
+        yield Refusal(Reason.NEWER_ETCD)
+    if room.quota_bytes is not None and room.needed_bytes > room.quota_bytes:
+        yield Refusal(Reason.ETCD_TOO_SMALL, (str(room.needed_bytes), str(room.quota_bytes)))
+    if room.has_alarm:
+        yield Refusal(Reason.ETCD_ALARM)
+
+
+def _refuse_release(plan: Plan, present: State, result: State) -> Iterator[Refusal]:
+    newer, older = present.release, result.release
+    if newer and older and present.has_store and older.data_format < newer.data_format:
+        yield Refusal(Reason.DATA_FORMAT, (str(older), str(newer)))
+    if ENDPOINT in plan.names(Effect.UNSUPPORTED, Topic.SETTING):
+        yield Refusal(Reason.NO_ETCD_SUPPORT, (str(older),))
+    elif any(each.effect is Effect.UNSUPPORTED for each in plan.consequences):
+        yield Refusal(Reason.UNSUPPORTED_SETTINGS, (str(older),))
