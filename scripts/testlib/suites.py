@@ -63,6 +63,7 @@ SUITES: Final = (
     _tests("installed-upgrade", f"{_MACHINE}upgrade_installed", f"{_MACHINE}installed_reboot"),
     _tests("installed-releases", f"{_MACHINE}installed_releases"),
     _tests("installed-settings", f"{_MACHINE}installed_"),
+    _tests("installed-step-back", f"{_MACHINE}step_back_installed"),
     _tests("installed-pages", f"{_MACHINE}owner_pages"),
     _tests("installed-recovery", f"{_MACHINE}recovery_drill"),
     _tests("installed-databases", f"{_MACHINE}recovery_databases"),

@@ -234,10 +234,11 @@ def test_masters(machines: Machines) -> None:
     wait(lambda: status(m1).startswith("OK"), "the moved master")
 
     page.section = "Remove a master"
-    page.block(m3, 0)
-    page.block(m1, 2, NAME="m3")
+    page.type(m1, "kubectl drain", NAME="m3")
+    page.block(m3, 1)
+    page.block(m1, 3, NAME="m3")
     has_voters(m1, "m1", "m2")
-    page.block(m1, 1, ID=members(m1)["m2"])
+    page.block(m1, 2, ID=members(m1)["m2"])
     m2.destroy()
     note(m1, "last")
 
@@ -249,7 +250,12 @@ def test_masters(machines: Machines) -> None:
     )
     assert "does not accept the token" in refused.stderr
     page.check(
-        {**SERVICE, **PIPX, "wherry join *": "not for installed machines; test_masters*.py type it"}
+        {
+            **SERVICE,
+            **PIPX,
+            "wherry volume *": "test_step_back_installed.py types it",
+            "wherry join *": "not for installed machines; test_masters*.py type it",
+        }
     )
 
 
@@ -296,6 +302,7 @@ def test_backup(machines: Machines) -> None:
         page.block(m1)
         note(m1, "lost")
 
+    page.words["SNAPSHOT"] = "/root/now.snap"
     save_snapshot("one")
     page.section = "Restore one master"
     page.block(m1)

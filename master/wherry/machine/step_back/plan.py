@@ -27,6 +27,7 @@ from wherry.machine.step_back.state import (
     JOIN_TOKENS,
     NAMESPACES,
     USERS,
+    VOLUMES,
     State,
     StoredObject,
     StoreState,
@@ -213,12 +214,15 @@ def _compare_namespace(name: str, now: StoredObject, then: StoredObject) -> Iter
 
 
 def _compare_volumes(present: State, result: State) -> Iterator[Consequence]:
-    """Yield the directories that are removed, each by the name of its PVC if that is known."""
-    claims = present.store.below(CLAIMS) if present.store else {}
-    names = {c.body.get("spec", {}).get("volumeName"): name for name, c in claims.items()}
+    """Yield the directories that are removed, with the name of each one's PVC if it is known."""
+    names = {}
+    for volume in (present.store.below(VOLUMES) if present.store else {}).values():
+        spec = volume.body.get("spec", {})
+        if claim := spec.get("claimRef"):
+            path = (spec.get("local") or spec.get("hostPath") or {}).get("path")
+            names[path] = f"{claim.get('namespace')}/{claim.get('name')}"
     for path in set(present.volumes) - set(result.volumes):
-        volume = path.rpartition("/")[2].partition(".")[0]
-        yield Consequence(Effect.LOST, Topic.VOLUME, names.get(volume, path))
+        yield Consequence(Effect.LOST, Topic.VOLUME, names.get(path, path))
 
 
 def _compare_credentials(present: State, result: State) -> Iterator[Consequence]:

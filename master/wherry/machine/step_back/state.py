@@ -18,6 +18,7 @@ ACCOUNTS: Final = "/registry/serviceaccounts/"
 SECRETS: Final = "/registry/secrets/"
 BINDINGS: Final = "/registry/rolebindings/"
 CLAIMS: Final = "/registry/persistentvolumeclaims/"
+VOLUMES: Final = "/registry/persistentvolumes/"
 USERS: Final = f"{ACCOUNTS}{fence.USERS}/"
 USER_TOKENS: Final = f"{SECRETS}{fence.USERS}/"
 JOIN_TOKENS: Final = f"{SECRETS}kube-system/bootstrap-token-"
@@ -28,7 +29,7 @@ TRANSIENT: Final = (
     *(b"/wherry/", b"compact_rev_key"),
 )
 """Keys that the cluster writes for itself. A plan does not list them."""
-_WITH_BODY: Final = (NAMESPACES, BINDINGS, CLAIMS)
+_WITH_BODY: Final = (NAMESPACES, BINDINGS, VOLUMES)
 _SYSTEM: Final = f"{NAMESPACES}kube-system"
 EtcdObjects = Literal["keep", "replace"]
 
@@ -41,7 +42,7 @@ class StoredObject:
         digest: Of the parts that users write, so a new status or encryption key does not change it.
         readable: False if no known key decrypts it; it has no `uid` then.
         is_token: It is a Secret with a ServiceAccount's token.
-        body: The whole object, for Namespaces, RoleBindings and PVCs.
+        body: The whole object, for Namespaces, RoleBindings and PersistentVolumes.
         stored: The bytes in the store, for the objects that a restore may carry over.
     """
 

@@ -1,0 +1,190 @@
+"""A rollback on etcd, the loss of the only master and a master's removal, by the manual's commands."""
+
+import re
+from collections.abc import Iterator
+
+import pytest
+
+from lablib.shell import in_netns
+from support import released
+from support.store.real.etcd_of_page import PAGE, Etcd, etcd_of_page
+from support.store.real.process import Host
+from support.systems.installed import MARKS, SHARE, Machines
+from support.systems.installed import machines as machines
+from support.systems.pages import Page, eventually
+from support.systems.system import System
+from vmlib.layout import OUTSIDE, Guest
+
+pytestmark = [*MARKS, pytest.mark.needs("etcd", "etcdctl", "skopeo")]
+
+M1, M3 = Guest("m1", 11), Guest("m3", 13)
+NOTES = """
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: notes}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: notes}
+spec:
+  selector: {matchLabels: {app: notes}}
+  template:
+    metadata: {labels: {app: notes}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      volumes: [{name: notes, persistentVolumeClaim: {claimName: notes}}]
+      containers:
+      - {name: main, image: busybox, command: [sleep, 1d], volumeMounts: [{name: notes, mountPath: /notes}]}
+"""
+
+
+@pytest.fixture
+def etcd(machines: Machines) -> Iterator[Etcd]:
+    host = Host(str(OUTSIDE), tuple(in_netns(machines.site.layout.netns, [])))
+    with etcd_of_page(machines.outside(SHARE / "etcd"), {"e1": host}) as made:
+        yield made
+
+
+def boot(machines: Machines, guest: Guest, *, with_etcd_files: bool = False) -> System:
+    system = machines.site.boot(guest)
+    system.run("ln", "-s", str(SHARE), "/mnt/nas")
+    if with_etcd_files:
+        system.run("sh", "-ec", f"mkdir /etc/etcd; cd {SHARE}/etcd; cp ca.crt wherry.* /etc/etcd")
+    return system
+
+
+def follow(section: str, system: System, block: int = 0, **words: str) -> str:
+    """Type a block of a section, which is named as `page.md#Its title`."""
+    name, _, title = section.partition("#")
+    page = Page(name)
+    page.section = title
+    return page.block(system, block, **words)
+
+
+def move_to_etcd(master: System, etcd: Etcd) -> None:
+    members = re.findall(r"--datastore-endpoint (\S+)", PAGE)[0]
+    follow("etcd.md#", master, **{members: etcd.flags[1], "copied 244 keys": "..."})
+
+
+def join_master(machines: Machines, first: System, other: System) -> None:
+    section = "masters.md#From one master to three"
+    token = follow(section, first).strip()
+    follow(section, other, 1, pipx=machines.installer(), TOKEN=token)
+
+
+def in_pod(master: System, script: str) -> str:
+    return eventually(master, "exec", "deployment/notes", "--", "sh", "-c", script)
+
+
+def write_notes(master: System) -> None:
+    master.kubectl("apply", "--validate=false", "-f-", stdin=NOTES)
+    in_pod(master, "echo mine | tee /notes/file /in-container")
+
+
+def add_bob(master: System) -> None:
+    master.run("sh", "-c", f"wherry user add bob --namespace blog > {SHARE}/bob")
+
+
+def as_bob(master: System, *words: str) -> str:
+    done = master.attempt("kubectl", f"--kubeconfig={SHARE}/bob", *words)
+    return done.stdout + done.stderr
+
+
+def has_today(master: System) -> bool:
+    return "today" in eventually(master, "get", "configmaps", "-oname")
+
+
+def test_rollback_refuses_on_etcd_and_works_after_leaving_it(machines: Machines, etcd: Etcd):
+    m1, m3 = (boot(machines, guest, with_etcd_files=True) for guest in (M1, M3))
+    machines.install(m1, revision=released.FOURTH)
+    machines.install(m1, "--backup-image=mine")
+    write_notes(m1)
+    add_bob(m1)
+    move_to_etcd(m1, etcd)
+    join_master(machines, m1, m3)
+
+    refused = m1.attempt("wherry", "install", "--rollback")
+    assert (refused.returncode, "etcd#leave-etcd" in refused.stderr) == (2, True)
+    m1.run("sed", "-i.whole", "/^datastore-/d", "/etc/wherry/config.yaml")
+    assert "etcd#leave-etcd" in m1.attempt("wherry", "install", "--rollback").stderr
+    m1.run("mv", "/etc/wherry/config.yaml.whole", "/etc/wherry/config.yaml")
+
+    for master in (m1, m3):
+        master.run("systemctl", "stop", "wherry")
+    assert "lost:" not in follow("etcd.md#Leave etcd", m1)
+    assert int(etcd.shell(re.findall(r"`(etcdctl del .*?)`", PAGE)[0]))
+    m3.run("rm", "/var/lib/wherry/machine.yaml")
+    join_master(machines, m1, m3)
+    assert "datastore" not in m3.run("cat", "/etc/wherry/config.yaml")
+    follow("masters.md#Remove a master", m3, 1)
+    m3.destroy()
+
+    remedy = m1.attempt("wherry", "install", "--rollback").stderr.partition("first: sudo ")[2]
+    assert remedy == "wherry install --backup-image ''\n"
+    m1.run("sh", "-c", remedy, timeout_s=900)
+    assert "protection ends: fence blog" in m1.run("wherry", "install", "--rollback", "--dry-run")
+    assert "pod-security" not in m1.kubectl("get", "namespace", "blog", "--show-labels")
+    print(m1.run("wherry", "install", "--rollback", "--yes", timeout_s=900))
+    assert "0.2.0" in m1.run("wherry", "version")
+    assert in_pod(m1, "cat /notes/file /in-container") == "mine\nmine\n"
+    assert "violates PodSecurity" in as_bob(m1, "run", "root", "--image=busybox", "--privileged")
+
+
+def test_new_master_takes_over_a_healthy_etcd(machines: Machines, etcd: Etcd):
+    machines.site.serve_backups()
+    m1, pipx = boot(machines, M1, with_etcd_files=True), machines.installer()
+    machines.install(m1, "--enable=backup")
+    move_to_etcd(m1, etcd)
+    add_bob(m1)
+    m1.run("mkdir", f"{SHARE}/location")
+    m1.run("wherry", "recovery", "setup", f"{SHARE}/location", f"{SHARE}/recovery.yaml")
+    m1.run("wherry", "volume", "backup", "--all", timeout_s=900)
+    follow("backup.md#Back up a master", m1)
+    m1.kubectl("create", "configmap", "today")
+    m1.run("wherry", "user", "remove", "bob")
+    m1.destroy()
+
+    m1 = boot(machines, M1)
+    refused = m1.attempt(pipx, "restore", "/mnt/nas/wherry.tar")
+    assert (refused.returncode, "--etcd-objects keep" in refused.stderr) == (2, True)
+    follow("etcd.md#Take over a healthy etcd", m1, pipx=pipx)
+    assert has_today(m1)
+    assert "logged in" in as_bob(m1, "get", "secrets")
+
+    for title, is_newest in (("Back up and restore", False), ("Undo a restore", True)):
+        m1.run("systemctl", "stop", "wherry")
+        follow(f"etcd.md#{title}", m1)
+        assert has_today(m1) == is_newest
+        assert "logged in" in as_bob(m1, "get", "secrets")
+    m1.destroy()
+
+    m1, restore = boot(machines, M1), f"--restore={SHARE}/recovery.yaml"
+    assert "--etcd-objects keep" in m1.attempt(pipx, "install", restore, timeout_s=900).stderr
+    shown = machines.install(m1, restore, "--etcd-objects=replace", "--dry-run")
+    assert "lost: configmaps/default/today" in shown
+    machines.install(m1, restore, "--etcd-objects=keep")
+    assert has_today(m1)
+    assert "logged in" in as_bob(m1, "get", "secrets")
+
+
+def test_removing_a_master_keeps_its_volumes(machines: Machines):
+    m1, section = boot(machines, M1), "masters.md#Remove a master"
+    machines.install(m1)
+    m3 = machines.join(m1, M3, "master", "node")
+    m1.kubectl("cordon", "m1")
+    write_notes(m1)
+    m1.kubectl("uncordon", "m1")
+
+    declined = m3.attempt("sh", "-c", "echo n | script -qec 'wherry uninstall --purge' /dev/null")
+    assert re.search(r"lost: volume default/notes\s+Go on\?", declined.stdout), declined
+    assert m3.run("systemctl", "is-active", "wherry") == "active\n"
+
+    follow(section, m1, CLAIM="notes", NAMESPACE="default", OTHER="m1", NAME="m3")
+    assert "default/notes" not in follow(section, m3, 1)
+    follow(section, m1, 3, NAME="m3")
+    assert in_pod(m1, "cat /notes/file") == "mine\n"
+
+    last = m1.run("wherry", "uninstall", "--purge", "--dry-run")
+    for lost in ("credential ca", "volume default/notes", "deployments/default/notes"):
+        assert f"lost: {lost}\n" in last
