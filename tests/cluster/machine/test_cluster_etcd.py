@@ -85,7 +85,7 @@ def story(made: Machines, etcd: Etcd, rng: Random) -> None:
     made.done(FIRST, "backup", file, own)
     assert made.kubectl(FIRST, "create", "configmap", "load-999999")
     made.stop(FIRST)
-    made.done(FIRST, "restore", file, own)
+    made.done(FIRST, "restore", file, own, "--etcd-objects=replace")
     made.up(FIRST)
     found = written(made, FIRST)
     assert acknowledged <= found

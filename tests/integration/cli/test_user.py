@@ -1,5 +1,7 @@
 """`wherry user` on a hollow cluster; docs/users.md is replayed in `clients`."""
 
+import base64
+import os
 import sys
 import threading
 from contextlib import suppress
@@ -9,6 +11,7 @@ import pytest
 import yaml
 
 from support import forks
+from support.clients.stack import path_with_compose
 from support.clusters.hollow import hollow_cluster
 from support.clusters.kit import deployment, named
 from support.waiting import until
@@ -146,3 +149,31 @@ def test_removing_ends_the_token_and_its_watches_and_names_what_is_left(cluster,
 def test_a_mistake_is_named(user, arguments, why):
     done = user(*arguments)
     assert (done.returncode != 0, done.stdout, why in done.stderr) == (True, "", True)
+
+
+def test_add_replaces_only_a_dead_token(add, admin):
+    with add("dora", "-n", "dora") as first, add("dora", "-n", "dora") as again:
+        assert again.get("pods") == first.get("pods")
+    path = "/api/v1/namespaces/wherry-users/secrets/dora"
+    secret = admin.request("GET", path)
+    secret["data"]["token"] = base64.b64encode(b"of.another.key").decode()
+    admin.request("PUT", path, secret)
+    with add("dora", "-n", "dora") as dora:
+        assert dora.get("pods") == []
+
+
+def test_fenced_user_deploys_and_lists_a_stack(add, tmp_path):
+    def stack(*words):
+        command = [*forks.WHERRY, "stack", *words, f"--kubeconfig={tmp_path}/sam"]
+        done = forks.run(command, env=os.environ | {"PATH": path_with_compose()}, timeout=240)
+        return done.stdout + done.stderr
+
+    def deploy(port):
+        file = tmp_path / "compose.yaml"
+        file.write_text(f"services: {{web: {{image: nginx, ports: ['{port}']}}}}")
+        return stack("deploy", "-c", str(file), "site", "--detach")
+
+    add("sam", "-n", "site").close()
+    assert "name only the container's port" in deploy("8080:80")
+    assert "service/web-random created" in deploy("80")
+    assert "\nsite " in stack("ls")

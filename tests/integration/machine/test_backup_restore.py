@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml
 from click.testing import CliRunner
 
@@ -19,7 +18,6 @@ from support import forks
 from support.apiserver.encryption_files import IDENTITY, key, write_config
 from support.clusters.hollow import DOWN_S, READY, first_port
 from support.waiting import until
-from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 
 TOKEN = "made-up-token-of-ann"
@@ -75,10 +73,11 @@ def test_a_running_master_is_saved_and_comes_back_on_an_empty_machine(tmp_path: 
         saved = ask(old, url, secret("saved"))
         code, said = run("backup", file, "--data-dir", old)
         assert (code, "warning" in said) == (0, False), said
-        with pytest.raises(ConfigError, match=r"still has a majority \(answers: m1\)"):
-            run("restore", file, "--data-dir", new)
+        restore = [*forks.WHERRY, "restore", file, "--data-dir"]
+        assert "still has a majority (answers: m1)" in forks.run([*restore, new]).stderr
         assert not new.exists()
-        assert run("restore", file, "--data-dir", tmp_path / "drill", "--force")[0] == 0
+        forced = forks.run([*restore, tmp_path / "drill", "--force"])
+        assert (forced.returncode, "compared with master m1" in forced.stdout) == (0, True)
         ids = {(one / "store.sock.cluster").read_text() for one in (old, tmp_path / "drill")}
         assert len(ids) == 2
         seen = ask(old, url, secret("lost"))["metadata"]["resourceVersion"]

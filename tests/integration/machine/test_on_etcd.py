@@ -182,7 +182,8 @@ def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
         master.done("datastore", "move", *etcd.flags)
         master.create("recorded")
         for credential in (["token"], ["service-account", "--grace=0s"], ["ca", "--grace=0s"]):
-            assert "Every master refuses" in master.done("rotate", *credential)
+            assert "Every master refuses" in (said := master.done("rotate", *credential))
+            assert ("wherry user add" in said) == (credential != ["token"])
         history = [sys.executable, "-m", "wherry.cli", "history", "configmap/recorded"]
         history.append(f"--kubeconfig={master.directory}/admin.kubeconfig")
         assert "created" in forks.run(history, timeout=60).stdout.lower()

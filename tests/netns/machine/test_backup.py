@@ -28,6 +28,7 @@ def type_in(made: Machines, name: str, heading: str, snapshot: Path) -> str:
     for written, meant in (
         ("/var/lib/wherry", str(made.data(name))),
         ("/root/now.snap", str(snapshot)),
+        ("SNAPSHOT", str(snapshot)),
         ("192.168.56.1", "192.168.78."),
         ("wherry store", f"{sys.executable} -m wherry.cli store"),
     ):

@@ -148,7 +148,7 @@ def test_new_master_takes_over_a_healthy_etcd(machines: Machines, etcd: Etcd):
     m1 = boot(machines, M1)
     refused = m1.attempt(pipx, "restore", "/mnt/nas/wherry.tar")
     assert (refused.returncode, "--etcd-objects keep" in refused.stderr) == (2, True)
-    follow("etcd.md#Take over a healthy etcd", m1, pipx=pipx)
+    follow("etcd.md#Take over a healthy etcd", m1, pipx=pipx, sudo="")
     assert has_today(m1)
     assert "logged in" in as_bob(m1, "get", "secrets")
 
@@ -180,7 +180,7 @@ def test_removing_a_master_keeps_its_volumes(machines: Machines):
     assert re.search(r"lost: volume default/notes\s+Go on\?", declined.stdout), declined
     assert m3.run("systemctl", "is-active", "wherry") == "active\n"
 
-    follow(section, m1, CLAIM="notes", NAMESPACE="default", OTHER="m1", NAME="m3")
+    follow(section, m1, CLAIM="notes", NAMESPACE="default", OTHER="m1 --yes", NAME="m3")
     assert "default/notes" not in follow(section, m3, 1)
     follow(section, m1, 3, NAME="m3")
     assert in_pod(m1, "cat /notes/file") == "mine\n"

@@ -105,6 +105,13 @@ def test_a_master_does_not_go_back_to_a_copy_that_cannot_read_its_store() -> Non
         upgrade.rollback_target(replace(upgraded, releases={NEW: Release("0.3.0", "", 2)}))
 
 
+def test_rollback_on_etcd_needs_a_release_that_runs_on_etcd() -> None:
+    on_etcd = replace(running(NEW, OLD), on_etcd=True)
+    assert upgrade.rollback_target(replace(on_etcd, releases={OLD: Release("0.3.0")})) == OLD
+    with pytest.raises(ConfigError, match="etcd#leave-etcd"):
+        upgrade.rollback_target(replace(on_etcd, releases={OLD: Release("0.2.0")}))
+
+
 @pytest.mark.parametrize("installed", [Installed(), running(NEW, ""), running(NEW, "/removed")])
 def test_a_rollback_needs_an_earlier_copy(installed: Installed) -> None:
     with pytest.raises(ConfigError, match="no earlier copy"):

@@ -96,8 +96,10 @@ def build(
             writer.add(chunk)
         writer.finish()
         me = founded.configuration.named(member)
-        if me is not None and not fresh:
-            wal.identify(me.id)  # a fresh one gets its id when it votes, as in any new cluster
+        # Also a fresh one: it would take its id only from a candidate with the same snapshot, and
+        # a leader cannot give new ids to a majority. It is then like a disk that was rolled back.
+        if me is not None:
+            wal.identify(me.id)
         wal.commit = origin.index
         wal.reset(origin.index, origin.term)
         wal.save_vote(origin.term, None)

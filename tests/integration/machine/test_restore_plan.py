@@ -1,0 +1,269 @@
+"""The restore commands on stopped masters: what they print, ask, refuse and keep revoked."""
+
+import asyncio
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from support.apiserver.encryption_files import key, write_config
+from support.clients.manual import steps, text_of
+from support.clusters.stopped_master import StoppedMaster, read_values, run, stored, user
+from support.store.real.etcd_of_page import block, etcd_of_page
+from support.store.real.process import Processes
+from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.store import decode
+from wherry.store.kv import KeyValue, Put, Range
+from wherry.store.tools import rebuild
+from wherry.store.tools.inspection import inspect
+
+BOB, TODAY = user("bob"), "configmaps/default/today"
+needs_etcd = pytest.mark.needs("etcd", "etcdctl")
+
+
+@pytest.fixture
+def master(tmp_path):
+    made = StoppedMaster(tmp_path / "m1")
+    made.write(BOB | user("ann"))
+    return made
+
+
+@pytest.fixture
+def backup(master, tmp_path):
+    """Save night.snap and an archive; then remove bob and write a ConfigMap."""
+    file = master.back_up()
+    master.save_snapshot(tmp_path / "night.snap")
+    master.write(dict.fromkeys(BOB) | {TODAY: stored()})
+    return file
+
+
+@pytest.fixture
+def etcd(tmp_path):
+    with etcd_of_page(tmp_path / "etcd") as made:
+        yield made
+
+
+def files_in(directory):
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def users_in(store):
+    return {name.rpartition("/")[2] for name in read_values(store) if "/wherry-users/" in name}
+
+
+def keys_in(etcd):
+    return etcd.shell("etcdctl get --prefix --keys-only /registry")
+
+
+def restore_snapshot(file, store, peers, *flags, name="m1"):
+    member = (f"--name={name}", f"--initial-cluster={peers}", "--initial-cluster-token=new")
+    return run("store", "snapshot", "restore", file, f"--data-dir={store}", *member, *flags)
+
+
+def test_dry_run_prints_the_manuals_plan_and_changes_nothing(master, backup):
+    before, (step,) = files_in(master.directory), steps(text_of("backup.md#read-the-plan-first"))
+    said = master.run("restore", backup, "--dry-run")
+    assert step.fits(said.replace(str(master.directory), "/var/lib/wherry")), said
+    assert files_in(master.directory) == before
+
+
+@pytest.mark.parametrize("flags", [(), ("--force",), ("--keep-credentials",)])
+def test_removed_user_stays_out_after_two_restores(master, backup, flags):
+    for _ in range(2):
+        master.run("restore", backup, *flags)
+        assert users_in(master.store) == {"ann"}
+
+
+def test_removed_user_stays_out_after_an_interrupted_restore(master, backup, monkeypatch):
+    with monkeypatch.context() as planted:
+        planted.setattr(rebuild, "put_in_place", lambda *_: sys.exit(9))
+        assert master.attempt("restore", backup)[0] == 9
+    assert not master.store.exists()
+    master.run("restore", backup)
+    assert users_in(master.store) == {"ann"}
+
+
+def test_scheduled_snapshot_stands_in_for_a_damaged_store(master, backup):
+    master.save_snapshot(master.directory / "snapshots/noon.snap")
+    next(master.store.glob("*.snap")).write_bytes(b"damaged")
+    assert "unknown: the present state" in master.run("restore", backup)
+    assert users_in(master.store) == {"ann"}
+
+
+def test_empty_machine_names_all_users(master, backup):
+    shutil.rmtree(master.directory)
+    assert "has access: user ann\n  has access: user bob\n" in master.run("restore", backup)
+
+
+@pytest.mark.usefixtures("backup")
+@pytest.mark.parametrize("aside", ["store.old", "store.old/store"])
+def test_snapshot_restore_compares_with_the_old_store(master, tmp_path, aside):
+    words = (tmp_path / "night.snap", master.store, f"m1=127.0.0.1:{master.port}")
+    shown = restore_snapshot(*words, "--dry-run")[1]
+    os.renames(master.store, master.directory / aside)
+    restore_snapshot(*words)
+    assert users_in(master.store) == {"ann"}
+    assert f"lost: {TODAY}" in shown
+
+
+@pytest.mark.usefixtures("backup")
+def test_members_agree_if_only_one_knows_of_a_removed_user(master, tmp_path):
+    async def check(members):
+        members.start_all()
+        accounts = Range(b"/registry/serviceaccounts/", b"/registry/serviceaccounts0")
+        for name in members.names:
+            client = members.client(name, timeout_s=120)
+            await client.txn([], [Put(b"/new", b"1")])
+            found = await client.range(accounts)
+            await client.close()
+            assert [kv.key.rpartition(b"/")[2] for kv in found.kvs] == [b"ann"]
+
+    async def main():
+        members = Processes(3, flags=("--initial-cluster-token", "new"))
+        try:
+            shutil.move(master.store, members.directory / "m2.old")
+            peers = ",".join(f"{n}=127.0.0.1:{members.ports[n][0]}" for n in members.names)
+            for name in members.names:
+                words = (tmp_path / "night.snap", members.directory / name, peers)
+                assert (await asyncio.to_thread(restore_snapshot, *words, name=name))[0] == 0
+            assert users_in(members.directory / "m1") == {"ann", "bob"}
+            await check(members)
+        finally:
+            members.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("inside", "name"), [(False, "new"), (True, "old")])
+def test_keep_credentials_keeps_the_present_encryption_key(master, tmp_path, inside, name):
+    folder, secret = master.directory if inside else tmp_path, "secrets/wherry-users/ann"
+    master.use_keys(write_config(folder, key("old", "leaked")))
+    master.write(BOB | user("ann"))
+    backup = master.back_up()
+    master.use_keys(file := write_config(folder, key(name, "fresh")))
+    master.write(BOB | user("ann"))
+    before = file.read_bytes()
+
+    said = master.run("restore", backup, "--keep-credentials")
+    assert f"config={file}\n" in (master.directory / "machine.yaml").read_text()
+    assert file.read_bytes() == before
+    kv = KeyValue(f"/registry/{secret}".encode(), read_values(master.store)[secret], 0, 0, 0)
+    assert b"service-account-token" in decode(Encryption(file), kv).value
+    assert ("nothing is lost" in said, "is restored as" in said) == (True, False)
+    assert "access returns: encryption key old" in master.run("restore", backup)
+
+
+@pytest.mark.parametrize(
+    ("terminals", "answer", "flags", "variable", "restores"),
+    [
+        ("stdin stdout", "n", (), "", False),
+        ("stdin stdout", "y", (), "", True),
+        ("stdin stdout", "n", ("--yes",), "", True),
+        ("stdin stdout", "n", (), "1", True),
+        ("stdin", "n", (), "", True),
+        ("stdout", "n", (), "", True),
+    ],
+)
+def test_restore_asks_only_on_a_terminal(
+    master, backup, *, terminals, answer, flags, variable, restores
+):
+    keyboard, terminal = os.openpty()
+    try:
+        os.write(keyboard, f"{answer}\n".encode())
+        streams = {
+            n: terminal if n in terminals else subprocess.DEVNULL for n in ("stdin", "stdout")
+        }
+        command = [sys.executable, "-m", "wherry.cli", "restore", backup, *flags]
+        done = subprocess.run(
+            [*command, f"--data-dir={master.directory}"],
+            env=os.environ | {"WHERRY_YES": variable},
+            timeout=180,
+            check=False,
+            **streams,
+        )
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+    assert (done.returncode == 0, TODAY not in read_values(master.store)) == (restores, restores)
+
+
+@needs_etcd
+def test_newer_etcd_is_kept_or_replaced_only_by_choice(master, etcd, tmp_path):
+    master.run("restore", master.back_up(), *etcd.flags)
+    backup = master.back_up()
+    etcd.shell(f"etcdctl put /registry/{TODAY} x; etcdctl del /registry/{next(iter(BOB))}")
+    shutil.rmtree(master.directory)
+    assert "Add --etcd-objects keep" in master.attempt("restore", backup, "--force")[1]
+    assert not master.directory.exists()
+    run("restore", backup, f"--data-dir={tmp_path}/drill", "--datastore-endpoint=")
+    assert users_in(tmp_path / "drill/store") == {"ann"}
+
+    master.run("restore", backup, "--etcd-objects=keep")
+    assert TODAY in keys_in(etcd)
+    master.run("restore", backup, "--etcd-objects=replace")
+    assert (TODAY in keys_in(etcd), "bob" in keys_in(etcd)) == (False, False)
+
+    (kept,) = master.directory.glob("before-restore-*/etcd.snap")
+    assert (
+        "--snapshot FILE" in restore_snapshot(kept, master.store, f"m1=127.0.0.1:{master.port}")[1]
+    )
+    master.run("restore", backup, f"--snapshot={kept}", "--etcd-objects=replace")
+    assert TODAY in keys_in(etcd)
+
+    etcd.shell("etcdctl del '' --from-key; etcdctl put foreign key")
+    assert "another cluster or program" in master.attempt("restore", backup)[1]
+    assert (
+        "all of this cluster"
+        in master.attempt("restore", backup, "--etcd-objects=keep", "--force")[1]
+    )
+
+
+@needs_etcd
+def test_takeover_needs_the_newest_encryption_key(master, etcd, tmp_path):
+    master.use_keys(write_config(tmp_path, key("old")))
+    master.write(BOB | user("ann"))
+    backup = master.back_up()
+    file = write_config(tmp_path, key("new"))
+    master.run("restore", backup, "--keep-credentials", *etcd.flags)
+    shutil.rmtree(master.directory)
+    file.unlink()
+    take_over = ("restore", backup, "--etcd-objects=keep", *etcd.flags)
+    assert "lacks the encryption key" in master.attempt(*take_over)[1]
+    write_config(tmp_path, key("new"))
+    assert "nothing is lost" in master.run(*take_over)
+
+
+@needs_etcd
+def test_store_from_etcd_begins_after_the_entry_of_an_empty_log(master, etcd):
+    master.run("restore", master.back_up(), *etcd.flags)
+    master.run("restore", master.back_up(), "--datastore-endpoint=")
+    assert inspect(master.store).newest.index > 1
+
+
+@needs_etcd
+@pytest.mark.parametrize("size", [900_000, pytest.param(4200, marks=pytest.mark.release)])
+def test_restore_checks_and_frees_room_in_etcd(master, etcd, size):
+    def set_quota(megabytes):
+        etcd.kill("e1")
+        etcd.start("e1", ETCD_QUOTA_BACKEND_BYTES=str(megabytes << 20))
+        etcd.wait()
+
+    master.write(
+        {f"configmaps/blog/{n}": stored(data="x" * size) for n in range(9_000_000 // size)}
+    )
+    restore = ("restore", master.back_up(), *etcd.flags)
+    set_quota(16)
+    master.run(*restore)
+    master.run(*restore)
+    before = keys_in(etcd), files_in(master.directory)
+
+    set_quota(8)
+    assert "Raise --quota-backend-bytes" in master.attempt(*restore)[1]
+    assert not etcd.shell("etcdctl put raises alarm")
+    set_quota(16)
+    assert "etcd#when-etcd-is-full" in master.attempt(*restore)[1]
+    assert (keys_in(etcd), files_in(master.directory)) == before
+    assert etcd.shell(etcd.localize(block("export ETCDCTL_API")))
+    master.run(*restore)

@@ -1,0 +1,32 @@
+"""What a rollback keeps of a fence; netns/machine/test_step_back_installed.py starts 0.2.0 on it."""
+
+import json
+
+from support.clusters.hollow import hollow_cluster
+from support.waiting import until
+from wherry.machine.step_back.plan import ENFORCE, Consequence, Effect, Plan, Topic
+from wherry.machine.step_back.rollback import keep_pod_security
+
+NAMESPACES = "/api/v1/namespaces"
+
+
+def test_label_keeps_the_level_that_was_enforced(tmp_path):
+    plugin = {"name": "PodSecurity", "configuration": {"defaults": {"enforce": "restricted"}}}
+    head = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration"}
+    (config := tmp_path / "admission.json").write_text(json.dumps(head | {"plugins": [plugin]}))
+    labels, said = {"plain": {}, "lax": {ENFORCE: "privileged"}}, []
+    plan = Plan(tuple(Consequence(Effect.PROTECTION_ENDS, Topic.FENCE, name) for name in labels))
+    flag = f"--kube-apiserver-arg=admission-control-config-file={config}"
+    with hollow_cluster(tmp_path, flag) as cluster:
+        for name, own in labels.items():
+            body = {"metadata": {"name": name, "labels": own | {"wherry.io/fenced": "true"}}}
+            assert cluster.ask(NAMESPACES, method="POST", body=body)[0] == 201
+            until(
+                lambda n=name: cluster.ask(f"{NAMESPACES}/{n}/serviceaccounts/default")[0] == 200,
+                "its account",
+            )
+        keep_pod_security(tmp_path, plan, said.append)
+        found = [cluster.ask(f"{NAMESPACES}/{name}")[1]["metadata"]["labels"] for name in labels]
+        assert [each[ENFORCE] for each in found] == ["restricted", "baseline"]
+    keep_pod_security(tmp_path, plan, said.append)
+    assert "After the rollback, run: kubectl label" in said[-1]

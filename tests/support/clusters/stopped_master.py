@@ -1,0 +1,108 @@
+"""The data directory of a stopped master with chosen objects, made without running one."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from click.testing import CliRunner
+
+from support.clusters.hollow import first_port
+from wherry.api.errors import WherryError
+from wherry.apiserver.encryption.config import Encryption
+from wherry.cli.main import wherry
+from wherry.machine.backup.contents import LAST_START, LastStart
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.lists import write_masters
+from wherry.store.kv import DeleteRange, Put
+from wherry.store.members import membership
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
+from wherry.store.mvcc.state_machine import MvccState
+from wherry.store.rpc.pin import pin_file, write_pin
+from wherry.store.tools import rebuild
+from wherry.store.tools.inspection import inspect, state_of
+
+Objects = dict[str, Any]
+"""By the store's key without /registry/."""
+CLUSTER = "00000000000000c1"
+
+
+def stored(uid: str = "1", labels: dict[str, str] | None = None, **fields: Any) -> dict[str, Any]:
+    return {"metadata": {"uid": uid, "labels": labels or {}}, **fields}
+
+
+def user(name: str, role: str = "edit", uid: str = "1") -> Objects:
+    """Return the objects of `wherry user add NAME --namespace blog`."""
+    return {
+        f"serviceaccounts/wherry-users/{name}": stored(uid),
+        f"secrets/wherry-users/{name}": stored(uid, type="kubernetes.io/service-account-token"),
+        f"rolebindings/blog/wherry-user-{name}": stored(uid + role, roleRef={"name": role}),
+    }
+
+
+def run(*words: object) -> tuple[int, str]:
+    """Run `wherry` in this process; return its exit code, and its output with the error."""
+    done = CliRunner().invoke(wherry, list(map(str, words)))
+    if isinstance(done.exception, WherryError):
+        return 2, f"{done.output}{done.exception}"
+    if isinstance(done.exception, Exception):
+        raise done.exception
+    return done.exit_code, done.output
+
+
+def read_values(store: Path) -> dict[str, bytes]:
+    state = state_of(inspect(store))[1]
+    kvs = filter(None, map(state.current, state.all_keys()))
+    return {kv.key.decode().removeprefix("/registry/"): kv.value for kv in kvs}
+
+
+class StoppedMaster:
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.store, self.port = directory, directory / "store", first_port()
+        self._state, hosts = MvccState(), (Host("m1", "127.0.0.1"),)
+        initialise(Cluster(directory, hosts, hosts), now_s=1_800_000_000)
+        write_masters(directory, ClusterFile(hosts, {"ports-from": self.port}))
+        write_pin(pin_file(directory / "store.sock"), CLUSTER)
+        self.use_keys(None)
+        self.write({"namespaces/kube-system": stored(), "namespaces/blog": stored()})
+
+    def use_keys(self, file: Path | None) -> None:
+        self._encryption = Encryption(file)
+        flags: Any = {"name": "m1", "address": "127.0.0.1", "ports-from": str(self.port)}
+        if file:
+            flags["kube-apiserver-arg"] = [f"encryption-provider-config={file}"]
+        start = LastStart(flags, str(self.directory), "/")
+        (self.directory / LAST_START).write_bytes(msgspec.json.encode(start))
+
+    def write(self, objects: Objects) -> None:
+        """Store the objects; None deletes one."""
+        for name, body in objects.items():
+            key, value = f"/registry/{name}".encode(), json.dumps(body, separators=",:").encode()
+            for writer in self._encryption.providers(key)[:1]:
+                value = writer.prefix + writer.encrypt(key, value)
+            op = Put(key, value) if body else DeleteRange(key)
+            self._state.apply(encode_command(transaction(NOBODY, (), [op], ())))
+        members = membership.initial(CLUSTER, ["m1"], [f"127.0.0.1:{self.port}"])
+        origin = rebuild.Origin(self._state, self._state.revision, 1)
+        rebuild.build(
+            self.store, origin, "m1", rebuild.Founding(CLUSTER, members), bump=0, fresh=False
+        )
+
+    def attempt(self, *words: object) -> tuple[int, str]:
+        return run(*words, f"--data-dir={self.directory}")
+
+    def run(self, *words: object) -> str:
+        code, said = self.attempt(*words)
+        assert code == 0, said
+        return said
+
+    def back_up(self) -> Path:
+        self.run("backup", file := self.directory.with_suffix(".tar"))
+        return file
+
+    def save_snapshot(self, file: Path) -> Path:
+        file.parent.mkdir(exist_ok=True)
+        file.write_bytes(max(self.store.glob("*.snap")).read_bytes())
+        return file

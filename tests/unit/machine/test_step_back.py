@@ -1,0 +1,170 @@
+"""The plan of a step back as tables, and the completeness of the table of features."""
+
+import json
+import re
+from dataclasses import replace
+
+import pytest
+
+from support import ROOT, released
+from support.clusters.stopped_master import stored, user
+from wherry.api.errors import ConfigError
+from wherry.apiserver.encryption.config import Encryption
+from wherry.cli.up import command as up
+from wherry.machine import addons
+from wherry.machine.data_directory import SAVED
+from wherry.machine.install.facts import Release
+from wherry.machine.shared.settings import Encrypted, Key
+from wherry.machine.step_back.features import BY_SETTING, FEATURES
+from wherry.machine.step_back.plan import ENFORCE, Plan, Reason, Refusal, plan_step_back
+from wherry.machine.step_back.report import format_plan, raise_refusal
+from wherry.machine.step_back.revoked import keys_to_report, revocations
+from wherry.machine.step_back.state import State, StoreState, Surroundings, summarize_object
+from wherry.machine.step_back.stores import edit_store
+
+BLOG = {"namespaces/blog": stored()}
+FENCED = {"namespaces/blog": stored(labels={"wherry.io/fenced": "true"})}
+BINDING, TOKEN = "rolebindings/blog/wherry-user-bob", "secrets/wherry-users/bob"
+JOIN = "secrets/kube-system/bootstrap-token-abcdef"
+
+
+def store_of(objects):
+    every = {"namespaces/kube-system": stored()} | objects
+    values = {f"/registry/{k}": json.dumps(body).encode() for k, body in every.items() if body}
+    return StoreState({key: summarize_object(key, raw, raw) for key, raw in values.items()})
+
+
+def lines_of(plan):
+    return [line.strip().partition(";")[0] for line in format_plan(plan)[1:] if plan.consequences]
+
+
+def plan_restore(saved, present, *, keeps_keys=False):
+    now, then = store_of(present), store_of(saved)
+    edits = revocations(now, then, keeps_keys=keeps_keys)
+    result = State(store=edit_store(then, edits, {}, Encryption())[0])
+    return plan_step_back(State(store=now), result, Surroundings(revoked=keys_to_report(edits)))
+
+
+@pytest.mark.parametrize(
+    ("saved", "present", "lines"),
+    [
+        ({"pods/a/b": stored(status=1)}, {"pods/a/b": stored(status=2)}, []),
+        ({"pods/a/b": stored(spec=1)}, {"pods/a/b": stored(spec=2)}, ["reverted: pods/a/b"]),
+        ({"minions/a": stored()}, {}, ["undeleted: nodes/a"]),
+        ({}, {"persistentvolumeclaims/a/b": stored()}, ["lost: volume a/b"]),
+        ({}, {"networkpolicies/a/b": stored()}, ["protection ends: networkpolicies/a/b"]),
+        (BLOG, FENCED, ["protection ends: fence blog", "reverted: namespaces/blog"]),
+        (
+            BLOG,
+            {"namespaces/blog": stored(labels={ENFORCE: "baseline"})},
+            ["protection ends: Pod Security level of blog", "reverted: namespaces/blog"],
+        ),
+        (user("bob"), {}, ["stays revoked: user bob"]),
+        (
+            user("bob"),
+            user("bob", uid="2"),
+            ["stays revoked: user bob", "lost: user bob", f"lost: {BINDING}", f"lost: {TOKEN}"],
+        ),
+        (user("bob"), user("bob") | {TOKEN: None}, [f"stays revoked: {TOKEN}"]),
+        (user("bob", "admin"), user("bob", "view"), [f"stays revoked: {BINDING}"]),
+        (BLOG | user("bob"), BLOG | user("bob") | {BINDING: None}, [f"stays revoked: {BINDING}"]),
+        (
+            BLOG | user("bob"),
+            user("bob") | {BINDING: None},
+            [f"access returns: {BINDING}", "undeleted: namespaces/blog"],
+        ),
+        ({JOIN: stored()}, {}, [f"stays revoked: {JOIN}"]),
+        ({"serviceaccounts/a/ci": stored()}, {}, ["access returns: serviceaccounts/a/ci"]),
+        ({"roles/a/\x1b[2J": stored()}, {}, [r"access returns: roles/a/\x1b[2J"]),
+        (
+            user("bob"),
+            {"namespaces/kube-system": stored("of another cluster")},
+            ["unknown: the present state", "has access: user bob", "lost: namespaces/kube-system"],
+        ),
+    ],
+)
+def test_plan_of_a_restore(saved, present, lines):
+    assert lines_of(plan_restore(saved, present)) == lines
+
+
+def test_present_token_is_kept_with_the_present_key():
+    rotated = user("bob") | {TOKEN: stored(data={"token": "new"})}
+    assert lines_of(plan_restore(user("bob"), rotated, keeps_keys=True)) == []
+    assert lines_of(plan_restore(user("bob"), rotated)) == [f"reverted: {TOKEN}"]
+
+
+def test_harmless_plan_needs_no_consent():
+    assert not plan_restore(user("bob") | {"pods/a/b": stored()}, {}).needs_consent
+    assert plan_restore({}, {"pods/a/b": stored()}).needs_consent
+
+
+@pytest.mark.parametrize(
+    ("present", "result", "line"),
+    [
+        ({"retired": {"1": "ca"}}, {"credentials": {"1": "ca"}}, "access returns: credential ca"),
+        ({"static_tokens": {}}, {"static_tokens": {b"1": "a"}}, "access returns: static token a"),
+        ({}, {"static_tokens": {b"1": "a"}}, "has access: static token a"),
+        ({"flags": {"enable": ["backup"]}}, {"flags": {}}, "reverted: setting enable"),
+        ({"volumes": ["/d/pvc-1"]}, {}, "lost: volume /d/pvc-1"),
+        (
+            {"encryption": [Encrypted(("secrets",), (Key("k", "1"),))]},
+            {"encryption": ()},
+            "protection ends: encryption secrets",
+        ),
+    ],
+)
+def test_plan_of_a_machines_files(present, result, line):
+    store = store_of({})
+    plan = plan_step_back(State(store=store, **present), State(store=store, **result))
+    assert lines_of(plan) == [line]
+
+
+def test_long_lists_are_shortened_but_never_returning_access():
+    pods, roles = ({f"{kind}/a/{n}": stored() for n in range(30)} for kind in ("pods", "roles"))
+    text = "\n".join(format_plan(plan_restore(roles, pods), whole=False))
+    assert (text.count("pods/"), "20 more" in text, text.count("roles/")) == (10, True, 30)
+
+
+def test_rollback_names_fences_and_refuses_unknown_settings():
+    present = State(store=store_of(FENCED | user("bob")), flags={"enable": ["acme", "helm"]})
+    plans = [
+        plan_step_back(present, replace(present, release=Release(f"0.{n}.0"))) for n in (1, 2, 10)
+    ]
+    with pytest.raises(ConfigError, match=r"wherry install --disable acme$"):
+        raise_refusal(plans[0])
+    assert lines_of(plans[1]) == ["has access: user bob", "protection ends: fence blog"]
+    assert lines_of(plans[2]) == []
+
+
+def test_rollback_says_that_fences_may_end_if_the_store_cannot_be_read():
+    plan = plan_step_back(State(), State(release=Release("0.2.0")))
+    assert lines_of(plan) == ["unknown: the present state"]
+
+
+@pytest.mark.parametrize("reason", Reason)
+def test_each_refusal_has_a_message(reason):
+    with pytest.raises(ConfigError):
+        raise_refusal(Plan((), (Refusal(reason, ("a", "b")),)))
+
+
+def test_every_stored_setting_has_an_entry():
+    sources = "".join(path.read_text() for path in (ROOT / "master").rglob("*.py"))
+    actual = {
+        "settings": {each.opts[0].lstrip("-") for each in up.params},
+        "addons": set(addons.installed()),
+        "files": set(SAVED),
+        "keys": set(re.findall(r'b"(/wherry/[^"]+)"', sources)),
+    }
+    for column, names in actual.items():
+        declared = [name for each in FEATURES for name in getattr(each, column).split()]
+        assert sorted(declared) == sorted(names), "see machine/step_back/features.py"
+
+
+@pytest.mark.parametrize("revision", released.ALL[2:])
+def test_each_setting_names_its_first_release(revision):
+    texts = released.texts(revision, "docs/flags.md", "pyproject.toml")
+    release = Release(re.findall(r'(?m)^version = "(.*)"', texts["pyproject.toml"])[0])
+    section = re.findall(r"(?ms)^##+ [^\n]*wherry up\b(.*?)^##", texts["docs/flags.md"])[0]
+    known = {name for name, each in BY_SETTING.items() if not each.is_missing_in(release)}
+    of_all_processes = {"config", "log-level", "log-format", "health-port"}
+    assert known - of_all_processes == set(re.findall(r"(?m)^\| `--([\w-]+)", section))
