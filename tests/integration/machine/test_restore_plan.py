@@ -92,6 +92,13 @@ def test_scheduled_snapshot_stands_in_for_a_damaged_store(master, backup):
     assert users_in(master.store) == {"ann"}
 
 
+@pytest.mark.parametrize("content", [b"", b"\xff\0: ["])
+def test_damaged_present_does_not_stop_a_restore(master, backup, content):
+    for path in (*files_in(master.directory), master.directory / "machine.yaml"):
+        path.write_bytes(content)
+    assert "has access: user bob" in master.run("restore", backup)
+
+
 def test_empty_machine_names_all_users(master, backup):
     shutil.rmtree(master.directory)
     assert "has access: user ann\n  has access: user bob\n" in master.run("restore", backup)
@@ -218,6 +225,15 @@ def test_newer_etcd_is_kept_or_replaced_only_by_choice(master, etcd, tmp_path):
         "all of this cluster"
         in master.attempt("restore", backup, "--etcd-objects=keep", "--force")[1]
     )
+
+
+@needs_etcd
+def test_takeover_sets_aside_the_empty_cluster_of_an_older_release(master, etcd, tmp_path):
+    master.run("restore", before_move := master.back_up(), *etcd.flags)
+    emptied = StoppedMaster(tmp_path / "emptied")
+    emptied.write({"namespaces/kube-system": stored("another")})
+    emptied.run("restore", before_move, "--etcd-objects=keep", *etcd.flags)
+    assert ("bob" in keys_in(etcd), emptied.store.exists()) == (True, False)
 
 
 @needs_etcd

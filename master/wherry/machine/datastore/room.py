@@ -5,27 +5,28 @@ compaction, and the file shrinks only by a defragmentation.
 """
 
 import asyncio
-import http.client
 import re
 from collections.abc import Iterable
-from contextlib import closing, suppress
+from contextlib import suppress
 from typing import Final
 
 import grpc
 
-from wherry.api.errors import ConfigError
+from wherry.api.errors import WherryError
+from wherry.client.credentials import StaticCredentials
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.health import ANSWER_S, ask_member
 from wherry.machine.datastore.keys import tls_of
 from wherry.machine.step_back.state import Room
-from wherry.pki.tls import TlsFiles, client_context
+from wherry.pki.tls import TlsFiles
 from wherry.store.etcd.endpoints import Endpoints
 from wherry.store.etcd.record import KEY
 from wherry.store.kv import CompactedError, KeyValue, Range, Store
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 _QUOTA: Final = re.compile(rb"(?m)^etcd_server_quota_backend_bytes (\S+)$")
-_MAX_METRICS_BYTES: Final = 16 << 20
 _DEFRAGMENT_S: Final = 300.0
 _KEY_BYTES: Final = 128
 _HALF_PAGE_BYTES: Final = 2048
@@ -43,7 +44,7 @@ async def ask_room(datastore: Datastore, needed_bytes: int) -> Room:
     tls, addresses = tls_of(datastore), datastore.addresses()
     members = await asyncio.gather(*(ask_member(address, tls) for address in addresses))
     living = [each.address for each in members if not each.failure]
-    quotas = await asyncio.gather(*(asyncio.to_thread(_ask_quota, each, tls) for each in living))
+    quotas = await asyncio.gather(*(_ask_quota(each, tls) for each in living))
     return Room(
         needed_bytes=needed_bytes,
         quota_bytes=min(filter(None, quotas), default=None),
@@ -51,17 +52,15 @@ async def ask_room(datastore: Datastore, needed_bytes: int) -> Room:
     )
 
 
-def _ask_quota(address: str, tls: TlsFiles | None) -> int | None:
+async def _ask_quota(address: str, tls: TlsFiles | None) -> int | None:
     """Read the quota from a member's metrics, since the gRPC API of etcd 3.4 and 3.5 lacks it."""
-    with suppress(OSError, ValueError, ConfigError, http.client.HTTPException):
-        connection = (
-            http.client.HTTPSConnection(address, timeout=ANSWER_S, context=client_context(tls))
-            if tls
-            else http.client.HTTPConnection(address, timeout=ANSWER_S)
-        )
-        with closing(connection):
-            connection.request("GET", "/metrics")
-            if found := _QUOTA.search(connection.getresponse().read(_MAX_METRICS_BYTES)):
+    config = ClientConfig(f"http://{address}")
+    if tls:
+        own = StaticCredentials(certificate=tls.cert, key=tls.key)
+        config = ClientConfig(f"https://{address}", tls.ca, own)
+    with suppress(OSError, ValueError, WherryError):
+        async with RestApi(config) as member:
+            if found := _QUOTA.search(await member.request("GET", "/metrics")):
                 quota = int(float(found[1]))
                 return quota if quota >= 0 else 1 << 63  # a negative one is no bound
     return None

@@ -9,6 +9,7 @@ from pathlib import Path
 from random import SystemRandom
 
 import click
+from msgspec import MsgspecError
 
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.access.authentication.authenticator import read_token_file
@@ -107,7 +108,7 @@ def read_member(store: Path, encryptions: Sequence[Encryption]) -> StoreState | 
     with suppress(WherryError, OSError):
         if Path(f"{store}.sock").exists() and in_use(store):
             return asyncio.run(ask())
-    with suppress(WherryError, OSError):
+    with suppress(WherryError, OSError, MsgspecError):  # the last for a later release's entry
         return read_path(store, encryptions)
     return None
 
