@@ -232,6 +232,7 @@ def test_takeover_sets_aside_the_empty_cluster_of_an_older_release(master, etcd,
     master.run("restore", before_move := master.back_up(), *etcd.flags)
     emptied = StoppedMaster(tmp_path / "emptied")
     emptied.write({"namespaces/kube-system": stored("another")})
+    (emptied.directory / "store.sock.cluster").write_text("c2")
     emptied.run("restore", before_move, "--etcd-objects=keep", *etcd.flags)
     assert ("bob" in keys_in(etcd), emptied.store.exists()) == (True, False)
 

@@ -101,7 +101,7 @@ def move(own: Values, directory: Path, *, newer: bool = False) -> Moved:
         below, above, loser, winner = above, below, winner, loser
     lost = overridden(below, above) if own else ()
     notes = tuple(f"drop {each} of {loser}, because {winner} sets it too" for each in lost)
-    if newer:  # a restore or a join knows which store has the objects
+    if newer and moved:  # the file of a restore or a join says which store has the objects
         below = {flag: value for flag, value in below.items() if flag not in (ENDPOINT, *FILES)}
     flags = combine(below, above)
     if installed.ran_pods and "containerd" not in installed.data:
