@@ -18,6 +18,7 @@ from wherry.controllers.load_balancer.allocation import HOST_PORTS
 from wherry.machine import addons, lock, ports
 from wherry.machine.backup.contents import LastStart
 from wherry.machine.backup.last_restore import note_restored
+from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.install import paths, steps
 from wherry.machine.install.checks import check
 from wherry.machine.install.facts import Facts, Installed, Software
@@ -29,6 +30,7 @@ from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.lists import write_masters
 from wherry.machine.ownership import other_files, own_files
 from wherry.machine.plan import PORTS, Machine, plan
+from wherry.machine.settings.files import move
 from wherry.machine.settings.flags import parse
 from wherry.machine.up.address import choose_address
 
@@ -93,6 +95,17 @@ def test_the_flags_of_a_restore_all_move_to_the_installation(tmp_path):
     kept = yaml.safe_load(found.settings)
     assert (kept["name"], kept["kubelet-arg"][-1], found.machine_file) == ("m", "max-pods=50", "")
     assert found.own_runtime
+
+
+def test_etcds_flags_outlast_a_restore_but_not_a_join_without_them(tmp_path):
+    own = {ENDPOINT: "https://198.51.100.9", **dict.fromkeys(FILES, "/etcd.pem")}
+    (tmp_path / "restore.unstarted").touch()
+    assert move(own, tmp_path).flags == own
+    (tmp_path / "restore.unstarted").unlink()
+    (tmp_path / "machine.yaml").write_text(JOINED)
+    assert own.keys().isdisjoint(move(own, tmp_path, newer=True).flags)
+    (tmp_path / "machine.yaml").write_text(JOINED + yaml.safe_dump(own))
+    assert "datastore" not in wanted(tmp_path, "--datastore-endpoint=").settings
 
 
 def test_what_an_installation_cannot_take_is_refused(tmp_path):
