@@ -125,7 +125,7 @@ def test_a_new_cluster_runs_the_readmes_shop_and_is_saved_and_restored(etcd, tmp
         assert "Stop all masters" in Master(tmp_path / "other").refused("restore", file, "--force")
     assert "objects are in etcd" in master.refused("up")
 
-    master.done("restore", file)
+    master.done("restore", file, "--etcd-objects=replace")
     with master.up(f"--datastore-endpoint=https://127.0.0.1:1,{etcd.flags[1]}"):  # a new member
         assert master.maps() == {"saved"}
         assert master.has_expired(version)
@@ -182,7 +182,8 @@ def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
         master.done("datastore", "move", *etcd.flags)
         master.create("recorded")
         for credential in (["token"], ["service-account", "--grace=0s"], ["ca", "--grace=0s"]):
-            assert "Every master refuses" in master.done("rotate", *credential)
+            assert "Every master refuses" in (said := master.done("rotate", *credential))
+            assert ("wherry user add" in said) == (credential != ["token"])
         history = [sys.executable, "-m", "wherry.cli", "history", "configmap/recorded"]
         history.append(f"--kubeconfig={master.directory}/admin.kubeconfig")
         assert "created" in forks.run(history, timeout=60).stdout.lower()
