@@ -25,7 +25,8 @@ install_wherry() {
   [ -z "${WHERRY_ADDRESS:-}" ] || flags+=(--address "$WHERRY_ADDRESS")
   [ -z "${WHERRY_MIRROR:-}" ] || flags+=(--registry-mirror "$WHERRY_MIRROR")
   say "Python environment"
-  "$root/scripts/packages" base
-  "$root/scripts/env" runtime
+  # A checkout that was copied from Windows has no executable bits.
+  bash "$root/scripts/packages" base
+  bash "$root/scripts/env" runtime
   "$root/.venv/bin/wherry" install "${flags[@]}" "$@"
 }

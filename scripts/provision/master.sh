@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes this host a cluster of its own: master and node. More nodes join it by node.sh.
-# Settings: see common.sh. At the end it prints what a node needs to join.
+# Settings: see common.sh. At the end it prints what a node needs to join, unless WHERRY_HIDE_TOKEN is set.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
@@ -20,4 +20,6 @@ until kubectl --kubeconfig "$data/admin.kubeconfig" wait --for=condition=Ready "
 done
 
 say "ready; the administrator's kubeconfig is $data/admin.kubeconfig"
-say "a node joins with: WHERRY_MASTER=$address WHERRY_TOKEN=$(cat "$data/join.token") scripts/provision/node.sh"
+if [ -z "${WHERRY_HIDE_TOKEN:-}" ]; then
+  say "a node joins with: WHERRY_MASTER=$address WHERRY_TOKEN=$(cat "$data/join.token") scripts/provision/node.sh"
+fi

@@ -31,7 +31,7 @@ SLOW_MASTER: Final = (
 )
 """On an emulated processor a leader that fills its caches misses its Lease, and starts over for ever."""
 _REGISTRY_S: Final = 60
-_TOKEN: Final = "/tmp/join.token"  # noqa: S105, S108  # a file on the virtual machine, as in the Vagrantfile
+_TOKEN: Final = "/tmp/join.token"  # noqa: S105, S108  # a file on the virtual machine
 
 
 @dataclass(frozen=True, slots=True)

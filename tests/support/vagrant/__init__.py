@@ -1,0 +1,1 @@
+"""Runs the Vagrantfile with real Vagrant, on two providers that need no hypervisor."""
