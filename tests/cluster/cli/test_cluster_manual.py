@@ -1,5 +1,6 @@
-"""The tutorial's second half, and the tasks that pages begin with, print what the pages show."""
+"""The tutorial's second half, and the first tasks and lessons of pages, print what the pages show."""
 
+import re
 import secrets
 import shutil
 
@@ -7,7 +8,7 @@ import pytest
 
 from lablib.kubectl import debian_build
 from support import ROOT
-from support.clients.manual import Shell, Step, steps
+from support.clients.manual import Shell, Step, steps, text_of
 
 
 @pytest.fixture
@@ -33,14 +34,39 @@ def test_the_tutorial(cluster, shell):
 
 @pytest.mark.parametrize("page", ["services.md", "pods.md", "agent.md"])
 def test_the_first_task_of_a_page(lab, shell, page, tmp_path):
-    first = list(steps((ROOT / "docs" / page).read_text().partition("\n## ")[0]))
-    assert first
+    type_in_new_namespace(lab, shell, text_of(page).partition("\n## ")[0], tmp_path)
+
+
+@pytest.mark.parametrize(
+    "section",
+    [
+        "overlay.md#subnet-leases-in-the-store",
+        "pods.md#two-containers-share-a-volume",
+        pytest.param("services.md#externalname", marks=pytest.mark.release),
+        pytest.param("pods.md#restarts-and-probes", marks=pytest.mark.release),
+        pytest.param("controllers.md#a-pod-on-every-node", marks=pytest.mark.release),
+        pytest.param("controllers.md#autoscaling", marks=pytest.mark.release),
+    ],
+)
+def test_a_lesson(lab, shell, section, tmp_path):
+    type_in_new_namespace(lab, shell, text_of(section), tmp_path)
+
+
+@pytest.mark.release
+def test_the_readmes_grpc_client(shell):
+    command = re.search(r"`sudo (.*grpc_client.*)`", (ROOT / "README.md").read_text())[1]
+    shell.type(Step(f"{command} --delete", ("...", "hello-grpc: 3 pods are ready")))
+
+
+def type_in_new_namespace(lab, shell, text, tmp_path):
+    transcript = list(steps(text))
+    assert transcript
     namespace = f"page-{secrets.token_hex(2)}"
     shell.env["KUBECONFIG"] = str(shutil.copy(lab.kubeconfig, tmp_path))
     shell.type(Step(f"kubectl create namespace {namespace}", ("...",)))
     try:
         shell.type(Step(f"kubectl config set-context --current --namespace={namespace}", ("...",)))
-        for step in first:
+        for step in transcript:
             shell.type(step)
     finally:
         shell.type(Step(f"kubectl delete namespace {namespace} --wait=false", ("...",)))

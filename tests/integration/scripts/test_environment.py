@@ -132,7 +132,7 @@ def test_it_says_why_uv_has_failed_and_that_it_is_still_at_work(tmp_path):
 def test_the_readmes_line_with_uv_starts_a_cluster(tmp_path):
     """The line's own Python is replaced by this one, since uv would download it from GitHub."""
     line = re.search(r"`uvx (.*?)`", (ROOT / "README.md").read_text())[1]
-    line = line.replace("git+URL", f"git+file://{ROOT}").replace("3.13", sys._base_executable)
+    line = line.replace("3.13", sys._base_executable).replace("--from .", f"--from {ROOT}")
     uvx = [Path(sys.executable).with_name("uvx"), "--system-certs", *line.split()]
     with subprocess.Popen(
         [*uvx, f"--ports-from={first_port()}"], cwd=tmp_path, stdout=subprocess.PIPE, text=True

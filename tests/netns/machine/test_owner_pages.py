@@ -169,7 +169,7 @@ def test_machines(machines: Machines) -> None:
             **SERVICE,
             "systemctl edit *": "it opens an editor",
             "wherry volume move": "names what a port is for",
-            "vagrant up": "needs VirtualBox; tests/vm runs the same scripts under QEMU",
+            "vagrant up": "netns/lab/test_vagrant_cluster.py runs it",
         }
     )
 
