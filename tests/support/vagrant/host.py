@@ -17,7 +17,7 @@ from lablib.layout import CACHE
 from lablib.shell import in_netns, run
 from support import ROOT
 from support.systems.system import site
-from vmlib import image
+from vmlib import bare, image
 from vmlib.layout import IMAGES, REGISTRY
 
 _BUILD_BACKEND = "hatchling|packaging|pathspec|pluggy|tomlkit|trove-classifiers"
@@ -65,6 +65,8 @@ def systems_host() -> Iterator[Host]:
     with site() as here:
         layout, share = here.layout, here.layout.data / "share"
         shutil.copytree(_locked_wheels(), share / "wheels")
+        for wheel in bare.supplies("bookworm").glob("wheels/setuptools-*"):  # builds PySyncObj
+            shutil.copy(wheel, share / "wheels")
         rsync = debian.download(debian.candidates(["rsync", "libpopt0"]), CACHE / "debs")
         for package in rsync.values():
             shutil.copy(package, share)
