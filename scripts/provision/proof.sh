@@ -78,4 +78,4 @@ retry "a node or its pod is not Ready" kubectl wait --for=condition=Ready "${@/#
 echo "nodes $1 and $2 are Ready"
 check_request "$1" "$2"
 check_request "$2" "$1"
-kubectl delete namespace $namespace --wait=false > /dev/null
+retry "the pods are not deleted" kubectl delete namespace $namespace --ignore-not-found --wait=false
