@@ -9,6 +9,7 @@ import orjson
 from wherry.api.errors import (
     InternalError,
     ServiceUnavailableError,
+    TooLargeError,
     UnauthorizedError,
     WherryError,
     error_from_status,
@@ -25,6 +26,8 @@ _NEVER_SENT = "failed to connect to all addresses"
 """How gRPC begins the details of an UNAVAILABLE that never left this process."""
 _UNFINISHED = "Handshake read failed"
 """gRPC's message for a server that accepted the connection, and did not finish TLS in time."""
+_REQUEST_TOO_LARGE = "SERVER: Received message larger than max"
+"""grpcio refuses such a request itself, so the answer has no Status."""
 _LOST = (
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.DEADLINE_EXCEEDED,
@@ -58,6 +61,8 @@ def translate(failure: grpc.aio.AioRpcError, address: str) -> WherryError | Lost
         return LostError(f"{address}: {details}", sent=not was_never_sent(failure))
     if code is grpc.StatusCode.UNAUTHENTICATED:
         return UnauthorizedError(details)
+    if code is grpc.StatusCode.RESOURCE_EXHAUSTED and _REQUEST_TOO_LARGE in details:
+        return TooLargeError(f"Request entity too large: {details}")
     error = UnimplementedError if code is grpc.StatusCode.UNIMPLEMENTED else InternalError
     return error(f"{address}: {code.name}: {details}")
 

@@ -73,6 +73,8 @@ def test_both_protocols_give_the_same_results(hollow, namespace, protocol):
         assert next(events) == ("ADDED", created)
         with pytest.raises(errors.AlreadyExistsError):
             cluster.create(config_map("a"))
+        with pytest.raises(errors.TooLargeError):
+            cluster.apply(config_map("large", text="x" * 5_000_000))
         with pytest.raises(errors.StatusError, match="unknown field"):
             cluster.patch("cm/a", {"dta": {}})
         cluster.apply(config_map("a", n="2"), config_map("b"))
