@@ -103,7 +103,7 @@ async def compare(report: Report, servers: list[Servers], turns: int) -> None:
             rules_ms = 1000 / _custom_rules.rate()
             report.add("20 CEL rules", rules_ms, "ms/op")
             line = "20 CEL rules, to that creation"
-            report.add(line, rules_ms / statistics.median(unchecked), "x", "<= 0.63")
+            report.add(line, rules_ms / statistics.median(unchecked), "x", "<= 0.33")
 
 
 def _ratio(costs: list[float], floors: list[float]) -> float:
