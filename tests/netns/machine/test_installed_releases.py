@@ -47,7 +47,7 @@ def there_and_back(machines: Machines, system: System, *, merges: bool = False) 
     assert files(system) == written
 
 
-@pytest.mark.parametrize("revision", [released.THIRD, released.FOURTH])
+@pytest.mark.parametrize("revision", [released.THIRD, released.FOURTH, released.FIFTH])
 def test_a_master_a_joined_node_and_a_restored_master(machines: Machines, revision: str) -> None:
     master = machines.found(*FLAGS, revision=revision)
     node = machines.join(master, NODE, revision=revision)
@@ -64,7 +64,7 @@ def test_a_master_a_joined_node_and_a_restored_master(machines: Machines, revisi
 
 
 @pytest.mark.needs("skopeo")
-@pytest.mark.parametrize("revision", [released.FOURTH])
+@pytest.mark.parametrize("revision", [released.FOURTH, released.FIFTH])
 def test_a_backup_location_goes_on_and_restores(
     machines: Machines, revision: str, tmp_path: Path
 ) -> None:
