@@ -54,6 +54,10 @@ def test_a_rule_whose_loop_ends_early_does_not_let_the_next_rule_pass():
     assert "self.a != self.b" in cause.message
 
 
+def test_a_minus_sign_is_no_quantity_because_stored_mesh_policies_rely_on_that():
+    assert run("['-', '', 'Mi', '-.'].map(text, isQuantity(text))") == [False, False, True, True]
+
+
 VALUES = {
     "object.long.all(i, x, object.long.exists(j, y, x == y))": True,
     "cel.bind(x, object.nothing, 1)": 1,

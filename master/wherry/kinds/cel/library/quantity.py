@@ -43,8 +43,10 @@ class Quantity:
 @lru_cache(maxsize=1024)
 def _parse(text: str) -> Quantity:
     whole, fraction, suffix = _PARTS.findall(text)[0]
-    try:  # Go reads `Mi` and `.` as zero
-        value = parse_quantity(text if whole or fraction or not text else f"0{suffix}")
+    # Go reads `Mi`, `.` and `-` as zero. The mesh's stored policy needs `-` to be no quantity.
+    is_zero = not (whole or fraction) and text not in ("", "-")
+    try:
+        value = parse_quantity(f"0{suffix}" if is_zero else text)
     except InvalidQuantityError as error:
         raise ValueError(str(error)) from error
     length, exponent = max(len(whole.lstrip("0")), 1) + len(fraction), -len(fraction)
