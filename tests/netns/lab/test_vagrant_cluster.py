@@ -25,6 +25,8 @@ def test_a_clone_from_windows_gives_a_cluster_that_survives_a_reload(tmp_path):
         assert up.fits(printed)
         line = "vagrant ssh master --no-tty -c 'sudo cat /var/lib/wherry/join.token'"
         assert host.type(line, project).split(".")[1] not in printed
+        inside = "sudo kubectl --kubeconfig /var/lib/wherry/admin.kubeconfig get nodes -o name"
+        assert "node/node" in host.type(f"vagrant ssh master -c '{inside}'", project)
 
         for step in (*rest, Step("vagrant reload", up.lines)):
             assert step.fits(host.type(step.command, project))
