@@ -204,6 +204,8 @@ def _builder(
 
 def distinguished_name(subject: Subject, extras: Extras = NO_EXTRAS) -> x509.Name:
     """Return the X.509 name of `subject`: its groups as O, and its user as CN."""
+    if not subject.user:
+        raise ValueError("the common name is empty")
     groups = [(NameOID.ORGANIZATION_NAME, group) for group in subject.groups]
     pairs = [*extras.attributes, *groups, (NameOID.COMMON_NAME, subject.user)]
     with allow_long_names():
