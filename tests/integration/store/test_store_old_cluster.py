@@ -1,6 +1,7 @@
 """Before a restore, a store that stalls is not taken for a dead one."""
 
 import asyncio
+import shutil
 import signal
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from support.store.real.process import cluster
 from wherry.api.errors import ConfigError
 from wherry.machine.backup import old_masters
+from wherry.pki.tls import TlsFiles
 from wherry.store.rpc.probe import NotFound, probe
 from wherry.store.tools import old_cluster
 
@@ -51,14 +53,30 @@ def test_a_majority_that_hangs_may_come_back(monkeypatch) -> None:
     asyncio.run(main())
 
 
-def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(monkeypatch) -> None:
+def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(
+    monkeypatch, tmp_path
+) -> None:
     async def main() -> None:
         async with cluster(1) as processes:
-            asked = [processes.rpc("m1")], [processes.tls("admin")] * 2
-            assert await old_masters._retired_at(*asked) == {}
+            admin, own = processes.tls("admin"), TlsFiles.of(tmp_path, "apiserver")
+            own.cert.parent.mkdir()
+            for part in ("cert", "key", "ca"):
+                shutil.copy(getattr(admin, part), getattr(own, part))
+            answers = await old_cluster.ask([processes.rpc("m1")], [admin])
+
+            async def earlier_answers(*_):
+                return answers
+
+            def ask(*, force):
+                return asyncio.to_thread(old_masters.ask_old_masters, tmp_path, {}, [], force=force)
+
+            monkeypatch.setattr(old_cluster, "ask", earlier_answers)
+            monkeypatch.setattr(old_cluster, "majority_in", lambda *_: "")  # as one of three
+            assert [each.retired for each in (await ask(force=False)).stores] == [{}]
             processes.kill("m1")
             monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)
             with pytest.raises(ConfigError, match="for revoked credentials: the store does not"):
-                await old_masters._retired_at(*asked)
+                await ask(force=False)
+            assert not (await ask(force=True)).stores
 
     asyncio.run(main())
