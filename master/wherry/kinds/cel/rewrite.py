@@ -80,7 +80,8 @@ class Rewriter:
     def rewrite(self, checked: Checked) -> Expr:
         """Return the tree of `checked`, rewritten so that cel-cpp runs it as Kubernetes would."""
         root = self._tree(checked)
-        replace(root, _for_python("A"), A=root)
+        if root.call.function != "_&&_":  # joined rules, whose value can only be a bool
+            replace(root, _for_python("A"), A=root)
         if not self._used:
             return root
         block = Expr()

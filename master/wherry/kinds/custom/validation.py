@@ -107,8 +107,8 @@ def _string(schema: Schema, path: str, value: str, _old: Any) -> Iterator[Cause]
 
 
 def _number(schema: Schema, path: str, value: float, _old: Any) -> Iterator[Cause]:
-    bits = 32 if schema.get("format") == "int32" else 64
-    is_integer = isinstance(value, int) and -(2 ** (bits - 1)) <= value < 2 ** (bits - 1)
+    limit = 1 << 31 if schema.get("format") == "int32" else 1 << 63
+    is_integer = isinstance(value, int) and -limit <= value < limit
     if schema.get("type") == "integer" and not is_integer:
         name = schema.get("format", "")
         how = f"with format {name}" if is_known("integer", name) else "(default format)"
@@ -168,7 +168,8 @@ def _identity(item: Any, keys: list[str] | None) -> Any:
 
 def _object(schema: Schema, path: str, value: dict[str, Any], old: Any) -> Iterator[Cause]:
     least, most = schema.get("minProperties", 0), schema.get("maxProperties")
-    yield from _size(path, len(value), least, most, "properties")
+    if least or most is not None:
+        yield from _size(path, len(value), least, most, "properties")
     properties, values = schema.get("properties", {}), schema.get("additionalProperties")
     olds = old if isinstance(old, dict) else {}
     prefix = path and f"{path}."
