@@ -102,8 +102,10 @@ class PublicGrpcServer:
                 await relay.run(reader, writer)
             finally:
                 writer.transport.abort()
-        except Exception as error:  # noqa: BLE001  # one connection must not end the API server
+        except OSError as error:  # such as a full disk, or no file descriptor left
             log.warning("cannot serve gRPC to %s: %r", relay.address, error)
+        except Exception:  # a bug in one connection must not end the API server
+            log.exception("cannot serve gRPC to %s", relay.address)
         finally:
             self._relays.pop(name, None)
             relay.cut()
