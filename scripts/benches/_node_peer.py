@@ -1,7 +1,8 @@
 """Wherry's node beside one with Kubernetes' kubelet and kube-proxy, under one master.
 
 node-1 runs `wherry up`, as a machine that has joined does. node-2 has Wherry's overlay and dns too,
-which are not counted for it. Every pod has a token, a ConfigMap, limits and a Service.
+which are not counted for it, and CoreDNS, which counts in one row of memory.
+Every pod has a token, a ConfigMap, limits and a Service.
 """
 
 import asyncio
@@ -15,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import _coredns
 from _report import Report, cpu_s, wait_for_quiet
 
 from lablib import bringup, components, containerd, mounts
@@ -268,6 +270,8 @@ async def measure_rest(report: Report, layout: Layout, idle_s: float) -> None:
     add(report, "idle CPU with 30 pods, with containerd", own, other, "% of core", "<= 0.25")
     add(report, "memory (PSS) with 30 pods", pss_mb(ours), pss_mb(theirs), "MB", "<= 0.75")
     add(report, "memory on a machine of its own", alone_mb(ours), alone_mb(theirs), "MB")
+    with_dns = [*theirs, pid(second, "coredns")]
+    add(report, "the same, with CoreDNS", alone_mb(ours), alone_mb(with_dns), "MB")
 
 
 def run_as_machine(layout: Layout, host: Host) -> None:
@@ -304,6 +308,7 @@ def run_as_machine(layout: Layout, host: Host) -> None:
 async def measure(report: Report, layout: Layout, *, small: bool) -> None:
     """Add every line to the report; `small` tries them with a few pods."""
     run_as_machine(layout, layout.of(Role.NODE)[0])
+    _coredns.start(layout, layout.host(KUBELET))
     async with RestApi(load(layout.kubeconfig)) as api, asyncio.TaskGroup() as tasks:
         pods = Live(api, kinds.POD, NAMESPACE)
         watch = tasks.create_task(pods.run())

@@ -20,7 +20,10 @@ COMPARE: dict[str, Callable[[float, float], bool]] = {
 
 @dataclass
 class Report:
-    """Collects lines; a goal is text such as `< 2`."""
+    """Collects lines. A line's goal is a bound against regression, as text such as `< 2`.
+
+    It lies a little beyond the figure in docs/performance.md and its noise (ADR 134).
+    """
 
     title: str
     lines: list[dict[str, object]] = field(default_factory=list)
@@ -42,7 +45,7 @@ class Report:
             holds = COMPARE[sign](value, float(bound))
         entry = {"line": line, "value": round(value, 4), "unit": unit, "goal": goal, "holds": holds}
         self.lines.append(entry)
-        mark = {True: "ok", False: "MISSED", None: ""}[holds]
+        mark = {True: "ok", False: "REGRESSED", None: ""}[holds]
         print(f"{line:<58} {value:>12.3f} {unit:<10} {goal:<10} {mark}", flush=True)
 
     def finish(self, json_file: Path | None) -> int:

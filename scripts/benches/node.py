@@ -12,6 +12,7 @@ import sys
 import time
 from pathlib import Path
 
+import _coredns
 import _node_peer
 import grpc
 from _bare_cri import COMMAND, IMAGE, BareCri
@@ -159,6 +160,8 @@ def main() -> int:
     flags = parser.parse_args()
     if flags.turns < 1:
         parser.error("--turns must be at least 1")
+    if not flags.bare:
+        _coredns.require_program()
     report = Report("node")
     kubelets = () if flags.bare else (_node_peer.KUBELET,)
     layout = bringup.up(LAB, 1, 2, Runtime.CRI, Steps(consoles()[1]), kubelets=kubelets)

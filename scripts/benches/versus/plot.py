@@ -1,30 +1,42 @@
-"""Draws the ratios as bars, with their goals."""
+"""Draws the main costs as bars, in percent of those of Kubernetes."""
 
 from collections.abc import Mapping
 from pathlib import Path
+from statistics import median
 
 from matplotlib.figure import Figure
+from versus.table import Row
+
+LABELS = {
+    "memory when idle": "memory when idle",
+    "memory after the load": "memory with 6,000 pods",
+    "CPU of an idle second": "CPU when idle",
+    "CPU of a start": "CPU to start",
+    "get, 64 clients": "CPU to get a ConfigMap",
+    "create, 64 clients": "CPU to create a ConfigMap",
+    "create a Pod, 64 clients": "CPU to create a Pod",
+    "list of 5,000 pods": "CPU to list 5,000 pods",
+    "watch event, 200 watchers": "CPU to send a watch event",
+    "time to bind 5,000 pods": "time to schedule 5,000 pods",
+}
+"""The rows that are drawn, with their labels."""
 
 
-def draw(
-    ratios: Mapping[str, Mapping[str, float]], goals: Mapping[str, float], peer: str, file: Path
-) -> None:
-    """`ratios` has, for each row, a ratio by the name of the codec."""
-    figure = Figure(figsize=(9, 1.2 + 0.36 * len(ratios)), layout="constrained")
-    axes = figure.add_subplot(xlabel=f"Wherry / {peer}; less is better")
-    rows = list(ratios)
-    for shift, codec in ((-0.2, "JSON"), (0.2, "protobuf")):
-        bars = {
-            at + shift * (len(ratios[row]) > 1): ratios[row][codec]
-            for at, row in enumerate(rows)
-            if codec in ratios[row]
-        }
-        drawn = axes.barh(list(bars), list(bars.values()), height=0.4, label=f"{codec} client")
-        axes.bar_label(drawn, fmt="%.2f", label_type="center", color="white", fontsize=8)
-    places = [rows.index(row) - 0.3 - 0.2 * (len(ratios[row]) > 1) for row in goals]
-    axes.scatter(list(goals.values()), places, s=16, marker="v", color="black", label="goal")
-    axes.axvline(1, color="grey", linewidth=0.8)
-    axes.set_yticks(range(len(rows)), rows)
+def draw(rows: Mapping[str, Row], peer: str, file: Path) -> None:
+    """Draw each median as a bar, and the range of the runs as a line."""
+    percents = {
+        label: [100 * ratio for ratio in rows[name].ratios]
+        for name, label in LABELS.items()
+        if name in rows
+    }
+    figure = Figure(figsize=(8, 1.2 + 0.34 * len(percents)), layout="constrained")
+    axes = figure.add_subplot(xlabel=f"percent of {peer}; less is better")
+    axes.set_title("What a Wherry master costs: median and range of the runs")
+    for label, runs in percents.items():
+        axes.barh(label, median(runs), color="lightsteelblue")
+        axes.plot([min(runs), max(runs)], [label, label], color="black", marker="|")
+        axes.text(max(runs) + 1.5, label, f"{median(runs):.0f} %", va="center")
+    axes.axvline(100, color="grey")
+    axes.set_xlim(0, max(110, 12 + max(map(max, percents.values()))))
     axes.invert_yaxis()
-    figure.legend(loc="outside upper center", ncols=3)
     figure.savefig(file)

@@ -1,0 +1,3 @@
+"""The highest accepted ratio of each row."""
+
+BOUNDS: dict[str, float] = {}
