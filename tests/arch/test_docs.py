@@ -13,7 +13,7 @@ from lablib.cli import cli as lab
 from support import ROOT
 from wherry.cli.main import wherry
 
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "tests/README.md"])
+PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *ROOT.glob("tests/*.md")])
 FILES = [
     path.relative_to(ROOT).as_posix()
     for source in ("proto", "master", "node", "overlay", "scripts", "tests", "examples")

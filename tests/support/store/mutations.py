@@ -3,7 +3,7 @@
 This is the one place where our own code is patched on purpose. Each mutation names what it
 takes away and what is expected to notice: the simulator with so many seeds at most, or a
 scenario of `scenarios*.py` where chance would take too long. The table of them all stands
-in tests/README.md; `test_store_mutations.py` fails when one survives.
+in tests/store.md; `test_store_mutations.py` fails when one survives.
 """
 
 import contextlib

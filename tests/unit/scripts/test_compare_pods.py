@@ -83,7 +83,8 @@ def test_a_missing_killing_event_counts_until_the_burst_is_used_up(normal, compa
 
 
 def test_each_known_difference_has_one_reason_in_the_manual() -> None:
-    page = (PATTERNS.parents[3] / "docs" / "differences.md").read_text()
+    pages = ("docs/differences.md", "tests/compare.md")
+    page = "".join((PATTERNS.parents[3] / name).read_text() for name in pages)
     entries = Known(PATTERNS.read_text()).entries
     assert entries
     assert [entry.reason for entry in entries if page.count(f"\n* {entry.reason}") != 1] == []

@@ -71,7 +71,8 @@ def test_the_manual_excuses_no_grave_fault(line):
 
 
 def test_each_known_difference_has_one_reason_in_the_manual():
-    page = (PATTERNS.parents[2] / "docs" / "differences.md").read_text()
+    pages = ("docs/differences.md", "tests/compare.md")
+    page = "".join((PATTERNS.parents[2] / name).read_text() for name in pages)
     entries = Known(PATTERNS.read_text()).entries
     assert len(entries) > 40
     assert [entry.reason for entry in entries if page.count(f"\n* {entry.reason}") != 1] == []

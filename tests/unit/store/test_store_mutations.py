@@ -1,4 +1,4 @@
-"""Every protection is needed: without it, something here fails. The table: tests/README.md."""
+"""Every protection is needed: without it, something here fails. The table: tests/store.md."""
 
 import inspect
 import re
@@ -11,7 +11,7 @@ from support.store import scenarios, scenarios_disks, scenarios_rollback
 from support.store.mutations import MUTATIONS, SEEDS, Mutation
 
 SCENARIOS = list(dict.fromkeys(one.scenario for one in MUTATIONS if one.scenario is not None))
-README = ROOT / "tests" / "README.md"
+PAGE = ROOT / "tests" / "store.md"
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda one: one.__name__)
@@ -36,6 +36,6 @@ def test_every_scenario_guards_something() -> None:
 
 
 def test_the_table_in_the_readme_is_complete() -> None:
-    rows = re.findall(r"^\| ([^|]+?) \| (scenario|simulator)", README.read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| ([^|]+?) \| (scenario|simulator)", PAGE.read_text(), re.MULTILINE)
     held = {one.name: "scenario" if one.scenario else "simulator" for one in MUTATIONS}
     assert sorted(rows) == sorted(held.items())

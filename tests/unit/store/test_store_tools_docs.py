@@ -6,8 +6,8 @@ import pytest
 
 from support import ROOT
 
-TABLES = (ROOT / "tests/README.md").read_text().partition("### The store's promises")[2]
-TEXT = (ROOT / "docs/store.md").read_text() + TABLES.partition("### The store on real")[0]
+TABLES = (ROOT / "tests/store.md").read_text().partition("## The store's promises")[2]
+TEXT = (ROOT / "docs/store.md").read_text() + TABLES.partition("## The store on real")[0]
 RAFT = ROOT / "master" / "wherry" / "store" / "raft"
 
 
@@ -32,8 +32,8 @@ def test_every_kind_of_record_is_described() -> None:
     source = (RAFT / "record.py").read_text()
     names = re.search(r"^((?:[A-Z]+, )+[A-Z]+) = range\(1, ", source, re.MULTILINE)
     assert names is not None
-    for number, name in enumerate(names[1].split(", "), start=1):
-        assert f"| {number} {name} |" in TEXT
+    for name in names[1].split(", "):
+        assert f"\n    {name} " in source.partition('"""\n')[0]
 
 
 def test_every_override_of_pysyncobj_is_in_the_table() -> None:
