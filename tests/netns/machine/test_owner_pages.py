@@ -402,7 +402,7 @@ def test_registries(machines: Machines) -> None:
         page.type(master, f"wherry image load {file}")
     run_pod(master, "shop", "shop:1")
 
-    page.section = "Mirrors, private authorities, plain HTTP"
+    page.section = "Mirrors, private CAs, plain HTTP"
     write(master, "/root/registries.yaml", example(page))
     master.run("cp", "/var/lib/wherry/pki/ca.crt", "/root")
     page.block(master)
