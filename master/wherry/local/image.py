@@ -56,7 +56,7 @@ def own_name(base: str) -> str:
 
 
 def own_version() -> str:
-    """Return this Wherry's version and revision as one word, such as 0.3.0+5c1e90b2."""
+    """Return this Wherry's version and revision as one word, such as 0.4.0+5c1e90b2."""
     return _one_word(release.describe())
 
 

@@ -41,7 +41,7 @@ HELPERS: Final[Mapping[str, Subject]] = {
 
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 _MAX_NAME = 64 - len(NODE_PREFIX)
-"""A common name has at most 64 characters (X.520, ub-common-name)."""
+"""A common name has at most 64 characters (X.520), and masters of earlier releases sign no more."""
 
 
 def node_subject(name: str, address: str) -> Subject:
