@@ -154,7 +154,7 @@ def _place(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
 def _overflow(left_out: Sequence[Alert]) -> Cause:
     lanes = Counter(alert.cause.lane or "masters and nodes" for alert in left_out)
     most = ", ".join(f"{count} in {lane}" for lane, count in lanes.most_common(3))
-    body = f"Only {MAX_ALERTS} causes get messages, which leaves out {most}. Run 'wherry why -A'."
+    body = f"Only {MAX_ALERTS} causes are alerted on, which omits {most}. Run 'wherry why -A'."
     return Cause(OVERFLOW, OVERFLOW, f"{len(left_out)} more causes", body, lane=_OTHERS)
 
 

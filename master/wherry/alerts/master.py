@@ -47,7 +47,7 @@ class _Process:
         self._elected = False
         self._notifier: Notifier | None = None
         self._objects: Objects | None = None
-        self._heartbeat = Trouble(log, "the heartbeat is answered again")
+        self._heartbeat = Trouble(log, "the heartbeat URL responds again")
 
     def _watch(self, name: str) -> Informer[secrets.Secret]:
         fields = f"metadata.name={name}"

@@ -25,7 +25,9 @@ class _Causes(Collector):
         for labels, count in counts.items():
             broken.add_metric(labels, count)
         yield broken
-        yield GaugeMetricFamily("wherry_alerts_leader", "1 on the master that sends.", value=1)
+        yield GaugeMetricFamily(
+            "wherry_alerts_leader", "1 on the master that sends alerts.", value=1
+        )
 
 
 @contextmanager

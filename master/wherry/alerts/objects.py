@@ -142,7 +142,7 @@ class Objects:
             ) as error:  # an object that breaks the survey must not end the nodes' scan
                 self._scans.pop(OBJECTS, None)
                 if not isinstance(error, WherryError | TimeoutError) and not self.trouble.message:
-                    log.exception("the survey has failed")
+                    log.exception("the scan of the cluster failed")
                 self.trouble.failed(f"cannot read the cluster: {error}")
                 await self._change_server(look)
             busy_s = max(self._least_pause_s(), min(BUSY_FACTOR * cpu_s, MAX_PAUSE_S))

@@ -48,7 +48,7 @@ def parse_settings(data: Mapping[str, bytes]) -> Settings:
         mistakes.append("'heartbeat' must begin with http:// or https://")
         heartbeat = ""
     if not urls and not heartbeat:
-        mistakes.append("'urls' names no destination, so nobody is told")
+        mistakes.append("'urls' names no destination, so no alerts are sent")
     try:
         for_s = parse_duration(text["for"]) if "for" in text else FOR_S
     except ValueError:

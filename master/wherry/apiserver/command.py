@@ -75,14 +75,16 @@ def _seconds(text: str) -> float:
 class Flags:
     """The flags of `wherry apiserver`, named as kube-apiserver's."""
 
-    advertise_address: Annotated[str, "Where others reach us.", Flag(metavar="IP")]
+    advertise_address: Annotated[
+        str, "The address at which others reach this API server.", Flag(metavar="IP")
+    ]
     bind_address: Annotated[str, "Address of the REST and gRPC listeners.", Flag(metavar="IP")] = (
         "0.0.0.0"  # noqa: S104
     )
     floating_address: Annotated[
         tuple[str, ...],
-        "A further IPv4 address of the REST listener, which this machine may have only at times; "
-        "repeat for several.",
+        "An additional IPv4 address of the REST listener, which this machine may not always "
+        "have; repeat for several.",
         Flag(metavar="IP"),
     ] = ()
     secure_port: Annotated[int, PORT, "Kubernetes REST over HTTPS, and gRPC for users."] = 6443
@@ -109,9 +111,7 @@ class Flags:
         "Use only stores or etcd members with this cluster id, in hexadecimal.  [default: that of "
         "the store at unix:///PATH, or of the first that answers]",
     ] = ""
-    etcd_cafile: Annotated[
-        Path | None, FILE, "The authority of etcd.  [default: --client-ca-file]"
-    ] = None
+    etcd_cafile: Annotated[Path | None, FILE, "The CA of etcd.  [default: --client-ca-file]"] = None
     etcd_certfile: Annotated[
         Path | None, FILE, "Client certificate for etcd.  [default: --tls-cert-file]"
     ] = None
@@ -123,8 +123,8 @@ class Flags:
     ] = ""
     refuse_retired_credentials: Annotated[
         bool,
-        "Listen only once the store has confirmed that 'wherry rotate' has not retired this "
-        "server's authority, ServiceAccount key or join token, and that it is not being moved.",
+        "Listen only after the store has confirmed that 'wherry rotate' has not retired this "
+        "server's CA, ServiceAccount key or join token, and that no datastore move is running.",
     ] = False
     service_cluster_ip_range: Annotated[
         str, "Cluster IPs of Services.", Flag(metavar="CIDR[,CIDR]")
@@ -143,15 +143,17 @@ class Flags:
     tls_min_version: Annotated[
         str, click.Choice(list(_TLS_VERSIONS)), "Of --secure-port; --grpc-port always uses TLS 1.3."
     ] = "VersionTLS12"
-    client_ca_file: Annotated[Path, FILE, "Authority of clients."]
+    client_ca_file: Annotated[Path, FILE, "CA of client certificates."]
     cors_allowed_origins: Annotated[
         str,
-        "Origins of web pages that may ask, as '//example.com(:|$)'; each pins the whole host. "
-        "None: no page may.",
+        "Origins allowed to make CORS requests, as '//example.com(:|$)'; each must match the "
+        "whole host. Empty: none.",
         Flag(metavar="REGEX[,REGEX...]", show_default=False),
     ] = ""
     kubelet_client_certificate: Annotated[
-        Path | None, FILE, "Who we are to agents.  [default: the serving certificate]"
+        Path | None,
+        FILE,
+        "Client certificate for connections to agents.  [default: the serving certificate]",
     ] = None
     kubelet_client_key: Annotated[Path | None, FILE, "Its key."] = None
     access: AccessFlags
@@ -181,21 +183,22 @@ class Flags:
         "that mounts its account's token, as pods do unless told otherwise, never starts on a real "
         "node (FailedMount).",
     ] = None
-    service_account_issuer: Annotated[str, "The claim iss of ServiceAccount tokens."] = (
+    service_account_issuer: Annotated[str, "The iss claim of ServiceAccount tokens."] = (
         DEFAULT_ISSUER
     )
     max_connections: Annotated[
         int,
         click.IntRange(1),
-        "Open connections; then the one that has been idle for longest makes room.",
+        "Maximum open connections; beyond it, the one idle for longest is closed.",
     ] = DEFAULT_LIMITS.connections
     max_requests_inflight: Annotated[
         int,
         _COUNT,
-        "Reads answered at once; then 429. Watches, logs and exec are not counted. 0: no limit.",
+        "Maximum concurrent reads; more get 429. Watches, logs and exec are not counted. 0: no "
+        "limit.",
     ] = DEFAULT_LIMITS.in_flight
     max_mutating_requests_inflight: Annotated[
-        int, _COUNT, "Writes answered at once; then 429. 0: no limit."
+        int, _COUNT, "Maximum concurrent writes; more get 429. 0: no limit."
     ] = DEFAULT_LIMITS.mutating_in_flight
     enable_priority_and_fairness: Annotated[
         bool,
@@ -204,21 +207,21 @@ class Flags:
     ] = True
     request_timeout: Annotated[
         float,
-        "How long a request may take that is no watch, log, exec or port-forward; then 504 "
-        "Timeout. A client's ?timeout= may only be shorter.",
+        "Timeout of requests other than watch, log, exec and port-forward; then 504 Timeout. A "
+        "client's ?timeout= may only be shorter.",
         Flag(default="1m0s", metavar="DURATION", parse=_seconds),
     ]
     min_request_timeout: Annotated[
         int,
         _COUNT,
-        "Seconds that a watch lasts at least whose client does not say; up to twice as long, "
-        "to spread their ends out. 0: no limit.",
+        "Minimum seconds that a watch without its own timeout stays open; randomised up to "
+        "twice that, to spread reconnects. 0: no limit.",
     ] = 1800
     workers: Annotated[
         int, click.IntRange(1, 64), "Processes that share the two ports, to use more cores."
     ] = 1
     sibling: Annotated[
-        bool, "Be one of the others of --workers.", Flag("--sibling", hidden=True)
+        bool, "Run as one of the additional processes of --workers.", Flag("--sibling", hidden=True)
     ] = False
 
     @property
@@ -231,7 +234,7 @@ class Flags:
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Serve the Kubernetes API (REST and gRPC) over a store."""
     if flags.workers > 1 and 0 in (flags.secure_port, flags.grpc_port):
-        raise click.UsageError("--workers needs ports that are known: none of them may be 0")
+        raise click.UsageError("--workers needs fixed ports: none of them may be 0")
 
     keep_freed(_KEPT_BYTES)
 

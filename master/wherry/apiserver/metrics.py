@@ -130,17 +130,17 @@ class Metrics(Collector):
         bounds = [*map(floatToGoString, _LIFETIMES), "+Inf"]
         yield HistogramMetricFamily(
             "apiserver_client_certificate_expiration_seconds",
-            "Seconds that the client certificates of requests had left.",
+            "Remaining lifetime, in seconds, of the client certificates of requests.",
             [(b, float(n)) for b, n in zip(bounds, accumulate(self._lifetimes), strict=True)],
             self._lifetimes_s,
         )
         build = GaugeMetricFamily("kubernetes_build_info", "The version.", labels=[*BUILD_LABELS])
         build.add_metric([*BUILD_LABELS.values()], 1)
         yield build
-        yield self._durations("duration", "Seconds until a request was answered.", ())
+        yield self._durations("duration", "Request duration in seconds.", ())
         yield self._durations(
             "sli_duration",
-            "The same, without what lasts as long as it likes.",
+            "Request duration in seconds, excluding long-running requests.",
             ("CONNECT", "WATCH"),
         )
         family = GaugeMetricFamily(
@@ -209,7 +209,7 @@ class Levels(Collector):
         """Yield the gauges as prometheus_client's metric families."""
         inflight = GaugeMetricFamily(
             "apiserver_current_inflight_requests",
-            "Requests being answered, but for those that last as long as they like.",
+            "Requests in flight, excluding long-running ones.",
             labels=["request_kind"],
         )
         inflight.add_metric(["readOnly"], self._flight.reads.count)

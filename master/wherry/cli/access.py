@@ -16,7 +16,8 @@ T = TypeVar("T")
 DataDir = Annotated[
     Path | None,
     DIRECTORY,
-    "That of 'wherry up' on this machine.  [default: ~/.wherry, /var/lib/wherry for root]",
+    "The --data-dir of 'wherry up' on this machine.  [default: ~/.wherry, /var/lib/wherry for "
+    "root]",
 ]
 Namespace = Annotated[str, "The namespace.  [default: the context's]", Flag("-n", "--namespace")]
 
@@ -28,7 +29,7 @@ class Access:
     kubeconfig: Annotated[
         Path | None,
         EXISTING_FILE,
-        "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config, or this master's]",
+        "The kubeconfig file.  [default: $KUBECONFIG, ~/.kube/config, or this master's]",
     ] = None
     context: Annotated[str, "Context of the kubeconfig.  [default: the current one]"] = ""
 

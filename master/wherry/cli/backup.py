@@ -19,7 +19,10 @@ def command(
     file: File,
     data_dir: DataDir = None,
     include: Annotated[
-        tuple[Path, ...], FILE, "A further file to save; repeat for several.", Flag(metavar="FILE")
+        tuple[Path, ...],
+        FILE,
+        "An additional file to save; repeat for several.",
+        Flag(metavar="FILE"),
     ] = (),
 ) -> None:
     """Save the store and every key, token and setting of this master to FILE.

@@ -63,11 +63,11 @@ def link(
     *,
     name: _Peer,
     token: Annotated[
-        str | None, "What the other cluster has printed; '-' reads standard input."
+        str | None, "The token that the other cluster printed; '-' reads standard input."
     ] = None,
     gateways: Annotated[
         tuple[str, ...],
-        "A node that may hold the tunnel.  [default: any]",
+        "A node that may be the tunnel's gateway.  [default: any]",
         Flag("--gateway", metavar="NODE"),
     ] = (),
     endpoints: Annotated[
@@ -138,7 +138,7 @@ def _ttl_s(text: str) -> float:
     except ValueError as error:
         raise ConfigError(f"--ttl: {error}") from error
     if not 0 < seconds <= 365 * 86400:
-        raise ConfigError(f"--ttl {text}: a token without an end, or for over a year, is not made")
+        raise ConfigError(f"--ttl {text}: a token must expire, within a year at most")
     return seconds
 
 
@@ -198,7 +198,7 @@ async def _accept(
     await _nodes(api, gateways)
     other = _collision(token.id, others)
     if other and other.spec.id == token.id and other.spec.listen_port:
-        raise ConfigError("this cluster has made the token: use it in the other one")
+        raise ConfigError("this cluster created the token: use it in the other one")
     if other and (other.spec.id, other.metadata.name) != (token.id, name):
         what = "token" if other.spec.id == token.id else "tunnel addresses"
         raise ConfigError(f"the link {other.metadata.name} has the same {what}: make a new token")
@@ -253,7 +253,7 @@ async def _nodes(api: Api, names: Sequence[str]) -> list[Node]:
     if unknown := set(names) - {node.metadata.name for node in nodes}:
         raise ConfigError(f"--gateway: there is no node {min(unknown)!r}")
     if not nodes:
-        raise ConfigError("the cluster has no node that could hold the tunnel")
+        raise ConfigError("the cluster has no node that could be the tunnel's gateway")
     return [node for node in nodes if not names or node.metadata.name in names]
 
 

@@ -27,7 +27,8 @@ class Consent:
     dry_run: Annotated[bool, "List every change, and make none."] = False
     yes: Annotated[
         bool,
-        "On a terminal, do not ask before data is lost or access returns; also WHERRY_YES=1.",
+        "On a terminal, do not ask before data is lost or revoked access is restored; also "
+        "WHERRY_YES=1.",
         Flag(envvar="WHERRY_YES"),
     ] = False
 
@@ -53,7 +54,7 @@ class Consent:
                 click.echo("\n".join(format_plan(plan, whole=self.dry_run)))
                 news = plan
             elif (news := plan.without(agreed)).consequences:
-                click.echo("The cluster has changed meanwhile, and this is new.")
+                click.echo("The cluster has changed meanwhile; these changes are new.")
                 click.echo("\n".join(format_plan(news, whole=False)))
             raise_refusal(plan, force=force)
             if not (may_ask and news.needs_consent):

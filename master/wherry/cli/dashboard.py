@@ -46,7 +46,8 @@ def command(
 
     def ready(url: str, once: str) -> None:
         click.echo(
-            f"The dashboard is at {url}\nThis URL gives your rights: keep it secret. Ctrl-C ends the dashboard."
+            f"The dashboard is at {url}\nThis URL grants your permissions: keep it secret. "
+            "Ctrl-C stops the dashboard."
         )
         if not no_browser and _has_screen():  # some browsers' commands do not return
             threading.Thread(target=webbrowser.open, args=(once,), daemon=True).start()

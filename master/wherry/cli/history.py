@@ -35,7 +35,7 @@ class Flags:
     namespace: Namespace = ""
     all_namespaces: Annotated[
         bool,
-        "Without an object: in every namespace, and of the cluster.",
+        "Without an object: in every namespace, and cluster-scoped.",
         Flag("-A", "--all-namespaces"),
     ] = False
     routine: Annotated[

@@ -30,7 +30,8 @@ def load(
     file: Annotated[tuple[str, ...], Argument(metavar="IMAGE|FILE...")],
     node: Annotated[tuple[str, ...], "Only to this node; repeat for several."] = (),
     engine: Annotated[
-        Literal["docker", "podman"] | None, "Take IMAGE from it.  [default: the first that has it]"
+        Literal["docker", "podman"] | None,
+        "The engine to take IMAGE from.  [default: the first that has it]",
     ] = None,
     access: Access,
 ) -> None:

@@ -21,7 +21,9 @@ from wherry.process.flags import DIRECTORY, Command, Flag
 @click.command("init", cls=Command)
 def command(
     *,
-    directory: Annotated[Path, DIRECTORY, "Where to write.", Flag("--dir")] = Path("/etc/wherry"),
+    directory: Annotated[Path, DIRECTORY, "The output directory.", Flag("--dir")] = Path(
+        "/etc/wherry"
+    ),
     master: Annotated[tuple[str, ...], "A master; repeat for each.", Flag(metavar="NAME=IP")] = (),
     node: Annotated[tuple[str, ...], "A node; repeat for each.", Flag(metavar="NAME=IP")] = (),
     service_cidr: Annotated[str, SERVICE_HELP] = SERVICE_CIDR,
@@ -29,7 +31,7 @@ def command(
     tls_san: Annotated[tuple[str, ...], SAN_HELP, Flag(metavar="NAME|IP")] = (),
     hollow: Annotated[bool, "Also a certificate for hollow nodes on --node."] = False,
     renew: Annotated[
-        bool, "Issue the certificates of the masters and of each --node anew; the authority stays."
+        bool, "Reissue the certificates of the masters and of each --node; the CA is kept."
     ] = False,
 ) -> None:
     """Create the certificate authority, certificates, tokens and kubeconfig of a cluster."""

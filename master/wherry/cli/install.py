@@ -81,14 +81,13 @@ def command(
     ] = None,
     rehearse: Annotated[
         bool,
-        "With --restore: beside the living cluster. Saves nothing, and starts pods only when asked.",
+        "With --restore: while the original cluster still runs. Saves nothing, and starts pods "
+        "only when asked.",
     ] = False,
     keep_nodes: Annotated[
-        bool, "With --restore: bring no claims here from other nodes, also if those do not answer."
+        bool, "With --restore: do not move PVCs here from other nodes, even if those do not answer."
     ] = False,
-    force: Annotated[
-        bool, "With --restore: even if a majority of the old masters answers."
-    ] = False,
+    force: Annotated[bool, "With --restore: even if a quorum of the old masters answers."] = False,
     etcd_objects: EtcdObjectsFlag = None,
     registry_mirror: Annotated[
         str | None,
@@ -97,7 +96,7 @@ def command(
     ] = None,
     daily_backup: Annotated[
         str | None,
-        "On a master: save it to DIR now and every night, by a systemd timer; '' ends that.",
+        "On a master: save it to DIR now and every night, by a systemd timer; '' turns that off.",
         Flag(metavar="DIR"),
     ] = None,
     firewall: Annotated[
@@ -108,7 +107,7 @@ def command(
     ignore_check: Annotated[
         tuple[str, ...],
         click.Choice(list(checks.CHECKS)),
-        "Go on although this check fails; repeat for several.",
+        "Continue even if this check fails; repeat for several.",
         Flag(metavar="NAME"),
     ] = (),
     timeout_s: Annotated[
@@ -296,7 +295,7 @@ def _review_archive(
         installer.performer.perform(recovered.restic_steps(wanted, facts))
     elif "restic" not in facts.programs:
         click.echo(
-            "warning: what is lost or returns is unknown: install restic to see it", err=True
+            "warning: cannot tell what is lost or restored: install restic to see it", err=True
         )
         return None
 
@@ -372,7 +371,7 @@ def _recovery(file: Path | None, server: str | None, *, has_flags: bool) -> Reco
             raise click.UsageError("--rehearse, --keep-nodes and --force need --restore FILE")
         return None
     if server is not None:
-        raise click.UsageError("--restore makes the first master, and the others --join it")
+        raise click.UsageError("--restore creates the first master, and the others --join it")
     recovery = read_config(file, Recovery)
     parse_location(recovery.location)
     return recovery
@@ -401,7 +400,7 @@ def _check(wanted: Wanted, facts: Facts, ignored: tuple[str, ...], said: set[str
             click.echo(f"warning: {finding.message}", err=True)
     if failed:
         raise ConfigError(
-            f"nothing was installed:{''.join(failed)}\nto go on anyway: --ignore-check NAME"
+            f"nothing was installed:{''.join(failed)}\nto continue anyway: --ignore-check NAME"
         )
 
 

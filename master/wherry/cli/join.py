@@ -21,8 +21,8 @@ def command(
     directory: Annotated[
         Path | None,
         DIRECTORY,
-        "Where to write; the --data-dir of 'wherry up'.  [default: the installation's, or "
-        "/var/lib/wherry]",
+        "The output directory; the --data-dir of 'wherry up'.  [default: the installation's, "
+        "or /var/lib/wherry]",
         Flag("--dir", "--data-dir"),
     ] = None,
     roles: Annotated[
@@ -34,7 +34,7 @@ def command(
     name: Annotated[str, "The node's name.  [default: the host name]"] = "",
     address: Annotated[
         str,
-        "Where others reach it.  [default: our address on the way to the server]",
+        "The address at which others reach it.  [default: the one that routes to the server]",
         Flag(metavar="IP"),
     ] = "",
     timeout_s: Annotated[

@@ -227,7 +227,7 @@ def build(*, _config: Config = None, base_image: Base = BASE, engine: Program = 
 def _choose_image(engine: Engine, given: str, base: str) -> tuple[str, str]:
     """Return the node image, which is this Wherry's unless one is `given`, and its version."""
     if given.startswith("-"):
-        raise ConfigError(f"--image {given!r} is no image's name")
+        raise ConfigError(f"--image {given!r} is not a valid image name")
     if given:
         return given, version_in(engine, given)
     return node_image(engine, base, _say), own_version()
@@ -269,7 +269,7 @@ def _find(program: str | None, name: str, machine: str | None = None) -> tuple[L
     if found is None:
         raise ConfigError(_no_cluster(program, name))
     if machine and machine not in found.parts:
-        raise ConfigError(f"{name} has no machine {machine!r}, but {', '.join(found.parts)}")
+        raise ConfigError(f"{name} has no machine {machine!r}; it has {', '.join(found.parts)}")
     return found, machine or ""
 
 
@@ -280,6 +280,6 @@ def _no_cluster(program: str | None, name: str) -> str:
 
 def _without_quorum(found: LocalCluster) -> str:
     return (
-        "no majority of the masters runs, so the API does not answer; pods on running machines go "
-        f"on. To start all: wherry local start {found.name}"
+        "the masters have no quorum, so the API does not answer; pods on running machines keep "
+        f"running. To start all: wherry local start {found.name}"
     )

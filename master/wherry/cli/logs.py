@@ -75,9 +75,9 @@ def command(
     tail: Annotated[
         int,
         click.IntRange(-1, _MOST_TAIL),
-        "Only so many of the last lines, of all pods together; -1 for all.",
+        "Only this many of the last lines, of all pods together; -1 for all.",
     ] = -1,
-    follow: Annotated[bool, "Go on with new lines and new pods.", Flag("-f", "--follow")] = False,
+    follow: Annotated[bool, "Follow new lines and new pods.", Flag("-f", "--follow")] = False,
     timestamps: Annotated[bool, "Begin each line with its time."] = False,
     output: Annotated[
         Literal["text", "json", "raw"],

@@ -23,9 +23,12 @@ from wherry.process.flags import FILE, File, Flag, Group, Word
 from wherry.system.text import read_text
 
 _S3_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
-_VERIFIES: Final = "each claim's backup is downloaded and verified about monthly; if downloads cost money, give --no-verify"
+_VERIFIES: Final = (
+    "each PVC's backup is downloaded and verified about monthly; if downloads cost money, give "
+    "--no-verify"
+)
 _DOES_NOT_VERIFY: Final = (
-    "no backup is verified; --verify downloads and checks each claim's about monthly"
+    "no backup is verified; --verify downloads and checks each PVC's about monthly"
 )
 _COUNT: Final = click.IntRange(min=0)
 
@@ -41,23 +44,23 @@ def setup(
     location: Word,
     file: File,
     cacert: Annotated[
-        Path | None, FILE, "The authority of an S3 or REST server, if it is private."
+        Path | None, FILE, "The CA of an S3 or REST server, if it is private."
     ] = None,
     ssh_key: Annotated[Path | None, FILE, "For SFTP: a private key without a passphrase."] = None,
     known_hosts: Annotated[
         Path | None, FILE, "For SFTP: the server's key, as ssh-keyscan prints it."
     ] = None,
     time: Annotated[
-        str | None, "Of the nightly run, in UTC.  [default: 03:00]", Flag(metavar="HH:MM")
+        str | None, "Time of the nightly backup, in UTC.  [default: 03:00]", Flag(metavar="HH:MM")
     ] = None,
     keep_daily: Annotated[
-        int | None, click.IntRange(min=1), "Days with a backup.  [default: 7]"
+        int | None, click.IntRange(min=1), "Daily backups to keep.  [default: 7]"
     ] = None,
-    keep_weekly: Annotated[int | None, _COUNT, "Weeks with a backup.  [default: 4]"] = None,
-    keep_monthly: Annotated[int | None, _COUNT, "Months with a backup.  [default: 6]"] = None,
+    keep_weekly: Annotated[int | None, _COUNT, "Weekly backups to keep.  [default: 4]"] = None,
+    keep_monthly: Annotated[int | None, _COUNT, "Monthly backups to keep.  [default: 6]"] = None,
     verify: Annotated[
         bool | None,
-        "Download and check each claim's backup about monthly.  [default: yes for a new location]",
+        "Download and check each PVC's backup about monthly.  [default: yes for a new location]",
         Flag("--verify/--no-verify"),
     ] = None,
     access: Access,
@@ -72,7 +75,7 @@ def setup(
     if time and not re.fullmatch(r"([01]\d|2[0-3]):[0-5]\d", time):
         raise click.BadParameter("write it as 03:00", param_hint="--time")
     if location.startswith("/") and not Path(location).is_dir():
-        raise ConfigError(f"{location} is no directory: mount the share there, on every machine")
+        raise ConfigError(f"{location} is not a directory: mount the share there, on every machine")
     files = {"ca.crt": cacert, "ssh-key": ssh_key, "known_hosts": known_hosts}
     login = {key: read_text(path).strip() + "\n" for key, path in files.items() if path}
     if location.startswith("s3:"):
@@ -90,11 +93,11 @@ def setup(
     async def run(api: RestApi) -> None:
         done = await set_up(api, location, file, login, given)
         click.echo(f"backups go to {shown(location)}")
-        click.echo(f"{file} opens all of them: keep it safe, away from the cluster's machines")
+        click.echo(f"{file} decrypts all of them: keep it safe, away from the cluster's machines")
         click.echo(_VERIFIES if done.verifies else _DOES_NOT_VERIFY)
         if done.unsaved:
             click.echo(
-                f"warning: this location has no backup of {len(done.unsaved)} claim(s) that had "
+                f"warning: this location has no backup of {len(done.unsaved)} PVC(s) that had "
                 f"one, such as {done.unsaved[0]}: run 'wherry volume backup --all'. To keep "
                 "the earlier backups instead, copy them into an empty location, and name that",
                 err=True,
@@ -106,7 +109,10 @@ def setup(
 
     access.run(run)
     if location.startswith("/") and Path(location).stat().st_dev == Path("/").stat().st_dev:
-        click.echo(f"warning: {location} is on this machine's system disk, and no share", err=True)
+        click.echo(
+            f"warning: {location} is on this machine's system disk, not on a network share",
+            err=True,
+        )
 
 
 @command.command()

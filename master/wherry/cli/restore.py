@@ -25,7 +25,8 @@ def command(
     data_dir: Annotated[
         Path | None,
         DIRECTORY,
-        "Empty, or a stopped master's.  [default: ~/.wherry, /var/lib/wherry for root]",
+        "An empty directory, or a stopped master's.  [default: ~/.wherry, /var/lib/wherry for "
+        "root]",
     ] = None,
     name: Annotated[str, "This master's name.  [default: that of the saved one]"] = "",
     address: Annotated[str, "The address others reach it at.  [default: the saved one]"] = "",
@@ -39,7 +40,8 @@ def command(
         "Keep this master's keys, certificates, tokens and encryption keys, as after a 'wherry rotate'.",
     ] = False,
     force: Annotated[
-        bool, "Even if a majority of the old cluster answers, or revoked credentials return."
+        bool,
+        ("Even if a quorum of the old cluster answers, or revoked credentials become valid again."),
     ] = False,
     consent: Consent,
 ) -> None:

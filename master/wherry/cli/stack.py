@@ -50,9 +50,11 @@ class _Project:
         "A Compose file; later ones override earlier ones.",
         Flag("-c", "--compose-file"),
     ]
-    profiles: Annotated[tuple[str, ...], "Also this profile's services.", Flag("--profile")] = ()
+    profiles: Annotated[
+        tuple[str, ...], "Also deploy this profile's services.", Flag("--profile")
+    ] = ()
     env_files: Annotated[
-        tuple[Path, ...], EXISTING_FILE, "Variables, instead of .env.", Flag("--env-file")
+        tuple[Path, ...], EXISTING_FILE, "File with variables, instead of .env.", Flag("--env-file")
     ] = ()
     uploads: Annotated[
         tuple[Path, ...],
@@ -66,7 +68,7 @@ class _Project:
         "With --node: only bind mounts of this path, and below it, are the node's.",
         Flag("--node-path"),
     ] = ()
-    volume_size: Annotated[str, "What a new claim requests."] = "1Gi"
+    volume_size: Annotated[str, "The storage size that a new PVC requests."] = "1Gi"
 
 
 @click.group("stack", cls=Group)
@@ -163,7 +165,7 @@ def ps(*, name: _Name, access: Access) -> None:
 def rm(
     *,
     name: _Name,
-    volumes: Annotated[bool, "Also delete its claims, and so their data."] = False,
+    volumes: Annotated[bool, "Also delete its PVCs, and so their data."] = False,
     timeout: _Timeout = 900,
     access: Access,
 ) -> None:

@@ -26,15 +26,17 @@ def create(
     *,
     role: Annotated[
         Literal["node", "master"],
-        "What the machine with this token can become. A master's opens all keys of the cluster.",
+        "The role that a machine with this token can take. A master token gives access to all "
+        "keys of the cluster.",
     ] = "node",
     ttl: Annotated[str, "How long it can be used.  [default: node 24h, master 2h]"] = "",
     data_dir: Annotated[
         Path | None,
         DIRECTORY,
-        "That of 'wherry up' on this master.  [default: the installation's, or /var/lib/wherry]",
+        "The --data-dir of 'wherry up' on this master.  [default: the installation's, or "
+        "/var/lib/wherry]",
     ] = None,
-    print_join_command: Annotated[bool, "Print all that the machine has to run."] = False,
+    print_join_command: Annotated[bool, "Print the whole command to run on the machine."] = False,
 ) -> None:
     """Print a new token for 'wherry join'. Run it on a master, as the user who runs 'wherry up'."""
     try:
@@ -42,7 +44,7 @@ def create(
     except ValueError as error:
         raise ConfigError(f"--ttl: {error}") from error
     if ttl_s <= 0:
-        raise ConfigError(f"--ttl {ttl}: a token without an end cannot be made here")
+        raise ConfigError(f"--ttl {ttl}: a token that never expires cannot be created here")
     directory = data_dir or (default_directory() if installed_directory() else paths.DATA)
     token, address = create_token(directory, role, ttl_s)
     as_master = " --role master" if role == "master" else ""

@@ -108,7 +108,7 @@ def list_users(*, access: Access) -> None:
     """Show each user's namespaces and roles, also those from bindings that others made."""
     rows = access.run(_rows)
     if not rows:
-        _note("There are no users: 'wherry user add' makes one")
+        _note("There are no users: 'wherry user add' creates one")
         return
     click.echo(
         "\n".join(format_columns([("USER", "NAMESPACE", "ROLE", "FENCED", "BINDING"), *rows]))
@@ -144,7 +144,7 @@ async def _add(config: ClientConfig, name: str, namespace: str, role: str) -> st
 
 async def _wait_for_token(api: RestApi, config: ClientConfig, name: str, namespace: str) -> str:
     """Return a token that the API server accepts; a restore may have left one of a retired key."""
-    await _until(lambda: _token(api, name), "the controller manager made no token")
+    await _until(lambda: _token(api, name), "the controller manager created no token")
     now = asyncio.get_running_loop().time
     first, dead_at = await _get(api, kinds.SECRET, name, fence.USERS), now() + _LAG_S
 
@@ -185,7 +185,7 @@ async def _keep_namespace(api: RestApi, namespace: str) -> None:
         quota = await _get(api, kinds.RESOURCE_QUOTA, fence.LIMITS, namespace)
         return "counted" if "status" in quota and "used" in quota["status"] else ""
 
-    await _until(counted, f"the controller manager gave namespace {namespace} no quota")
+    await _until(counted, f"the controller manager created no quota in namespace {namespace}")
 
 
 async def _keep_account(api: RestApi, name: str, edited: str) -> None:

@@ -56,13 +56,13 @@ _PLUGIN: Final = "kubectl why"
 class _Kubectl:
     """kubectl's flags that override the kubeconfig."""
 
-    cluster: Annotated[str, "As kubectl's: a cluster of the kubeconfig."] = ""
-    user: Annotated[str, "As kubectl's: a user of the kubeconfig."] = ""
-    server: Annotated[str, "As kubectl's: the API server's URL.", Flag("-s", "--server")] = ""
-    token: Annotated[str, "As kubectl's: a bearer token."] = ""
-    as_user: Annotated[str, "As kubectl's: the user to impersonate.", Flag("--as")] = ""
-    as_group: Annotated[tuple[str, ...], "As kubectl's: a group to impersonate."] = ()
-    as_uid: Annotated[str, "As kubectl's: the UID to impersonate."] = ""
+    cluster: Annotated[str, "As in kubectl: a cluster of the kubeconfig."] = ""
+    user: Annotated[str, "As in kubectl: a user of the kubeconfig."] = ""
+    server: Annotated[str, "As in kubectl: the API server's URL.", Flag("-s", "--server")] = ""
+    token: Annotated[str, "As in kubectl: a bearer token."] = ""
+    as_user: Annotated[str, "As in kubectl: the user to impersonate.", Flag("--as")] = ""
+    as_group: Annotated[tuple[str, ...], "As in kubectl: a group to impersonate."] = ()
+    as_uid: Annotated[str, "As in kubectl: the UID to impersonate."] = ""
     certificate_authority: Annotated[Path | None, FILE, "As kubectl's."] = None
     client_certificate: Annotated[Path | None, FILE, "As kubectl's."] = None
     client_key: Annotated[Path | None, FILE, "As kubectl's."] = None
@@ -123,16 +123,16 @@ class _Flags:
     protocol: Annotated[
         str | None,
         click.Choice(["TCP", "UDP", "SCTP"], case_sensitive=False),
-        "Of the connection.  [default: the port's, or TCP]",
+        "Protocol of the connection.  [default: the port's, or TCP]",
     ] = None
-    method: Annotated[str | None, "Of the HTTP request, for a mesh.  [default: GET]"] = None
-    path: Annotated[str | None, "Of the HTTP request, for a mesh.  [default: /]"] = None
+    method: Annotated[str | None, "Method of the HTTP request, for a mesh.  [default: GET]"] = None
+    path: Annotated[str | None, "Path of the HTTP request, for a mesh.  [default: /]"] = None
     header: Annotated[
         tuple[str, ...],
-        "Of the HTTP request, for a mesh; may be repeated.",
+        "A header of the HTTP request, for a mesh; may be repeated.",
         Flag(metavar="NAME:VALUE"),
     ] = ()
-    connect: Annotated[bool, "Also try one real TCP connection; needs the right to exec."] = False
+    connect: Annotated[bool, "Also try one real TCP connection; needs permission to exec."] = False
     exit_code: Annotated[
         bool, "Exit with 3 if the answer is broken, and with 4 if it is waiting."
     ] = False
@@ -211,7 +211,7 @@ def kubectl_plugin() -> None:
 
 def _check(flags: _Flags, words: tuple[str, ...]) -> None:
     if bool(flags.source) != bool(flags.target):
-        raise ConfigError("--from and --to need each other")
+        raise ConfigError("--from and --to must be given together")
     types, named = parse_objects(words)
     if sum(map(bool, (named, flags.source, flags.all_namespaces))) > 1:
         raise ConfigError("give only one of TYPE/NAME, --from and --all-namespaces")

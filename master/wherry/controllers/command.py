@@ -53,18 +53,19 @@ class AutoscalerFlags:
 
     horizontal_pod_autoscaler_sync_period: Annotated[
         float,
-        "Time between two looks at the metrics of an autoscaler.",
+        "Interval at which an autoscaler's metrics are read.",
         Flag(default="15s", parse=_duration),
     ]
     horizontal_pod_autoscaler_downscale_stabilization: Annotated[
         float,
-        "An autoscaler scales down only to the most replicas that its metrics asked for in this time.",
+        "An autoscaler scales down only to the highest replica count recommended within this "
+        "window.",
         Flag(default="5m0s", parse=_duration),
     ]
     horizontal_pod_autoscaler_tolerance: Annotated[
         float,
         click.FloatRange(min=0),
-        "How far usage may be from its target without a change, as a share of it.",
+        "How far usage may be from its target without a change, as a fraction of the target.",
     ] = 0.1
     horizontal_pod_autoscaler_cpu_initialization_period: Annotated[
         float,
@@ -100,7 +101,7 @@ class IpamFlags:
 
     allocate_node_cidrs: Annotated[
         bool,
-        "Give each Node a subnet of --cluster-cidr as its podCIDR. Not beside the overlay.",
+        "Give each Node a subnet of --cluster-cidr as its podCIDR. Not together with the overlay.",
         Flag(is_flag=False, flag_value=True, type=click.BOOL, metavar="[true|false]"),
     ] = False
     cluster_cidr: Annotated[str, "Pod addresses.", Flag(metavar="CIDR[,CIDR]")] = "10.244.0.0/16"
@@ -110,7 +111,9 @@ class IpamFlags:
         "Prefix length of a node's IPv4 subnet.",
         Flag("--node-cidr-mask-size-ipv4", "--node-cidr-mask-size"),
     ] = 24
-    node_cidr_mask_size_ipv6: Annotated[int, click.IntRange(1, 126), "The same for IPv6."] = 64
+    node_cidr_mask_size_ipv6: Annotated[
+        int, click.IntRange(1, 126), "Prefix length of a node's IPv6 subnet."
+    ] = 64
 
     def ranges(self) -> tuple[PodRange, ...]:
         """Return the ranges from which nodes get podCIDRs; none without `--allocate-node-cidrs`."""
@@ -141,7 +144,9 @@ class Flags:
     autoscaler: AutoscalerFlags
     ipam: IpamFlags
     manifests: Annotated[
-        Path | None, DIRECTORY, "Apply the YAML and JSON files in it, whenever they change."
+        Path | None,
+        DIRECTORY,
+        "Apply the YAML and JSON files in this directory, whenever they change.",
     ] = None
     manifests_masters: Annotated[
         Path | None,
@@ -152,7 +157,7 @@ class Flags:
     ] = None
     node_monitor_grace_period: Annotated[
         float,
-        "Silence after which a node is not ready.",
+        "Time without a heartbeat after which a node is NotReady.",
         Flag(default="50s", parse=_duration),
     ]
     node_startup_grace_period: Annotated[
@@ -173,13 +178,13 @@ class Flags:
     unhealthy_zone_threshold: Annotated[
         float,
         click.FloatRange(0, 1),
-        "Share of nodes, at least 3, that are not ready in an unhealthy zone.",
+        "Fraction of NotReady nodes, at least 3, that makes a zone unhealthy.",
     ] = 0.55
     large_cluster_size_threshold: Annotated[
-        int, click.IntRange(min=0), "Nodes of a zone, up to which it is small."
+        int, click.IntRange(min=0), "A zone with at most this many nodes counts as small."
     ] = 50
     terminated_pod_gc_threshold: Annotated[
-        int, click.IntRange(min=0), "Ended pods that may stay; 0 for any number."
+        int, click.IntRange(min=0), "Terminated pods to keep; 0 for no limit."
     ] = 12500
     pv_recycler_image: Annotated[
         str, "Image with find and rm, to empty a volume whose reclaim policy is Recycle."
@@ -187,7 +192,7 @@ class Flags:
     service_lb_reserved_port: Annotated[
         tuple[int, ...],
         click.IntRange(1, 65535),
-        "A further port that no load balancer gets on the nodes' addresses.",
+        "An additional port that no load balancer gets on the nodes' addresses.",
     ] = ()
     service_lb_reserved_address: Annotated[
         tuple[str, ...],
@@ -197,7 +202,7 @@ class Flags:
     kube_root_ca_file: Annotated[
         Path | None,
         FILE,
-        "Authority that every namespace gets as ConfigMap kube-root-ca.crt.",
+        "CA that every namespace gets as ConfigMap kube-root-ca.crt.",
     ] = None
     service_account_private_key_file: Annotated[
         Path | None,
@@ -212,12 +217,12 @@ class Flags:
         Flag(metavar="NAME=SOCKET"),
     ] = ()
     cluster_signing_cert_file: Annotated[
-        Path | None, FILE, "Authority that signs approved certificate requests."
+        Path | None, FILE, "CA that signs approved certificate requests."
     ] = None
     cluster_signing_key_file: Annotated[Path | None, FILE, "Its key."] = None
     cluster_signing_duration: Annotated[
         float,
-        "The longest life of a certificate that it signs.",
+        "The maximum lifetime of a certificate that it signs.",
         Flag(default="8760h0m0s", parse=_duration),
     ]
 

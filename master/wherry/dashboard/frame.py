@@ -34,7 +34,7 @@ PAGES: Final = (
 _RIGHTS_EVERY_S: Final = 5.0
 _REFUSED: Final = (
     "The API server no longer accepts your credentials. Renew them in the kubeconfig, and the "
-    "dashboard goes on"
+    "dashboard reconnects"
 )
 
 
@@ -143,7 +143,8 @@ class Frame:
                             else:
                                 icon("cloud_off")
                                 text(
-                                    f"The API server is away, and what you see may be old: {shown}"
+                                    "The API server is unreachable, and what you see may be "
+                                    f"old: {shown}"
                                 )
             await asyncio.sleep(0.5)
 

@@ -101,10 +101,10 @@ class Guard:
                 "The dashboard answers only at 127.0.0.1 and localhost: forward a local port to it"
             )
         if headers.getlist("origin") not in ([], [f"http://{host}"]):
-            return "The dashboard answers only its own page"
+            return "The dashboard accepts requests only from its own page"
         foreign = headers.get("sec-fetch-site") in ("cross-site", "same-site")
         if foreign and headers.get("sec-fetch-dest") != "document":  # a link may lead here
-            return "The dashboard answers only its own page"
+            return "The dashboard accepts requests only from its own page"
         carries_data = scope["type"] == "websocket" or scope["path"].startswith(SOCKET_PATH)
         if carries_data and not _same(query.get("key", ""), self.key):
             return "The key is missing: open the URL that 'wherry dashboard' printed"

@@ -28,7 +28,7 @@ from wherry.explain.reader import Source as Evidence
 
 T = TypeVar("T")
 log = logging.getLogger(__name__)
-_BUG: Final = "This is a fault of the dashboard; its terminal has the details."
+_BUG: Final = "This is a bug in the dashboard; its terminal has the details."
 
 
 class Window(Protocol):

@@ -22,7 +22,7 @@ def explain_certificate(record: ManagedCertificate, _reader: CachedReader) -> An
     ready, failed = (find(record.status.conditions, name) for name in ("Ready", "Failed"))
     if ready is None or failed is None:
         return Answer(
-            about, FINE, "Ready", "is named by no Ingress or Gateway, and will be deleted"
+            about, FINE, "Ready", "is not referenced by any Ingress or Gateway, and will be deleted"
         )
     if failed.status == "True":
         helps = record.status.remedy or ""
@@ -31,7 +31,7 @@ def explain_certificate(record: ManagedCertificate, _reader: CachedReader) -> An
         )
         return Answer(about, BROKEN, "CertificateNotIssued", cause, helps)
     if ready.status != "True":
-        then = "the add-on acme writes the Secret when lego has got the certificate"
+        then = "the add-on acme writes the Secret when lego has obtained the certificate"
         return Answer(about, WAITING, "CertificateOrdered", "is being ordered", next=then)
     return Answer(about, FINE, "Ready", f"is issued: {ready.message}")
 

@@ -334,7 +334,7 @@ def _with_maker(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
     """Point from a missing or outdated Secret to the custom object that writes it."""
     if (maker := links.maker_of(answer.about, reader)) is None:
         return answer
-    answer = replace(answer, helps=f"{maker} writes it, so look there", fix=None)
+    answer = replace(answer, helps=f"{maker} manages it, so check there", fix=None)
     if found := _failing([maker], reader, chain):
         return replace(answer, helps="", because=tuple(found))
     return answer

@@ -35,7 +35,7 @@ _PATIENCE_S: Final = 120.0
 """A provisioner that has said nothing for so long is taken to be absent."""
 _MAX_VOLUMES: Final = 2
 _IS_DEFAULT: Final = "storageclass.kubernetes.io/is-default-class"
-_CREATE: Final = "create a PersistentVolume of the claim's class, size and access modes"
+_CREATE: Final = "create a PersistentVolume of the PVC's class, size and access modes"
 
 
 def broken_claims(pod: Pod, reader: CachedReader) -> tuple[Answer, ...]:
@@ -55,7 +55,7 @@ def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     events = tuple(reader.events(claim.metadata))
     about, name = Ref.of(PERSISTENT_VOLUME_CLAIM, claim.metadata), claim.spec.volume_name
     if claim.status.phase == "Lost":
-        helps = "create the volume again, or delete the claim and create a new one"
+        helps = "recreate the volume, or delete the PVC and create a new one"
         answer = Answer(about, BROKEN, "VolumeLost", f"has lost its volume {name}", helps)
     elif claim.status.phase == "Bound":
         answer = _bound(about, name, reader)
@@ -97,7 +97,7 @@ def _bound(about: Ref, name: str, reader: CachedReader) -> Answer:
                 BROKEN,
                 "VolumeNodeNotFound",
                 f"is bound to {ref}, whose nodeAffinity ({said}) matches no node",
-                "bring that node back. If its data is lost, delete the claim and then its pod",
+                "bring that node back. If its data is lost, delete the PVC and then its pod",
                 culprit=ref,
             )
     return Answer(about, FINE, "Bound", f"is bound to volume {name}")
@@ -162,7 +162,10 @@ def other_class(claim: Ref, reader: CachedReader) -> Remedy:
     names = usual or [each.name for each in classes]
     if not names:
         return Remedy("create that StorageClass, and install its provisioner")
-    helps = f"create that StorageClass, or create the claim again with storageClassName {' or '.join(names[:3])}"
+    helps = (
+        "create that StorageClass, or create the PVC again with storageClassName "
+        f"{' or '.join(names[:3])}"
+    )
     return Remedy(
         helps,
         fix.set_fields(claim, {"spec.storageClassName": names[0]}, reader)
@@ -183,12 +186,10 @@ def _beside_volume(
         if candidates(structs.replace(claim, spec=spec), [volume]):
             name = f"persistentvolume/{volume.metadata.name}"
             cause = (
-                f'{answer.cause}. {name} would fit, but has class "{volume.class_name}", and the '
-                f'claim "{claim.class_name}"'
+                f'{answer.cause}. {name} would fit, but has class "{volume.class_name}", and '
+                f'the PVC "{claim.class_name}"'
             )
-            helps = (
-                f'for {name}, create the claim again with storageClassName: "{volume.class_name}"'
-            )
+            helps = f'for {name}, create the PVC again with storageClassName: "{volume.class_name}"'
             return replace(
                 answer, cause=cause, helps="; or, ".join(filter(None, (answer.helps, helps)))
             )
@@ -215,7 +216,10 @@ def _provisioned(
         if users:
             helps = "use a nodeSelector instead of nodeName, so that the scheduler places the pod"
             return replace(told, state=BROKEN, reason="WaitForFirstConsumer", helps=helps)
-        helps = f"nothing is needed if a pod comes later: class {of.metadata.name} binds a claim at its first use"
+        helps = (
+            f"nothing is needed if a pod comes later: class {of.metadata.name} binds a PVC at its "
+            "first use"
+        )
         return replace(told, state=HINT, reason="WaitForFirstConsumer", helps=helps)
     old = reader.now - parse_time(meta.creation_timestamp or "1970-01-01T00:00:00Z") > _PATIENCE_S
     own = reader.is_wherry and provisioner in (
@@ -236,7 +240,7 @@ def _provisioned(
             BROKEN,
             "ProvisionerNotFound",
             f"is Pending: {ref} names the provisioner {provisioner}, which does not answer in this cluster",
-            "install that provisioner, or create the claim again with another class",
+            "install that provisioner, or create the PVC again with another class",
             culprit=ref,
         )
     return told
@@ -261,7 +265,7 @@ def _binding(ref: Ref, volume: PersistentVolume, reader: CachedReader) -> Fix | 
     if claim is None:
         return None
     if volume.status.phase == "Released":
-        caution = f"the next claim gets the data of the deleted claim {volume.claim_key}"
+        caution = f"the next PVC gets the data of the deleted PVC {volume.claim_key}"
         freed = fix.patch(
             Ref.of(PERSISTENT_VOLUME, volume.metadata),
             {"spec": {"claimRef": None}},
@@ -275,7 +279,7 @@ def _binding(ref: Ref, volume: PersistentVolume, reader: CachedReader) -> Fix | 
         ("spec.accessModes", modes, structs.replace(claim.spec, access_modes=modes)),
     ):
         if candidates(structs.replace(claim, spec=spec), [volume]):
-            caution = f"the claim gets whatever data persistentvolume/{volume.metadata.name} holds"
+            caution = f"the PVC gets whatever data persistentvolume/{volume.metadata.name} holds"
             return fix.set_fields(ref, {field: value}, reader, caution)
     return None
 
@@ -303,9 +307,9 @@ def _misfit(claim: PersistentVolumeClaim, volume: PersistentVolume) -> tuple[str
     subject = f"persistentvolume/{name}"
     if volume.status.phase == "Released":
         helps = f"remove spec.claimRef from {subject}"
-        return f"{subject} is Released: it still names the deleted claim {volume.claim_key}", helps
+        return f"{subject} is Released: it still names the deleted PVC {volume.claim_key}", helps
     if has.claim_ref is not None and not volume.names(claim.metadata):
-        return f"{subject} belongs to the claim {volume.claim_key}", _CREATE
+        return f"{subject} belongs to the PVC {volume.claim_key}", _CREATE
     why = mismatch(volume, claim)
     compared = {
         "small": (has.capacity.get("storage"), wants.resources.requests.get("storage")),
@@ -313,10 +317,10 @@ def _misfit(claim: PersistentVolumeClaim, volume: PersistentVolume) -> tuple[str
         "volumeMode": (has.volume_mode, wants.volume_mode),
         "accessMode": (",".join(has.access_modes), ",".join(wants.access_modes)),
     }
-    helps = "correct the volume, or create the claim again so that they agree"
+    helps = "correct the volume, or create the PVC again so that they agree"
     for word, (offered, asked) in compared.items():
         if word in why:
-            return f"{subject} has {offered}, while the claim asks for {asked}", helps
+            return f"{subject} has {offered}, while the PVC asks for {asked}", helps
     if not why and wants.selector and not wants.selector.compiled().matches(volume.metadata.labels):
-        why = "its labels do not match the claim's selector"
+        why = "its labels do not match the PVC's selector"
     return (f"{subject} does not fit: {why}", helps) if why else None

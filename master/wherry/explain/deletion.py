@@ -33,10 +33,10 @@ _BUILT_IN: Final = {
     _FOREGROUND: "the garbage collector deletes the objects that it owns first",
     "orphan": "the garbage collector releases the objects that it owns first",
     "batch.kubernetes.io/job-tracking": "the Job controller counts the pod first",
-    "kubernetes.io/pvc-protection": "it goes when no pod uses it",
-    "kubernetes.io/pv-protection": "it goes when no claim is bound to it",
-    "kubernetes.io/vac-protection": "it goes when no volume or claim names it",
-    "resource.kubernetes.io/delete-protection": "it goes when no pod uses its devices",
+    "kubernetes.io/pvc-protection": "it is removed when no pod uses it",
+    "kubernetes.io/pv-protection": "it is removed when no PVC is bound to it",
+    "kubernetes.io/vac-protection": "it is removed when no volume or PVC references it",
+    "resource.kubernetes.io/delete-protection": "it is removed when no pod uses its devices",
 }
 """The finalizers of Kubernetes' own controllers, each with the event that it waits for."""
 _OWNED: Final = (
@@ -122,7 +122,7 @@ def _held_by_built_in(
         return Answer(about, WAITING, "Terminating", cause, next=_BUILT_IN[name])
     helps = "delete the pods that use it; a completed pod holds it too"
     caution = (
-        "the claim then goes, and with it the volume's data unless its reclaim policy is Retain"
+        "the PVC is then deleted, and with it the volume's data unless its reclaim policy is Retain"
     )
     found = fix.make(reader, *(Write("delete", each) for each in pods[:MAX_NAMED]), caution=caution)
     return Answer(about, BROKEN, "Terminating", cause, helps, _BUILT_IN[name], fix=found)
@@ -145,7 +145,7 @@ def _held_by_foreign(
         f"{_since(meta)} the finalizer {name}{by}",
         "start the controller that set the finalizer, and check its log. If it is gone for good, "
         "remove the finalizer",
-        f"the object goes as soon as its controller has removed {name}",
+        f"the object is deleted as soon as its controller has removed {name}",
         fix=fix.make(reader, Write("patch", about, rest, "merge"), caution=caution)
         if overdue
         else None,

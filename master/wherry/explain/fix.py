@@ -32,8 +32,8 @@ _MANAGERS: Final = (
     ("argocd.argoproj.io/tracking-id", "Argo CD manages {ref}: also change its source"),
     ("kustomize.toolkit.fluxcd.io/name", "Flux manages {ref}: also change its source"),
     ("applied by deploy", "a file in the masters' manifests directory defines {ref}: also change it"),
-    ("applied by kubectl", "{ref} was made by kubectl apply: also change its manifest file"),
-    ("kubectl.kubernetes.io/last-applied-configuration", "{ref} was made by kubectl apply: also change its manifest file"),
+    ("applied by kubectl", "{ref} was created by kubectl apply: also change its manifest file"),
+    ("kubectl.kubernetes.io/last-applied-configuration", "{ref} was created by kubectl apply: also change its manifest file"),
 )  # fmt: skip
 """Labels, annotations and field managers that show what would undo a change."""
 
@@ -157,7 +157,7 @@ def _rolled_out(
     if stale := stale[:_MAX_DELETED]:
         names = ", ".join(map(str, stale))
         notes.append(
-            f"this also deletes {names}, which {top} would keep; its logs and emptyDirs go"
+            f"this also deletes {names}, which {top} would keep; its logs and emptyDirs are lost"
         )
     return make(reader, first, *(Write("delete", each) for each in stale), caution="; ".join(notes))
 

@@ -33,7 +33,7 @@ _IMMUTABLE: Final = ("roleRef", "spec.serviceName", "spec.volume", "spec.dataSou
 _GUARDED: Final = {
     k.SERVICE_ACCOUNT: "that ServiceAccount's permissions then apply",
     k.SECRET: "check that this Secret is the one that was meant",
-    k.PERSISTENT_VOLUME_CLAIM: "the pod then writes to that claim's data",
+    k.PERSISTENT_VOLUME_CLAIM: "the pod then writes to that PVC's data",
 }
 
 
@@ -245,7 +245,8 @@ def _remedy(holder: Ref, reference: Reference, reader: CachedReader) -> Remedy:
     elif holder.kind in _WEBHOOKS:
         helps = f"install the webhook's server again; if it was removed on purpose, delete {holder}"
         caution = (
-            "its webhooks then no longer check or change requests, which may lift a security policy"
+            "its webhooks then no longer check or change requests, which may disable a "
+            "security policy"
         )
         return Remedy(helps, fix.delete(holder, caution, reader))
     try:
@@ -269,7 +270,9 @@ def _remedy(holder: Ref, reference: Reference, reader: CachedReader) -> Remedy:
         if kind.namespaced and 0 < len(own) <= _MAX_NAMES:
             return Remedy(f"{usual}; the namespace has {', '.join(own)}")
     except NotFoundError:
-        return Remedy(f"install what serves {kind.qualified}: the cluster has no such kind")
+        return Remedy(
+            f"install the CRD or API server for {kind.qualified}: the cluster has no such kind"
+        )
     except ForbiddenError:
         pass
     return Remedy(usual)

@@ -78,7 +78,7 @@ def explain_signing_request(request: AnyObject, reader: CachedReader) -> Answer:
         cause = f"is {name.lower()}: {decided[name].message or decided[name].reason}"
         return Answer(about, BROKEN if name == "Failed" else HINT, "ConditionFailed", cause)
     if "Approved" not in decided:
-        helps = "check who asks and for which names, and then approve or deny it"
+        helps = "check who requested it and for which names, and then approve or deny it"
         return Answer(
             about, HINT, "NotObserved", f"waits for approval for the signer {signer}", helps
         )
@@ -114,7 +114,10 @@ def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
         return Answer(
             about, BROKEN, "DiscoveryFailed", cause, remedy.text, details=details, fix=remedy.fix
         )
-    then = "the namespace controller deletes pods first, then all else, and the namespace at last"
+    then = (
+        "the namespace controller deletes pods first, then all other objects, and finally the "
+        "namespace"
+    )
     return Answer(
         about, WAITING, "Terminating", cause, "", then, _left(told, meta.name, reader), details
     )

@@ -248,7 +248,11 @@ class CachedReader:
     @property
     def unchecked(self) -> tuple[str, ...]:
         """Return what was wanted so far, and is missing for the whole run."""
-        found = [f"{', '.join(self._lacking)} (Kubernetes does not tell)"] if self._lacking else []
+        found = (
+            [f"{', '.join(self._lacking)} (Kubernetes does not report this)"]
+            if self._lacking
+            else []
+        )
         return (*found, *islice(self.odd, _MAX_ODD))
 
     def refusals(self, but: Container[Kind] = ()) -> tuple[str, ...]:

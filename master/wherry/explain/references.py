@@ -59,7 +59,7 @@ class _Row:
 
 _NO_START: Final = "the pod does not start"
 _NO_POD: Final = "the API server refuses new pods"
-_NO_VOLUME: Final = "the claim gets no volume"
+_NO_VOLUME: Final = "the PVC gets no volume"
 _NO_ANSWER: Final = "requests for it fail"
 NO_TLS: Final = "HTTPS uses the default certificate"
 _NOT_ISSUED: Final = "no certificate is issued"

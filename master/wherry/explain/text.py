@@ -126,7 +126,7 @@ def evidence_lines(answer: Answer) -> Iterator[str]:
     yield from output_lines(answer)
     yield from (evidence_line(each) for each in answer.evidence if each is not _decisive(answer))
     if answer.checked:
-        unless = ", unless the output tells it" if answer.output else ""
+        unless = ", unless the output shows it" if answer.output else ""
         yield f"The cause is not known{unless}. Checked: {sentence(', '.join(answer.checked))}"
 
 

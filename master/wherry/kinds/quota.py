@@ -313,7 +313,7 @@ ROWS = (
         kinds.LIMIT_RANGE,
         LimitRangeStrategy(),
         short_names=("limits",),
-        effect="defaults and bounds for new pods and claims",
+        effect="defaults and bounds for new pods and PVCs",
     ),
     Resource(
         kinds.RESOURCE_QUOTA,

@@ -513,7 +513,7 @@ ROWS = (
         short_names=("pv",),
         subresources=(STATUS,),
         returns_deleted=True,
-        effect="bound to a claim, mounted, reclaimed",
+        effect="bound to a PVC, mounted, reclaimed",
     ),
     Resource(
         kinds.PERSISTENT_VOLUME_CLAIM,
@@ -547,6 +547,6 @@ ROWS = (
         ),
         short_names=("sc",),
         returns_deleted=True,
-        effect="binding mode and provisioner of claims; `local-path` is the default",
+        effect="binding mode and provisioner of PVCs; `local-path` is the default",
     ),
 )

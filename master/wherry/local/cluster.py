@@ -118,7 +118,7 @@ class LocalCluster:
         except EngineError as error:
             self.engine.show("logs", "--tail=20", name)
             self.refresh()
-            why = error if self.runs(part) else "it has stopped, and the end of its log is above"
+            why = error if self.runs(part) else "it has stopped; the end of its log is above"
             raise UnavailableError(f"{part} is not ready: {why}") from error
 
 
@@ -161,5 +161,8 @@ def delete(engine: Engine, name: str, say: Say) -> bool:
             guests = engine.run("ps", "--all", f"--filter=network={network}", "--format={{.Names}}")
             if not guests.split():
                 raise
-            say(f"the network {full_name(name)} stays, for {', '.join(guests.split())}")
+            say(
+                f"the network {full_name(name)} is kept, because it is used by "
+                f"{', '.join(guests.split())}"
+            )
     return removed

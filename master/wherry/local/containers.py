@@ -103,7 +103,7 @@ def start(cluster: LocalCluster, record: Record, parts: Sequence[str], say: Say)
     old += [part for part in parts if part not in old and _has_old_proxy(cluster, part, say)]
     new = [part for part in parts if part in old or part not in cluster.containers]
     stopped = [part for part in parts if part in new or not cluster.runs(part)]
-    check_host(cluster, record, stopped, "stop the program or the cluster that has it")
+    check_host(cluster, record, stopped, "stop the program or the cluster that uses it")
     if new:
         _require_image(cluster, record, say)
     if stopped and network.restore(engine, cluster.name, IPv4Network(record.subnet)):

@@ -44,7 +44,7 @@ class Engine:
         try:
             done = self._call(arguments, input=stdin, capture_output=True, timeout=timeout_s)
         except subprocess.TimeoutExpired as error:
-            raise EngineError(f"{what} has not ended within {timeout_s:g} s") from error
+            raise EngineError(f"{what} did not finish within {timeout_s:g} s") from error
         if done.returncode:
             said = done.stderr.strip() or f"exit code {done.returncode}"
             raise EngineError(f"{what} failed: {said}")

@@ -23,7 +23,9 @@ class ClusterFlags:
     """The flags that make a `Spec`; None or () where none is given."""
 
     masters: Annotated[
-        int | None, click.IntRange(1, layout.MAX_MASTERS), "They run pods too.  [default: 1]"
+        int | None,
+        click.IntRange(1, layout.MAX_MASTERS),
+        "Number of masters; they run pods too.  [default: 1]",
     ] = None
     nodes: Annotated[
         int | None, click.IntRange(0, layout.MAX_NODES), "Nodes besides the masters.  [default: 0]"

@@ -196,9 +196,7 @@ def parse_mount(text: str, folder: str, home: str) -> Mount:
     if ":" in host:
         raise ConfigError(f"--mount {text!r}: the engine cannot mount {host}, which has a colon")
     if _SYSTEM.fullmatch(inside):
-        raise ConfigError(
-            f"--mount {text!r}: machines need their own {inside}; choose another path"
-        )
+        raise ConfigError(f"--mount {text!r}: machines already use {inside}; choose another path")
     return Mount(host, inside, found[3] == "ro", machines)
 
 
@@ -218,7 +216,7 @@ def parse_up_arg(text: str) -> UpArg:
     if not found.flag:
         raise ConfigError(f"--up-arg {text!r}: expected FLAG=VALUE, as kubelet-arg=max-pods=200")
     if found.flag in _OWN_FLAGS:
-        raise ConfigError(f"--up-arg {text!r}: 'wherry local' decides --{found.flag} itself")
+        raise ConfigError(f"--up-arg {text!r}: 'wherry local' sets --{found.flag} itself")
     if _MASTER_FLAGS.fullmatch(found.flag):
         if found.machines.startswith("node"):
             raise ConfigError(f"--up-arg {text!r}: --{found.flag} is a flag of the masters")
@@ -251,10 +249,13 @@ def validate(spec: Spec) -> None:
     """
     if not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,30}[a-z0-9])?", spec.name):
         raise ConfigError(
-            f"{spec.name!r} cannot name a cluster: use up to 32 lower-case letters, digits and '-'"
+            f"{spec.name!r} is not a valid cluster name: use up to 32 lower-case letters, "
+            "digits and '-'"
         )
     if is_part(spec.name):
-        raise ConfigError(f"{spec.name!r} cannot name a cluster: 'stop' takes it for a machine")
+        raise ConfigError(
+            f"{spec.name!r} is not a valid cluster name: 'stop' would mistake it for a machine"
+        )
     for port in spec.host_ports:
         if spec.host_ports.count(port) > 1:
             raise ConfigError(f"port {port} of 127.0.0.1 is given twice")

@@ -113,7 +113,9 @@ def change(
     old = settings_of(cluster)
     if new != old:
         new = replace(new, generation=old.generation + 1)
-    containers.check_host(cluster, new, list(new.addresses), "choose another, or stop what has it")
+    containers.check_host(
+        cluster, new, list(new.addresses), "choose another, or stop the program that uses it"
+    )
     for part in () if force else containers.outdated(cluster, new):
         if files := containers.files_outside_volume(cluster, part):
             more = ", ..." if files[_FILES_SHOWN:] else ""
@@ -136,7 +138,7 @@ def change(
         containers.start(cluster, old, cluster.parts, say)
         await_ready(cluster, old, cluster.parts, timeout_s, say)
         raise ConfigError(
-            f"{cluster.name} runs as before, because with the change {error}"
+            f"{cluster.name} keeps its earlier settings, because with the change {error}"
         ) from error
 
 

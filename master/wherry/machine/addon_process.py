@@ -34,7 +34,7 @@ class Flags:
     name: Annotated[str, "The add-on."]
     client: ClientFlags
     bind_address: Annotated[str, "Where the add-on listens, if it does."] = "127.0.0.1"
-    tls_cert_file: Annotated[Path | None, FILE, "The certificate that it then shows."] = None
+    tls_cert_file: Annotated[Path | None, FILE, "The certificate that it serves."] = None
     tls_private_key_file: Annotated[Path | None, FILE, "The key of that certificate."] = None
     master_name: Annotated[str, "The name of this master."] = ""
     data_dir: Annotated[Path, DIRECTORY, "Its data directory."] = Path()

@@ -165,8 +165,8 @@ def notes(machine: Machine) -> list[str]:
         new = default_image(addon.name)
         remedy = SetFlags(service_of(machine.directory), {f"{addon.name}-image": new})
         found.append(
-            f"the add-on {addon.name} keeps {addon.image}, and new clusters get {new}; "
-            f"to follow, on every master: {remedy}"
+            f"the add-on {addon.name} keeps {addon.image}, and new clusters get {new}; to "
+            f"switch, on every master: {remedy}"
         )
     return found
 

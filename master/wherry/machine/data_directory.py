@@ -65,7 +65,7 @@ ENTRIES: Final = (
     Entry("encryption.yaml", "on a master that joined: the [keys](encryption.md)", saved=True),
     Entry(
         "pki",
-        "certificates and keys: `NAME.crt`, `NAME.key`; the authority is `ca.crt`",
+        "certificates and keys: `NAME.crt`, `NAME.key`; the CA is `ca.crt`",
         saved=True,
         replaced=True,
     ),

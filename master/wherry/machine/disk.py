@@ -63,7 +63,7 @@ async def when_writable(directory: Path, write: Callable[[], T]) -> T:
                 ) from error
             if (why := _cause(directory, cause)) != said:
                 said = why
-                log.warning("%s; %s; the start goes on then", why, _remedy(cause))
+                log.warning("%s; %s; startup then continues", why, _remedy(cause))
             await asyncio.sleep(RETRY_S)
         else:
             if said:

@@ -33,7 +33,7 @@ _PIECE_BYTES: Final = 1 << 20
 def uncompressed(file: Path) -> Iterator[Path]:
     """Yield the archive itself, or a temporary plain copy of a gzipped one."""
     if not file.is_file():
-        raise ConfigError(f"{file} is no regular file; it has to be read once for each node")
+        raise ConfigError(f"{file} is not a regular file; it has to be read once for each node")
     with file.open("rb") as source:
         packed = source.read(2) == b"\x1f\x8b"
     if not packed:
@@ -148,7 +148,9 @@ async def upload(
                     await asyncio.wait_for(writer.drain(), UPLOAD_TIMEOUT_S)
             line = await asyncio.wait_for(reader.readline(), UPLOAD_TIMEOUT_S)
         except (OSError, ValueError) as error:
-            raise UnavailableError(f"the upload broke off: {str(error) or 'timed out'}") from error
+            raise UnavailableError(
+                f"the upload was interrupted: {str(error) or 'timed out'}"
+            ) from error
     if not line.endswith(b"\n"):
         raise UnavailableError("the upload got no answer")
     return str(json.loads(line).get("error", ""))

@@ -102,7 +102,7 @@ def _opened(file: Path, shown: Path) -> Iterator[_Archive]:
         with tarfile.open(file, "r:") as tar:
             yield _Archive(tar)
     except (tarfile.TarError, ValueError, LookupError, TypeError, AttributeError) as error:
-        raise ConfigError(f"{shown} is no image archive; 'docker save' writes one") from error
+        raise ConfigError(f"{shown} is not an image archive; 'docker save' writes one") from error
 
 
 def read_images(file: Path, shown: Path) -> list[ArchivedImage]:

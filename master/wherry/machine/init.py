@@ -43,8 +43,8 @@ from wherry.system.text import read_text
 PRIVATE = 0o600
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 SAN_HELP = (
-    "Further name or address in the API servers' certificate, as behind a load balancer; repeat "
-    "for each. Later runs keep it."
+    "Additional name or address in the API servers' certificate, as behind a load balancer; "
+    "repeat for each. Later runs keep it."
 )
 
 
@@ -136,7 +136,7 @@ class _Writer:
 def _authority(writer: _Writer, now_s: float) -> KeyPair:
     pki = writer.directory / "pki"
     damaged = (
-        f"{pki / 'ca.crt'} and ca.key are damaged or do not belong together: bring them back from "
+        f"{pki / 'ca.crt'} and ca.key are damaged or do not belong together: restore them from "
         "a backup or from another master"
     )
     if writer.missing("pki/ca.crt"):
@@ -151,14 +151,14 @@ def _authority(writer: _Writer, now_s: float) -> KeyPair:
             raise ConfigError(damaged) from error
     if writer.missing("pki/ca.key"):
         raise ConfigError(
-            f"{pki / 'ca.key'} is missing: without it no certificate can be issued; if 'wherry join' "
-            "did not come to its end here, run it again"
+            f"{pki / 'ca.key'} is missing: without it no certificate can be issued; if 'wherry "
+            "join' did not finish here, run it again"
         )
     ca = KeyPair((pki / "ca.crt").read_bytes(), (pki / "ca.key").read_bytes())
     if not belongs(ca.certificate, ca.key):
         raise ConfigError(
-            f"{damaged}; without ca.crt the next run signs it anew, and without both it makes "
-            "another authority, which all nodes have to join again"
+            f"{damaged}; without ca.crt the next run reissues it, and without both it creates "
+            "a new CA, so all nodes have to join again"
         )
     return ca
 
@@ -191,8 +191,9 @@ def _signing_key(writer: _Writer) -> None:
         writer.write("pki/sa.key", create_signing_key(), PRIVATE)
     elif public_key_of(read_text(path).encode()) is None:
         raise ConfigError(
-            f"{path} is empty or damaged: bring it back from a backup or from another master; or "
-            "remove it, and the next run makes another key, which voids all ServiceAccount tokens"
+            f"{path} is empty or damaged: restore it from a backup or from another master; or "
+            "remove it, and the next run creates a new key, which invalidates all "
+            "ServiceAccount tokens"
         )
 
 

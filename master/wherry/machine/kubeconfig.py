@@ -114,7 +114,9 @@ class Kubeconfig:
         if not isinstance(node, yaml.SequenceNode) or not all(
             isinstance(entry, yaml.MappingNode) for entry in node.value
         ):
-            raise ValueError(f"line {node.start_mark.line + 1}: {section} is no list of mappings")
+            raise ValueError(
+                f"line {node.start_mark.line + 1}: {section} is not a list of mappings"
+            )
         if not node.value:
             node.flow_style = False  # `[]`, to which entries are added
         entries: list[Any] = node.value

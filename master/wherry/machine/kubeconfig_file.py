@@ -174,8 +174,8 @@ def _lock(path: Path, sleep: Sleep) -> Iterator[None]:
             sleep(_RETRY_S)
     else:
         raise ConfigError(
-            f"{path} is there for {LOCK_S:g} s: another program changes the file, or was killed "
-            "while it did; then remove the lock"
+            f"{path} has existed for {LOCK_S:g} s: another program is changing the file, or "
+            "was killed while doing so; in that case remove the lock"
         )
     try:
         yield

@@ -110,4 +110,4 @@ def end(directory: Path, stage: Stage) -> None:
 def refuse_unusable(directory: Path) -> None:
     """Raise `ConfigError` if an interrupted command has left `directory` half written."""
     if not (rule := STAGES[stage_of(directory)]).usable:
-        raise ConfigError(f"'{rule.command}' did not come to its end in {directory}: run it again")
+        raise ConfigError(f"'{rule.command}' did not finish in {directory}: run it again")

@@ -20,7 +20,7 @@ def parse_parts(given: Iterable[str]) -> tuple[str, ...]:
     names = {_NAMES_IN_K3S.get(word, word) for word in words}
     if unknown := names.difference(PARTS):
         raise ConfigError(
-            f"there is no part {min(unknown)!r}; the parts are: {', '.join(PARTS)}. "
+            f"there is no component {min(unknown)!r}; the components are: {', '.join(PARTS)}. "
             "Add-ons, such as ingress, run only with --enable"
         )
     return tuple(name for name in PARTS if name in names)

@@ -74,6 +74,6 @@ def parse_ports(text: str, process: str) -> tuple[Port, ...]:
         words, _, purpose = line.partition("#")
         for word in words.split():
             if not word.isdecimal() or not 0 < int(word) < 65536:
-                raise ValueError(f"{word!r} is no port number")
+                raise ValueError(f"{word!r} is not a port number")
             found.append(Port(process, int(word), process, "nodes", purpose.strip()))
     return tuple(found)

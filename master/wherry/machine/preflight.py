@@ -101,7 +101,7 @@ def _other_address(machine: Machine) -> str:
         if machine.is_worker
         else f"{new} (see 'wherry docs machines')"
     )
-    return f"this machine does not have that address: give it back, or {change}"
+    return f"this machine does not have that address: assign it again, or {change}"
 
 
 def last_ranges(data_dir: Path) -> Ranges | None:

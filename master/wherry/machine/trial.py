@@ -58,7 +58,7 @@ def run_trial(trial: Trial, warn: Callable[[str], None]) -> None:
                 f"for the cause, look for 'failed to load plugin' in {_log_of(trial)}"
             ) from error
         kind = ConfigError if isinstance(error, UnavailableError) else StartFailedError
-        raise kind(f"{error}\nto go on without this trial: --no-trial") from error
+        raise kind(f"{error}\nto continue without this trial: --no-trial") from error
     if warning:
         warn(warning)
 

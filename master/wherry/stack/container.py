@@ -28,7 +28,7 @@ _REFUSED: Final = {
     "provider": "providers are plugins of Docker's command line",
     "models": "nodes have no Docker Model Runner",
     "gpus": "a GPU needs a device plugin; add its resource to the output of `wherry stack convert`",
-    "volumes_from": "pods cannot borrow mounts; list the volumes in this service too",
+    "volumes_from": "pods cannot share another container's mounts; list the volumes in this service too",
 }
 
 
@@ -100,7 +100,9 @@ def _sysctls(service: Keys) -> dict[str, str]:
         try:
             parse_allowed([name])
         except ConfigError:
-            service.refuse("sysctls", f"{name} holds for a whole node; remove it, and set it there")
+            service.refuse(
+                "sysctls", f"{name} applies to a whole node; remove it, and set it there"
+            )
     if unsafe := [name for name in found if dotted(name) not in SAFE]:
         service.note("sysctls", f"nodes need --allowed-unsafe-sysctls for {', '.join(unsafe)}")
     return found
@@ -142,7 +144,7 @@ def _image(service: Keys) -> str:
     if not image:
         service.refuse("build", "nodes build no images; build and push it, and name it in `image`")
     elif not re.fullmatch(r"\w(\S*\w)?", image):
-        service.refuse("image", f"{image!r} is no image name; is a variable not set?")
+        service.refuse("image", f"{image!r} is not a valid image name; is a variable not set?")
     elif service.take("build"):
         service.note("build", f"no effect: push {image}, or use `wherry image load`")
     return image
@@ -162,7 +164,7 @@ def _command(service: Keys) -> Object:
     if entrypoint == []:  # a pod can replace the image's entry point, but not clear it
         entrypoint, command = command, None
         if not entrypoint:
-            service.refuse("entrypoint", "an empty one needs a `command`")
+            service.refuse("entrypoint", "an empty entrypoint needs a `command`")
     elif command == [] and not entrypoint:
         service.note("command", "no effect: a pod cannot clear the image's command")
     return {"command": _literals(entrypoint or ()), "args": _literals(command or ())}
@@ -234,7 +236,7 @@ def _security(service: Keys) -> Object:
     if added:
         service.note("cap_add", f"the container gets {', '.join(added)}")
     if service.take("privileged"):
-        service.note("privileged", "the container has all rights on its node")
+        service.note("privileged", "the container has full access to its node")
     context = present(
         runAsUser=_number(service, "user", user, "passwd") if user else None,
         runAsGroup=_number(service, "user", group, "group") if group else None,

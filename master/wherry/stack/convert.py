@@ -70,7 +70,7 @@ def convert(project: Project) -> Stack:
     top.take("name")
     services = top.named("services")
     if not services:
-        top.refuse("services", "there is none; do they all have a profile?")
+        top.refuse("services", "there are no services; do they all have a profile?")
     _check_names(project, top)
     hosts = network.hosts(project, services)
     owners = {name: service for name, service in services.items() if hosts[name] == name}
@@ -198,9 +198,9 @@ def _workload(
     service, deploy = pod.service, pod.service.child("deploy")
     if pod.claims:
         if pod.kind == "DaemonSet":
-            deploy.refuse("mode", "global needs a volume on each node, and a claim is on one")
+            deploy.refuse("mode", "global needs a volume on each node, and a PVC is on one")
         elif pod.replicas > 1:
-            deploy.note("replicas", "all run on the node that has their claim")
+            deploy.note("replicas", "all run on the node that has their PVC")
     together = [object_name(it.name) for it in group]
     if pod.host_network and len(group) > 1:
         service.note("network_mode", f"{', '.join(together)} run on one node")
@@ -334,7 +334,9 @@ def _updates(service: Keys, workload: Object, replicas: int, *, exclusive: bool)
     # With one replica, a rolling update would start the new pod while the old one terminates.
     recreate = not start_first and (replicas <= 1 or exclusive)
     if recreate and replicas > 1:
-        service.child("deploy").note("replicas", "an update stops all before it starts new ones")
+        service.child("deploy").note(
+            "replicas", "an update stops all pods before it starts new ones"
+        )
     start_s = seconds(service.child("healthcheck"), "start_period")
     spec |= {
         "replicas": replicas,

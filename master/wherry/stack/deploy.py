@@ -424,7 +424,7 @@ class Deployer:
                 await self._set(actual, progressDeadlineSeconds=spec["progressDeadlineSeconds"])
                 return "; it was rolled back"
             await asyncio.sleep(_POLL_S)
-        return "; its rollback is still due"
+        return "; its rollback is still pending"
 
     async def _set(self, deployment: Object, **fields: int) -> None:
         body = json.dumps({"metadata": {"uid": deployment["metadata"]["uid"]}, "spec": fields})

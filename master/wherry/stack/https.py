@@ -47,8 +47,8 @@ def add_ingress(service: Keys, name: str, host_service: str, stack: Stack) -> No
         stack.objects["Ingress", made]["metadata"]["annotations"] = {ISSUER_ANNOTATION: issuer}
         labels.note(
             LABEL,
-            f"https://{hosts[0]} leads to port {port} once ClusterIssuer {issuer} has issued its "
-            f"certificate; see 'wherry why -n {stack.name} ingress/{made}'",
+            f"https://{hosts[0]} routes to port {port} once ClusterIssuer {issuer} has issued "
+            f"its certificate; see 'wherry why -n {stack.name} ingress/{made}'",
         )
 
 

@@ -165,8 +165,8 @@ class Mounts:
         self.claims.add(name)
         if entry.take("read_only"):
             self.unfilled[name] = (
-                f"{entry.path}: {entry.take('target')} would stay empty, because it is a new"
-                f" claim that no service can write to; {remedy}"
+                f"{entry.path}: {entry.take('target')} would stay empty, because it is a new "
+                f"PVC that no service can write to; {remedy}"
             )
         else:
             self.filled.add(name)
@@ -183,11 +183,11 @@ class Mounts:
             name = f"v-{digest(target)}"
             self.volumes[name] = {"name": name, "emptyDir": {}}
             self.mounts[target] = {"name": name, "mountPath": target}
-            entry.note("", f"{target} is a folder of each pod, and ends with it")
+            entry.note("", f"{target} is a folder of each pod, and is deleted with it")
             return
         if not source:
             name = hashed_name(f"{service}{target}", [service, target])
-            entry.note("", f"{target} is the claim {name}")
+            entry.note("", f"{target} is the PVC {name}")
             self._store(entry, self._claim(entry, name, "remove the mount"))
             return
         volume = self._top.child("volumes").child(source)
@@ -196,15 +196,15 @@ class Mounts:
         flags = dict(flag.partition("=")[::2] for flag in options.get("o", "").split(","))
         if volume.take("external"):
             self._stack.external.add(("PersistentVolumeClaim", name))
-            entry.note("", f"{source} is the existing claim {name}")
+            entry.note("", f"{source} is the existing PVC {name}")
             self._store(entry, {"persistentVolumeClaim": {"claimName": name}}, sub_path)
         elif volume.take("driver", "local") != "local":
-            volume.refuse("driver", "create a claim of that storage, and set `external: true`")
+            volume.refuse("driver", "create a PVC of that storage, and set `external: true`")
         elif not options:
-            entry.note("", f"{source} is the claim {name}")
+            entry.note("", f"{source} is the PVC {name}")
             remedy = (
-                f"create and fill the claim {name}, and set `external: true` and `name: {name}`."
-                f" `{self._import(name, 'FOLDER')} --create` creates and fills it"
+                f"create and fill the PVC {name}, and set `external: true` and `name: {name}`. "
+                f"`{self._import(name, 'FOLDER')} --create` creates and fills it"
             )
             self._store(entry, self._claim(entry, name, remedy), sub_path)
             self._stack.earlier.setdefault(name, set()).add(object_name(given))
@@ -310,15 +310,15 @@ class Mounts:
         shown, local = self._project.shown(root), self._project.local.get(root, Outside())
         name = self._folder_claim(root)
         remedy = (
-            f"remove the mount, or {self._from_node(path)}."
-            f" Or copy the folder with `{self._import('CLAIM', shown)} --create`,"
-            " and mount that claim as a volume with `external: true`"
+            f"remove the mount, or {self._from_node(path)}. Or copy the folder with "
+            f"`{self._import('CLAIM', shown)} --create`, and mount that PVC as a volume with "
+            "`external: true`"
         )
         claim = self._claim(entry, name, remedy)
         around = [path, *map(str, PurePosixPath(path).parents)]
         self._stack.earlier.setdefault(name, set()).update(map(self._folder_claim, around))
         inner = "" if path == root else str(PurePosixPath(path).relative_to(root))
-        text = f"{self._project.shown(path)} is {f'{inner} in ' if inner else ''}the claim {name}"
+        text = f"{self._project.shown(path)} is {(f'{inner} in ' if inner else '')}the PVC {name}"
         if files := _files(local):
             source = self._upload("ConfigMap", PurePosixPath(root).name, files)
             self.filled.add(name)

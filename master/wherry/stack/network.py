@@ -34,9 +34,9 @@ def add_names(
     for name, keys, key, given in _names(project, services):
         alias = given.lower()
         if not _DNS_NAME.fullmatch(alias):
-            keys.note(key, f"{given!r} is no DNS name, so other services cannot use it")
+            keys.note(key, f"{given!r} is not a valid DNS name, so other services cannot use it")
         elif ("Service", alias) in stack.objects or owners.setdefault(alias, name) != name:
-            keys.note(key, f"the name {given} is taken, and does not lead to {name}")
+            keys.note(key, f"the name {given} is taken, and does not resolve to {name}")
     for alias, name in owners.items():
         if ("Service", alias) in stack.objects:
             services[name].refuse("", f"{alias} is the Service for the ports of another service")
@@ -196,7 +196,7 @@ def publish(service: Keys, name: str, stack: Stack, loopback: Collection[int] = 
         first, _, last = str(port.take("published", "")).partition("-")
         address, mode = port.take("host_ip", ""), port.take("mode")
         if not re.fullmatch("[0-9]*", first):
-            port.refuse("published", f"{first!r} is no port")
+            port.refuse("published", f"{first!r} is not a port")
             continue
         number = int(first or 0)
         if last:

@@ -163,14 +163,16 @@ def split_claims(stack: Stack, claims: Iterable[Object]) -> list[str]:
         places = groups.setdefault(_group(workload), {})
         for volume in workload.pod.get("volumes", ()):
             if (name := volume.get("persistentVolumeClaim", {}).get("claimName")) in homes:
-                places[f"the claim {name} is"] = homes[name]
+                places[f"the PVC {name} is"] = homes[name]
         if node := pinned_node(workload.pod):
             places[f"{workload.name} must run"] = node
     return [
         f"{', '.join(group)} must run on one node, but "
         + ", and ".join(f"{what} on {node}" for what, node in places.items())
-        + ". Give each service the claims of one node, and name that node in --node or"
-        " deploy.placement.constraints"
+        + (
+            ". Give each service the PVCs of one node, and name that node in --node or "
+            "deploy.placement.constraints"
+        )
         for group, places in groups.items()
         if len(set(places.values())) > 1
     ]

@@ -66,7 +66,7 @@ def _requirement(keys: Keys, constraint: str) -> Object:
         return {"key": _MASTER, "operator": "Exists" if master else "DoesNotExist"}
     if not _label(attribute):
         known = ", ".join([*_LABELS, "node.role", "node.labels.NAME"])
-        keys.refuse("constraints", f"{constraint!r} compares none of {known}")
+        keys.refuse("constraints", f"{constraint!r} does not use any of {known}")
     if attribute == "node.platform.arch":
         value = _ARCHITECTURES.get(value, value)
     return {

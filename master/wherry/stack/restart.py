@@ -51,7 +51,13 @@ def job_policy(project: Project, name: str, service: Keys) -> tuple[str, int]:
     """Return the `restartPolicy` and the `backoffLimit` of a service's Job."""
     condition, times = _policy(service)
     if not must_complete(project, name):
-        _note(service, "a Job, which may end for good; give a server `restart: unless-stopped`")
+        _note(
+            service,
+            (
+                "a Job, which is not restarted once it succeeds; give a server `restart: "
+                "unless-stopped`"
+            ),
+        )
     if condition in ("no", ""):
         return "Never", 0
     times = service.child("deploy").child("restart_policy").take("max_attempts", times)
@@ -66,7 +72,7 @@ def note_restarts(service: Keys) -> None:
     """Add a note if `restart` is "no" or `on-failure`, which a Deployment or DaemonSet ignores."""
     condition, _ = _policy(service)
     if condition in ("no", "on-failure"):
-        _note(service, "taken for a server, and restarted whenever it ends")
+        _note(service, "treated as a server, and restarted whenever it exits")
 
 
 def check_guest(project: Project, name: str, service: Keys, kind: str) -> None:
@@ -75,11 +81,11 @@ def check_guest(project: Project, name: str, service: Keys, kind: str) -> None:
     `kind` is the workload kind of that pod.
     """
     if kind == "Job":
-        service.refuse("network_mode", "the other service may end; give it `restart: always`")
+        service.refuse("network_mode", "the other service may exit; give it `restart: always`")
     elif must_complete(project, name) or _policy(service)[0] == "no":
         service.refuse(
             "network_mode",
-            "a one-time service needs a pod of its own; remove the key, and use the other's name",
+            "a one-time service needs its own pod; remove the key, and use the other's name",
         )
     else:
         note_restarts(service)

@@ -88,7 +88,7 @@ def _abandoned(stack: Stack, claims: Collection[str], allowed: Collection[str]) 
         old = ", ".join(sorted(unused & earlier))
         if old and claim not in claims and not any(name in allowed for name, _ in users):
             for name, path in users:
-                yield f"service {name}: {path} would be in the new claim {claim}, and not in {old}"
+                yield f"service {name}: {path} would be in the new PVC {claim}, and not in {old}"
 
 
 def _claim(name: str) -> str:

@@ -227,7 +227,7 @@ def _has_succeeded(pod: Object, status: Object) -> bool:
 
 def _crash(pod: Object, status: Object) -> str:
     end, name = _last_end(status) or {}, pod["metadata"]["name"]
-    text = f"container {status['name']} ended with exit code {end['exitCode']}"
+    text = f"container {status['name']} terminated with exit code {end['exitCode']}"
     if end["exitCode"] == 0:
         return f'{text}, and was started again; if it is to run once, give it restart: "no"'
     said = [it for it in (end.get("reason"), end.get("message")) if it and it != "Error"]
@@ -268,7 +268,7 @@ def _pod_troubles(pod: Object, events: Sequence[Object]) -> Iterator[_Trouble]:
         return
     for condition in status.get("conditions", ()):
         if (condition["type"], condition.get("reason")) == ("PodScheduled", "Unschedulable"):
-            yield _Trouble(f"no node takes its pod: {condition.get('message')}", _LONG_S)
+            yield _Trouble(f"its pod cannot be scheduled: {condition.get('message')}", _LONG_S)
     if status.get("phase") == "Pending" and not any(e.get("reason") in _BEGUN for e in own):
         for event in reversed(own):
             if event.get("reason") in ("FailedMount", "FailedCreatePodSandBox"):

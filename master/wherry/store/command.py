@@ -50,7 +50,9 @@ class Flags:
     """The flags of `wherry store`, under etcd's names."""
 
     name: Annotated[str, "This member; one of --initial-cluster."] = "master-1"
-    data_dir: Annotated[Path, DIRECTORY, "Log and snapshots."] = Path("/var/lib/wherry/store")
+    data_dir: Annotated[Path, DIRECTORY, "Directory of the log and snapshots."] = Path(
+        "/var/lib/wherry/store"
+    )
     initial_cluster: Annotated[
         str,
         "All members and their peer addresses; the same everywhere. Default: this one alone.",
@@ -60,26 +62,33 @@ class Flags:
         Literal["new", "existing"],
         "existing: this member was added (wherry store member add) to a cluster that runs.",
     ] = "new"
-    initial_cluster_token: Annotated[str, "Tells clusters apart."] = "wherry"  # noqa: S105  # no secret
-    listen_peer: Annotated[str, "For the other members (mTLS)."] = "127.0.0.1:2380"
-    socket: Annotated[Path, FILE, "For the API server."] = Path("/run/wherry/store.sock")
-    listen_client_rpc: Annotated[str, "For API servers of other masters (mTLS), as :2381."] = ""
+    initial_cluster_token: Annotated[str, "Distinguishes this cluster from others."] = "wherry"  # noqa: S105  # no secret
+    listen_peer: Annotated[str, "Address for the other members (mTLS)."] = "127.0.0.1:2380"
+    socket: Annotated[Path, FILE, "Socket for the API server."] = Path("/run/wherry/store.sock")
+    listen_client_rpc: Annotated[
+        str, "Address for API servers of other masters (mTLS), as :2381."
+    ] = ""
     listen_etcd: Annotated[str, "etcd's v3 gRPC API (mTLS), as HOST:2379."] = ""
     etcd_plaintext: Annotated[bool, "etcd's API without TLS; on a loopback address only."] = False
     ca_file: Annotated[Path | None, FILE, "The cluster's authority."] = None
-    cert_file: Annotated[Path | None, FILE, "Our certificate; it names --name."] = None
-    key_file: Annotated[Path | None, FILE, "Our private key."] = None
-    snapshot_count: Annotated[int, click.IntRange(min=10), "Entries per snapshot."] = 10_000
+    cert_file: Annotated[Path | None, FILE, "This member's certificate; it must name --name."] = (
+        None
+    )
+    key_file: Annotated[Path | None, FILE, "This member's private key."] = None
+    snapshot_count: Annotated[int, click.IntRange(min=10), "Log entries between snapshots."] = (
+        10_000
+    )
     heartbeat_interval: Annotated[int, click.IntRange(min=5), "In ms."] = 100
     election_timeout: Annotated[
         int,
         click.IntRange(min=20),
-        "In ms; chosen between this and its double.",
+        "Election timeout in ms; randomised between this value and twice it.",
     ] = 500
     quota_backend_bytes: Annotated[
         int,
-        "Keys and values, with history; beyond, writes are refused. 0: a fifth of the memory, and "
-        "at least twice the data that an upgrade or a restore found. Negative: no bound.",
+        "Size limit of keys and values, with history; beyond it, writes are refused. 0: a "
+        "fifth of the memory, and at least twice the data that an upgrade or a restore found. "
+        "Negative: no limit.",
     ] = 0
     compaction_interval: Annotated[float, "In s."] = 300.0
     compaction_retain: Annotated[int, "Revisions that are kept."] = 10_000
@@ -245,7 +254,7 @@ def _tls_files(ca: Path | None, cert: Path | None, key: Path | None) -> TlsFiles
     if ca is None and cert is None and key is None:
         return None
     if ca is None or cert is None or key is None:
-        raise ConfigError("--ca-file, --cert-file and --key-file belong together")
+        raise ConfigError("--ca-file, --cert-file and --key-file must be given together")
     return TlsFiles(cert, key, ca)
 
 

@@ -195,8 +195,9 @@ class Replica:
         if not names:
             return None
         return (
-            f"the store's directory on {names} is new or an older copy, and does not count for the "
-            "majority until it has caught up; start the masters that are down, and keep all running"
+            f"the store's directory on {names} is new or an older copy, and does not count "
+            "towards the quorum until it has caught up; start the masters that are down, and "
+            "keep all running"
         )
 
     async def run(self) -> None:

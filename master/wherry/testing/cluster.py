@@ -439,7 +439,7 @@ class Cluster(Client):
         Events and renewals of Leases are left out. A `resource` includes its subresources.
         """
         if verb and verb not in WRITES:
-            raise ConfigError(f"{verb!r} is no write: use one of {', '.join(WRITES)}")
+            raise ConfigError(f"{verb!r} is not a write verb: use one of {', '.join(WRITES)}")
         wanted = resource and ask(self, "resolve", resource=resource)
         return [
             str(call)
@@ -467,7 +467,7 @@ class Cluster(Client):
         for operator in self.operators:
             state = states[operator.name]
             if state["wanted"] and state["returncode"]:  # with 0, a process has done its work
-                return f"{operator.name} has ended with code {state['returncode']}"
+                return f"{operator.name} exited with code {state['returncode']}"
         return ""
 
     def forward(self, service: str, port: int = 0) -> Webhook:

@@ -62,8 +62,8 @@ class InPod:
             _mount_at(self.directory, ACCOUNT_DIR.resolve())
         except OSError as error:
             said = (
-                f"wherry: {ACCOUNT_DIR} is not provided, only $KUBECONFIG: "
-                f"this system gives a user no mount namespace ({error})\n"
+                f"wherry: {ACCOUNT_DIR} is not provided, only $KUBECONFIG: this system does "
+                f"not allow unprivileged mount namespaces ({error})\n"
             )
             os.write(2, said.encode())
             raise

@@ -194,7 +194,9 @@ class Inside:
         try:
             entry = {"token": token} if token else self.components.pki.user(user, tuple(groups))
         except ValueError as error:
-            raise ConfigError(f"no certificate can name the user {user!r}: {error}") from error
+            raise ConfigError(
+                f"cannot create a certificate for the user {user!r}: {error}"
+            ) from error
         return self._write_kubeconfig(f"user-{next(self._serial)}", entry, namespace)
 
     def _write_kubeconfig(self, name: str, user: dict[str, str], namespace: str) -> str:

@@ -114,7 +114,7 @@ def _sections(
     log = cluster.call("log")
     for operator in cluster.operators:
         code = operator.returncode
-        state = "running" if code is None else f"ended with code {code}"
+        state = "running" if code is None else f"exited with code {code}"
         yield f"output of {operator.name} ({state})", _output(operator, folder)
     marks = [(time, plain(f"{_clock(time)} [wherry] {text}")) for time, text in log["marks"]]
     requests = [(each["time"], _request(**each)) for each in log["requests"]]

@@ -77,7 +77,7 @@ class LocalOutbound(Outbound):
                 except UnavailableError as error:
                     if backend.service is not None and backend.service not in self.ports:
                         service = "/".join(backend.service)
-                        remedy = f"forward({service!r}) leads this Service to a local port"
+                        remedy = f"forward({service!r}) routes this Service to a local port"
                         raise UnavailableError(f"{error}; {remedy}") from error
                     if not self._is_worth_waiting(backend, error, pids, began):
                         raise

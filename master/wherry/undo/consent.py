@@ -82,10 +82,10 @@ def _wider_role(ref: Ref, old: Json, new: Json) -> str:
     if rule := next(uncovered(rules_of(new), rules_of(old)), None):
         return f"allows {', '.join(rule.verbs)} on {', '.join(rule.resources or rule.paths)}"
     if new.get("aggregationRule") not in (None, old.get("aggregationRule")):
-        return "takes in the rules of other ClusterRoles"
+        return "aggregates the rules of other ClusterRoles"
     added = new["metadata"].get("labels", {}).items() - old["metadata"].get("labels", {}).items()
     if ref.kind == k.CLUSTER_ROLE and added:
-        return "gets labels by which other ClusterRoles may take in its rules"
+        return "gets labels by which other ClusterRoles may aggregate its rules"
     return ""
 
 
@@ -137,5 +137,5 @@ def _weaker_namespace(old: Json, new: Json) -> str:
     if _LEVELS.get(labels.get(_ENFORCE), 0) < _LEVELS.get(was.get(_ENFORCE), 0):
         return "lowers the Pod Security level"
     if backup.is_true(notes, backup.INHERIT) and not backup.is_true(had, backup.INHERIT):
-        return "opens the backups of earlier namespaces of this name"
+        return "gives access to the backups of earlier namespaces of this name"
     return ""

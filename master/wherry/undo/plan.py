@@ -103,13 +103,13 @@ def make_plan(situation: Situation) -> Plan:
         plan.newer = sorted((ref for ref, obj in since if not is_generated(ref, obj)), key=str)
     for home in situation.closed:
         plan.skipped[home] = (
-            "it was deleted since; its objects return with an undo of the namespace"
+            "it was deleted since; its objects are restored by an undo of the namespace"
         )
     if situation.successor and plan.steps:
         plan.risk = Risk(
             Consent.ACCESS,
-            f"{situation.target} was created anew by {who(situation.successor)}: whoever has rights "
-            "in it now gets the former objects, Secrets and data",
+            f"{situation.target} was recreated by {who(situation.successor)}: whoever has "
+            "rights in it now gets the former objects, Secrets and data",
         )
     return plan
 
@@ -130,7 +130,7 @@ def _plan_object(plan: Plan, ref: Ref) -> Step | None:
         plan.missing[ref] = reason
         return None
     if ref.kind in BINDINGS and (removed := _removed_subjects(situation, desired, actual)):
-        plan.skipped[ref] = f"user {user_of(removed[0])} was removed, and does not return"
+        plan.skipped[ref] = f"user {user_of(removed[0])} was removed, and is not restored"
         desired = desired | {"subjects": [s for s in desired["subjects"] if s not in removed]}
         if not desired["subjects"]:
             return None
@@ -147,9 +147,11 @@ def _plan_object(plan: Plan, ref: Ref) -> Step | None:
 def _reason_to_skip(situation: Situation, ref: Ref) -> str:
     desired, actual = situation.desired[ref], situation.actual.get(ref)
     if ref.namespace == fence.USERS and ref.kind in (k.SERVICE_ACCOUNT, k.SECRET) and not actual:
-        return "a removed user or token never returns; 'wherry user add' makes a new one"
+        return "a removed user or token is never restored; 'wherry user add' creates a new one"
     if situation.cause and ref in situation.rewritten:
-        return f"it was {'changed' if actual else 'deleted'} since {situation.target} came back"
+        return (
+            f"it was {('changed' if actual else 'deleted')} since {situation.target} was restored"
+        )
     if not actual and has_finished(ref.kind, situation.last.get(ref, desired)):
         return "it had finished, and would run again"
     if actual and ref.kind == k.SECRET and desired.get("type") == _HELM_RELEASE:
@@ -180,12 +182,10 @@ def _obstacle(situation: Situation, ref: Ref) -> str:
         source = f"its backup of {format_time(data.time)}"
     else:
         return (
-            f"it was created anew, and stays. As for the former claim, {data.reason}"
-            if data
-            else ""
+            f"it was recreated, and is kept. As for the former PVC, {data.reason}" if data else ""
         )
     return (
-        f"it was created anew, and the former data is in {source}. If you do not need what it has "
+        f"it was recreated, and the former data is in {source}. If you do not need what it has "
         f"now, scale its pods to 0, delete it, and run: {command_line(ref, situation.time)}"
     )
 

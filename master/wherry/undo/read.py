@@ -113,8 +113,8 @@ async def read_situation(
         if target.kind not in _WITH_CONTENT:
             raise
         raise ConfigError(
-            f"undoing a {target.kind.kind} needs the right to list every kind in the whole cluster. "
-            f"Undo its objects one by one, or ask an administrator: {error}"
+            f"undoing a {target.kind.kind} needs permission to list every kind in the whole "
+            f"cluster. Undo its objects one by one, or ask an administrator: {error}"
         ) from error
 
 
@@ -169,7 +169,7 @@ class _Reader:
             if target.kind not in _WITH_CONTENT or waited_s == _TERMINATING_S:
                 raise ConfigError(_still_terminating(target, actual))
             if not waited_s:
-                self._say(f"waiting until the deletion of {target} has ended")
+                self._say(f"waiting until the deletion of {target} has finished")
             await asyncio.sleep(1)
             waited_s += 1
         return actual
@@ -199,7 +199,7 @@ class _Reader:
         elif target.kind == k.NAMESPACE:
             text += f". For its objects, give --to a time from 'wherry history -n {target.name}'"
         elif not changes[-1].found:
-            text += ". An undo deletes nothing: 'kubectl delete' takes back a creation"
+            text += ". An undo deletes nothing: 'kubectl delete' reverts a creation"
         raise ConfigError(text)
 
     async def _get_desired(self, actual: Json | None) -> Json:
@@ -215,7 +215,7 @@ class _Reader:
         if is_generated(target, then):
             owner = controller_of(then)
             maker = f"{owner['kind'].lower()}/{owner['name']}" if owner else "a controller"
-            raise ConfigError(f"{maker} makes {target}, so undo the change there")
+            raise ConfigError(f"{maker} manages {target}, so undo the change there")
         if target.kind == k.PERSISTENT_VOLUME and not actual:
             # Its owner may have saved the data by setting Retain while it was being deleted.
             last = moment.version_of((await self._changes(target))[-1])["spec"]
@@ -467,11 +467,13 @@ def _still_terminating(target: Ref, actual: Json) -> str:
         claim = Ref(k.PERSISTENT_VOLUME_CLAIM, holder["name"], holder["namespace"])
         policy = "Its reclaim policy is Retain, so the data stays"
         if spec.get("persistentVolumeReclaimPolicy") != "Retain":
-            policy = f"The data would go with the claim, so first run: {keep.format(target.name)}"
+            policy = (
+                f"The data would be deleted with the PVC, so first run: {keep.format(target.name)}"
+            )
         return (
-            f"{text}. It works as before while {claim} in {claim.namespace} exists. {policy}. Then "
-            "scale the claim's pods to 0, delete the claim, and run this command again, followed by: "
-            f"{command_line(claim)}"
+            f"{text}. It works as before while {claim} in {claim.namespace} exists. {policy}. "
+            "Then scale the PVC's pods to 0, delete the PVC, and run this command again, "
+            f"followed by: {command_line(claim)}"
         )
     where = f" -n {target.namespace}" if target.namespace else ""
     return f"{text}. 'wherry why {target}{where}' says what holds it; then run this command again"

@@ -23,8 +23,8 @@ from wherry.undo.moment import just_before
 from wherry.undo.situation import Plan, Situation, Step
 
 RISKS: Final = {
-    Consent.ACCESS: "Access returns, or a protection ends",
-    Consent.OLD_SECRETS: "Older values of Secrets return",
+    Consent.ACCESS: "Access is restored, or a protection is removed",
+    Consent.OLD_SECRETS: "Older values of Secrets are restored",
     Consent.EMPTY_VOLUMES: "Pods start on empty volumes",
 }
 _HIDDEN: Final = "(hidden)"
@@ -84,10 +84,10 @@ def format_plan(plan: Plan) -> Iterator[str]:
             yield from (f"      {note}" for note in notes_of(step, situation.now))
             if whole or step.actual:
                 yield from (f"    {line}" for line in step_diff(step))
-    yield from format_reasons("Cannot come back:", plan.missing, target)
+    yield from format_reasons("Cannot be restored:", plan.missing, target)
     yield from format_reasons("Left alone:", plan.skipped, target)
     if plan.newer:
-        yield from ("", "Created since, and staying:")
+        yield from ("", "Created since, and kept:")
         yield from (f"  {title_of(ref, target)}" for ref in plan.newer)
     if situation.burst:
         yield from ("", burst_hint(target, situation.burst))
@@ -107,7 +107,7 @@ def notes_of(step: Step, now: float) -> Iterator[str]:
     if step.risk:
         yield step.risk.reason
     if step.fallback:
-        yield "without consent, it comes back as it was when the namespace was deleted"
+        yield "without consent, it is restored as it was when the namespace was deleted"
     if isinstance(step.data, Retained):
         yield f"with its retained volume {step.data.volume['metadata']['name']}"
     elif isinstance(step.data, Backup):
@@ -157,7 +157,7 @@ def format_yaml(steps: Sequence[Step], target: Ref) -> tuple[str, dict[Ref, str]
         if step.ref.kind == k.SECRET:
             left[step.ref] = "the values of a Secret are never printed"
         elif isinstance(step.data, Retained | Backup):
-            left[step.ref] = "kubectl would not bring back its data"
+            left[step.ref] = "kubectl would not restore its data"
         elif claim := next((each for each in step.needs if each in left), None):
             left[step.ref] = f"it would start with an empty {title_of(claim, target)}"
         else:

@@ -46,7 +46,9 @@ class Restore:
                 return
             await self._delete(name)
         elif await get(api, ref):
-            raise ConfigError("somebody has created it since the plan was made, and that one stays")
+            raise ConfigError(
+                "somebody has created it since the plan was made, and that one is kept"
+            )
         snapshot = await self._newest_snapshot(source.uid)
         # Pods may be tied to the former node. If that is gone, the task fails before it writes.
         task = await self._restore(name, snapshot, source.node)

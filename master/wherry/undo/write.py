@@ -64,7 +64,7 @@ _MADE_WITH_NAMESPACE: Final = (
     (k.RESOURCE_QUOTA, fence.LIMITS),
     (k.LIMIT_RANGE, fence.LIMITS),
 )
-_MEANWHILE: Final = "somebody has changed it since the plan was made, and that change stays"
+_MEANWHILE: Final = "somebody has changed it since the plan was made, and that change is kept"
 
 
 class Writer:
@@ -106,7 +106,7 @@ class Writer:
             self._is_dry = False
         reason = plan.missing.get(plan.situation.target)
         if reason and not checked.get(plan.situation.target):
-            raise ConfigError(f"{plan.situation.target} cannot go back: {reason}")
+            raise ConfigError(f"{plan.situation.target} cannot be restored: {reason}")
         plan.steps = [kept for step in plan.steps if (kept := checked.get(step.ref, step))]
 
     async def _try(self, step: Step) -> Step | None:
@@ -161,7 +161,7 @@ class Writer:
             guards = (r for r in self.failed if r.kind == k.NAMESPACE or is_protection(r))
             if guard := next(guards, None):
                 rest = (s.ref for s in steps if s.ref not in self.done and s.ref not in self.failed)
-                self.failed |= dict.fromkeys(list(rest), f"{guard} must be back first")
+                self.failed |= dict.fromkeys(list(rest), f"{guard} must be restored first")
                 break
         await for_each((s for s in steps if s.ref in self.done), self._set_ownership)
 
@@ -323,7 +323,7 @@ class Writer:
             for name in sorted(meta, reverse=True):
                 await self._send("PATCH", path_of(step.ref), {"metadata": uid | {name: meta[name]}})
         except StatusError as error:
-            self.failed[step.ref] = f"it is back, but without its owners: {error}"
+            self.failed[step.ref] = f"it is restored, but without its owners: {error}"
 
     async def _post(self, ref: Ref, body: Json) -> Json:
         path = ref.kind.path(quote(ref.namespace, safe=""))

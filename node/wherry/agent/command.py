@@ -53,7 +53,7 @@ class Flags:
     neighbours: NeighbourFlags
     node_name: Annotated[str, "Name of the Node object.", Flag("--node-name", "--name")] = ""
     node_ip: Annotated[
-        str, "Address that the API server reaches us at; for dual stack IPV4,IPV6."
+        str, "Address that the API server reaches this node at; for dual stack IPV4,IPV6."
     ] = "127.0.0.1"
     runtime: Annotated[Literal["cri", "hollow"], "Real containers, or simulated ones."] = "cri"
     runtime_endpoint: Annotated[str, "The socket of the CRI runtime."] = (
@@ -72,7 +72,8 @@ class Flags:
     ] = False
     proxy_state_dir: Annotated[
         Path | None,
-        "The proxy's --state-dir. With it, a new pod starts only when its NetworkPolicies hold.",
+        "The proxy's --state-dir. With it, a new pod starts only when its NetworkPolicies are "
+        "enforced.",
     ] = None
     resolv_conf: Annotated[
         Path | None,
@@ -82,9 +83,9 @@ class Flags:
     cgroup_driver: Annotated[
         str | None,
         click.Choice([str(driver) for driver in CgroupDriver]),
-        "Must be the runtime's; default: ask the runtime.",
+        "Must match the runtime's; default: ask the runtime.",
     ] = None
-    seccomp_default: Annotated[str, "Where the pod names no profile."] = "RuntimeDefault"
+    seccomp_default: Annotated[str, "Seccomp profile of pods that name none."] = "RuntimeDefault"
     allowed_unsafe_sysctls: Annotated[
         tuple[str, ...], "More sysctls that pods may set, as kernel.msg*,net.core.somaxconn."
     ] = ()
@@ -92,7 +93,7 @@ class Flags:
         Path | None, "Directory of static pods; default: ROOT-DIR/pod-manifests."
     ] = None
     address: Annotated[str, "Where to listen; default: 0.0.0.0, hollow: NODE-IP."] = ""
-    port: Annotated[int, PORT, "HTTPS; hollow 0: none."] = 10250
+    port: Annotated[int, PORT, "HTTPS port; 0 on hollow nodes: none."] = 10250
     tls_cert_file: Annotated[Path | None, "Serving certificate; default: --cert-file."] = None
     tls_key_file: Annotated[Path | None, "Key of --tls-cert-file."] = None
     node_label: Annotated[
@@ -107,7 +108,7 @@ class Flags:
         Flag("--taint", "--register-with-taints", metavar="KEY=VALUE:EFFECT,..."),
     ] = ()
     max_pods: Annotated[int, click.IntRange(min=1), "How many pods the node admits."] = 110
-    nodes: Annotated[int, click.IntRange(min=1), "Hollow: how many."] = 1
+    nodes: Annotated[int, click.IntRange(min=1), "Hollow: number of nodes."] = 1
     name_prefix: Annotated[str, "Hollow: names are PREFIX0, PREFIX1 ..."] = ""
     quiet: Annotated[bool, "Hollow: write no Normal events of pods.", Flag("--quiet/--events")] = (
         True

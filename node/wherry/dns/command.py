@@ -38,7 +38,8 @@ class Flags:
     interface: Annotated[str, "Interface that gets the --listen addresses."] = "lo"
     redirect: Annotated[
         bool,
-        "Listen on port 10253 and lead port 53 there with nftables, which leaves 53 to the host.",
+        "Listen on port 10253 and redirect port 53 to it with nftables, which leaves 53 to the "
+        "host.",
         Flag("--redirect/--no-redirect"),
     ] = True
     cluster_domain: Annotated[str, "The domain of Services and pods."] = "cluster.local"
@@ -49,7 +50,7 @@ class Flags:
     ] = ()
     resolv_conf: Annotated[
         Path | None,
-        "Where the host's own servers stand.",
+        "The file that lists the host's own DNS servers.",
     ] = None
     cache_size: Annotated[
         int, click.IntRange(min=0), "Replies of upstream servers to keep; 0 for no cache."

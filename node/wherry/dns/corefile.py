@@ -186,7 +186,7 @@ class _Reader:
             servers = tuple(each for each in map(parse_server, named) if each not in self.own)
         except ValueError as error:
             self._say(
-                line, f"forward: {error}, and only plain DNS is spoken: its names get SERVFAIL"
+                line, f"forward: {error}, and only plain DNS is supported: its names get SERVFAIL"
             )
             return Forward(source, None, excepted)
         return Forward(source, servers, excepted)
@@ -261,4 +261,4 @@ def _compiled(pattern: str) -> Any:
     try:
         return re2.compile(pattern, options)
     except re2.error as error:
-        raise ValueError(f"{pattern!r} is no regular expression") from error
+        raise ValueError(f"{pattern!r} is not a valid regular expression") from error

@@ -133,7 +133,7 @@ class SocketListener:
             try:
                 await self._nft.apply(removal(TABLE))
             except HostError as error:
-                log.warning("the redirect of port 53 stays: %s", error)
+                log.warning("the redirect of port 53 was not removed: %s", error)
 
     async def _redirect(self, *, only_if_flushed: bool = False) -> bool:
         """Install the nftables table that redirects port 53; return whether it is in place."""

@@ -128,7 +128,7 @@ class SocketUpstream:
         finally:
             writer.close()
         if not same_question(message, reply):
-            raise ConnectionError(f"{server[0]} answered another question")
+            raise ConnectionError(f"{server[0]} answered a different question")
         return reply
 
 

@@ -99,4 +99,4 @@ async def output_of(
             await program.feed(given)
             return await program.finish()
     except TimeoutError as error:
-        raise UnavailableError(f"{command[0]} did not end within {timeout_s:g} s") from error
+        raise UnavailableError(f"{command[0]} did not finish within {timeout_s:g} s") from error

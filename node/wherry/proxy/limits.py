@@ -15,7 +15,9 @@ class ConntrackLimits:
     conntrack_max_per_core: Annotated[
         int, _NUMBER, "Tracked connections for each CPU core; 0 leaves the limit as it is."
     ] = 32768
-    conntrack_min: Annotated[int, _NUMBER, "Tracked connections, however few the cores."] = 131072
+    conntrack_min: Annotated[
+        int, _NUMBER, "Minimum of tracked connections, regardless of the number of cores."
+    ] = 131072
     conntrack_tcp_timeout_established: Annotated[
         int, _NUMBER, "Seconds for which an idle TCP connection is tracked; 0 leaves it as it is."
     ] = 86400

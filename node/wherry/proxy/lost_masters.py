@@ -72,7 +72,7 @@ class LostMasters:
                 if await self._end_lost():
                     again_at = math.inf
             except HostError as error:
-                log.warning("connections to lost API servers not ended: %s", error)
+                log.warning("connections to lost API servers not closed: %s", error)
 
     async def _end_lost(self) -> bool:
         """End the connections to lost API servers; return whether none to an overdue one is left."""
@@ -91,7 +91,7 @@ class LostMasters:
             return False
         lost = [each for each in flows if status[each] != HTTPStatus.OK and self._is_overdue(each)]
         for server in lost:
-            log.warning("API server %s is lost: ending %d connections", server, len(flows[server]))
+            log.warning("API server %s is lost: closing %d connections", server, len(flows[server]))
             await self._conntrack.reset(flows[server])
         return len(lost) == len(flows)
 

@@ -36,10 +36,12 @@ class Flags:
     iface: Annotated[str, "Interface to the other hosts; default: by address."] = ""
     public_ip: Annotated[
         str,
-        "Our address for the other hosts; without it and --iface that of the default route. "
-        "Behind NAT, give both.",
+        "This node's address for the other hosts; without it and --iface that of the default "
+        "route. Behind NAT, give both.",
     ] = ""
-    public_ipv6: Annotated[str, "The same for dual stack; default: the interface's first."] = ""
+    public_ipv6: Annotated[
+        str, "The IPv6 address, for dual stack; default: the interface's first."
+    ] = ""
     ip_masq: Annotated[
         bool, "Masquerade traffic that leaves the pod network.", Flag("--ip-masq/--no-ip-masq")
     ] = True

@@ -115,12 +115,12 @@ class LeaseHolder:
                 backoff.reset()
                 await asyncio.sleep(self._config.settle_s)
             except (AlreadyExistsError, ConflictError, NotFoundError) as error:
-                log.info("lease moved while we looked: %s", error)
+                log.info("lease changed concurrently: %s", error)
                 wait_s = backoff.next_s()
             except (StatusError, UnavailableError, HostError, ConfigError) as error:
                 wait_s = backoff.next_s()
                 self.problem = str(error)
-                log.warning("subnet lease: %s; again in %.1f s", error, wait_s)
+                log.warning("subnet lease: %s; retrying in %.1f s", error, wait_s)
             await wait(self._wake, wait_s)
 
     async def _once(self) -> float:
@@ -136,7 +136,9 @@ class LeaseHolder:
         own = self._own_lease(network)
         if own is None:
             if node is None and self._memory.known.node_uid:
-                log.warning("node %s was removed; waiting for its return", self._config.node)
+                log.warning(
+                    "node %s was removed; waiting for it to register again", self._config.node
+                )
                 return 30.0
             own = await self._acquire(network, node, attributes)
         else:

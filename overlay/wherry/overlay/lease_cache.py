@@ -113,7 +113,9 @@ class Memory:
         except msgspec.DecodeError as error:
             log.warning("last known state cannot be read: %s", error)
             return
-        log.info("recalled %d leases; ours is %s", len(self.known.leases), self.known.own)
+        log.info(
+            "loaded %d cached leases; this node's is %s", len(self.known.leases), self.known.own
+        )
         self._changed()
 
     def remember(self, views: Views, own: SubnetLease, node: Node | None) -> None:
@@ -146,7 +148,7 @@ class Memory:
                 self._file.save(msgspec.json.encode(known))
                 self._saved = known
             except HostError as error:  # the host is programmed nevertheless
-                log.warning("what is known is not kept: %s", error)
+                log.warning("last known state not saved: %s", error)
 
 
 def network_of(config: NetworkConfig | None, backend: str) -> Network | None:

@@ -140,7 +140,7 @@ def _bound(text: str, field: str, cidr: IpNetwork, size: int) -> int:
     except ValueError as error:
         raise _refused(f"{field}: {error}") from error
     if address not in cidr or int(address) % size:
-        raise _refused(f"{field} {text} is no subnet of {cidr}")
+        raise _refused(f"{field} {text} is not a subnet of {cidr}")
     return int(address)
 
 

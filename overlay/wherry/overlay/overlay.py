@@ -120,7 +120,7 @@ class Overlay:
         """Return why this node's pod network is not ready; None once the host is programmed."""
         if self._programmed:
             return None
-        return self._problem or self._holder.problem or "no subnet lease programmed yet"
+        return self._problem or self._holder.problem or "no subnet lease applied yet"
 
     async def run(self) -> None:
         """Hold the lease and keep the host programmed, until cancelled."""
@@ -156,7 +156,7 @@ class Overlay:
             except (HostError, ConfigError) as error:
                 wait_s = backoff.next_s()
                 self._problem = str(error)
-                self._report(Finding("PodNetworkFailed", f"host not programmed: {error}"))
+                self._report(Finding("PodNetworkFailed", f"host not configured: {error}"))
             await wait(self._program_wake, wait_s)
 
     async def _program_once(self) -> bool:
@@ -197,8 +197,8 @@ class Overlay:
         used = preferred_cni_file(self._files.cni_names())
         if used not in (CNI_FILE, self._cni_used):
             message = (
-                f"containerd takes the CNI configuration {used!r} instead of {CNI_FILE}: "
-                "unless it delegates to ours, pods get addresses that other nodes cannot reach; "
+                f"containerd uses the CNI configuration {used!r} instead of {CNI_FILE}: unless "
+                "it delegates to ours, pods get addresses that other nodes cannot reach; "
                 "remove that file, or switch Wherry's pod network off with --disable overlay"
             )
             self._report(Finding("ForeignCNIConfig", message))

@@ -73,16 +73,16 @@ class _Peers:
         version = self._own.version
         subnet = next((s for s in parse_name(lease.metadata.name) if s.version == version), None)
         if subnet is None:
-            return f"its name is no subnet of IPv{version}"
+            return f"its name is not an IPv{version} subnet"
         if subnet == self._own:
             return ""
         text, data = lease.of_version(version)
         try:
             public_ip = type(self._own_ip)(text.partition("%")[0])
         except ValueError:
-            return f"PublicIP {text!r} is no IPv{version} address"
+            return f"PublicIP {text!r} is not an IPv{version} address"
         if lease.backend_type != self._backend.type:
-            return f"its backend is {lease.backend_type!r}, ours {self._backend.type!r}"
+            return f"its backend is {lease.backend_type!r}, this node's {self._backend.type!r}"
         peer = Peer(lease.node, subnet, public_ip, *self._tunnel_end(public_ip, data))
         why = self._unreachable(peer, data) or self._conflict(peer)
         if not why:
@@ -113,18 +113,20 @@ class _Peers:
         if backend.type == WIREGUARD and not (
             _KEY.fullmatch(peer.identity) and 0 < peer.port < 65536
         ):
-            return f"PublicKey {data.public_key!r} with Port {data.port} is no WireGuard peer"
+            return (
+                f"PublicKey {data.public_key!r} with Port {data.port} is not a valid WireGuard peer"
+            )
         if backend.type == VXLAN and peer.port:
             if not _MAC.fullmatch(peer.identity) or peer.identity == _NO_MAC:
-                return f"VtepMAC {data.vtep_mac!r} is no hardware address"
+                return f"VtepMAC {data.vtep_mac!r} is not a MAC address"
             if data.vni not in (0, backend.vni):
-                return f"its VNI is {data.vni}, ours {backend.vni}"
+                return f"its VNI is {data.vni}, this node's {backend.vni}"
         return ""
 
     def _conflict(self, peer: Peer) -> str:
         subnet = peer.subnet
         if peer.public_ip == self._own_ip:
-            return f"PublicIP {peer.public_ip} is our own"
+            return f"PublicIP {peer.public_ip} is this node's own"
         if subnet.network_address not in self._cidr or subnet.prefixlen <= self._cidr.prefixlen:
             return f"{subnet} is not a part of the pod network {self._cidr}"
         if subnet.num_addresses < 4:

@@ -112,7 +112,9 @@ def plan(
         ConfigError: the lease or the underlay's MTU does not fit the network.
     """
     if len(subnets) != len(network.ranges):
-        raise ConfigError("this node's SubnetLease has other families than the network: delete it")
+        raise ConfigError(
+            "this node's SubnetLease has different IP families than the cluster: delete it"
+        )
     backend, mac = network.backend, vtep_mac(underlays[0].public_ip)
     mtu = _pod_mtu(backend, underlays)
     families, refused = list[Family](), list[str]()

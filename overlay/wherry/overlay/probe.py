@@ -117,9 +117,9 @@ async def _unreachable(path: Path, packets: Packets) -> str:
     if not await packets.ping(host, _SMALL):
         return f"neither {path} nor its host {host} answers a ping: it is down, or filters ICMP"
     advice = (
-        f"let UDP port {path.peer.port} pass between the hosts"
+        f"allow UDP port {path.peer.port} between the hosts"
         if path.device
-        else "let the hosts' network carry packets with the pods' addresses, or use a tunnel"
+        else "allow the hosts' network to carry packets with the pods' addresses, or use a tunnel"
     )
     return f"{path} answers no ping, but its host {host} does: {advice}"
 
@@ -180,7 +180,7 @@ class Prober:
         """
         if found is None:
             if self._reported.pop(path, None):
-                self._report(Finding("PodNetworkReachable", f"{path} is reached again", "Normal"))
+                self._report(Finding("PodNetworkReachable", f"{path} is reachable again", "Normal"))
         elif found.reason == OFFLOAD_DISABLED:
             self._report(found)
         else:

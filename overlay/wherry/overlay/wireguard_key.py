@@ -24,5 +24,5 @@ def key_pair(file: File) -> tuple[str, str]:
         private = b64decode(text)
         public = X25519PrivateKey.from_private_bytes(private).public_key().public_bytes_raw()
     except ValueError as error:
-        raise ConfigError("wgkey in --state-dir is no WireGuard key: remove the file") from error
+        raise ConfigError("wgkey in --state-dir is not a WireGuard key: remove the file") from error
     return b64encode(private).decode(), b64encode(public).decode()

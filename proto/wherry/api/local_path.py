@@ -54,9 +54,9 @@ def why_foreign(claim: ObjectMeta, volume: PersistentVolume) -> str:
     """Return why `volume` is not a local-path volume bound to `claim`; "" if it is one."""
     name, ref = volume.metadata.name, volume.spec.claim_ref
     if ref is None or ref.uid != claim.uid:
-        return f"volume {name} is not bound to claim {claim.name}"
+        return f"volume {name} is not bound to PVC {claim.name}"
     if not (owner(volume.metadata.annotations) and path_of(volume)):
-        return f"claim {claim.name} has volume {name}, which is no local-path volume"
+        return f"PVC {claim.name} has volume {name}, which is not a local-path volume"
     return ""
 
 

@@ -52,7 +52,7 @@ async def read_claim(api: Api, namespace: str, name: str) -> PersistentVolumeCla
 async def read_volume(api: Api, claim: PersistentVolumeClaim) -> PersistentVolume:
     """Get a claim's local-path volume from the API server; raise `HoldError` if it has none."""
     if not claim.bound:
-        raise HoldError(f"claim {claim.metadata.name} has no volume: no pod has used it yet")
+        raise HoldError(f"PVC {claim.metadata.name} has no volume: no pod has used it yet")
     raw = await api.get(PERSISTENT_VOLUME, claim.spec.volume_name)
     volume = msgspec.json.decode(raw, type=PersistentVolume)
     if why := local_path.why_foreign(claim.metadata, volume):
@@ -80,7 +80,7 @@ def check_stoppable(pod: Pod) -> None:
     if owner is None:
         raise HoldError(f"pod {name} has no controller that would start it again: delete it first")
     if owner.kind == "Job":
-        raise HoldError(f"pod {name} of Job {owner.name} uses the claim: wait until it has ended")
+        raise HoldError(f"pod {name} of Job {owner.name} uses the PVC: wait until it has finished")
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,12 +104,12 @@ class Hold:
 
         def taken(record: Record | None) -> Record:
             if record is not None and record.id != self.id:
-                raise HoldBusyError(f"claim {self.claim} is held for {record.reason}")
+                raise HoldBusyError(f"PVC {self.claim} is held for {record.reason}")
             return record or Record(self.id, self.reason)
 
         meta = (await self._claim()).metadata
         if meta.controller is not None and meta.controller.kind == POD.kind:
-            raise HoldError(f"claim {self.claim} is ephemeral, and would end with its pod")
+            raise HoldError(f"PVC {self.claim} is ephemeral, and would be deleted with its pod")
         if record_of(meta) is None:
             for pod in await self._pods():
                 check_stoppable(pod)
@@ -151,7 +151,7 @@ class Hold:
             await self.renew()
             volume = await read_volume(self.api, await self._claim())
             if (other := next_of(volume.metadata)) is not None and other.id != self.id:
-                raise HoldBusyError(f"an earlier move of claim {self.claim} is being ended")
+                raise HoldBusyError(f"an earlier move of PVC {self.claim} is being cleaned up")
             if local_path.path_of(volume) == path:
                 return volume
             if await self._patch(PERSISTENT_VOLUME, volume.metadata, annotated(NEXT, place)):
@@ -181,7 +181,7 @@ class Hold:
             await self._change(lambda record: record if record and record.id != self.id else None)
 
     def _lost(self) -> HoldLostError:
-        return HoldLostError(f"the hold on claim {self.claim} has expired or was removed")
+        return HoldLostError(f"the hold on PVC {self.claim} has expired or was removed")
 
     async def _claim(self) -> PersistentVolumeClaim:
         return await read_claim(self.api, self.namespace, self.claim)

@@ -234,7 +234,7 @@ class Server:
         link = self._link
         if link is None or not self._files.renewed():
             return False
-        log.info("API server %s: taking renewed certificates into use", self.address)
+        log.info("API server %s: switching to renewed certificates", self.address)
         await self.give_up()
         return True
 

@@ -194,7 +194,7 @@ class _Entry:
     def texts(self, key: str) -> list[str]:
         values = self.values.get(key) or []
         if not isinstance(values, list):
-            raise self.error(f"{key} is no list")
+            raise self.error(f"{key} is not a list")
         return [self._scalar(f"an item of {key}", value) for value in values]
 
     def flag(self, key: str) -> bool:
@@ -210,24 +210,26 @@ class _Entry:
         try:
             data = base64.b64decode("".join(self.text(f"{key}-data").split()), validate=True)
         except ValueError as error:
-            raise ConfigError(f"{key}-data in the kubeconfig is no base64: {error}") from error
+            raise ConfigError(
+                f"{key}-data in the kubeconfig is not valid base64: {error}"
+            ) from error
         return data or self.path(key) or b""
 
     def entry(self, key: str) -> "_Entry":
         values = self.values.get(key) or {}
         if not isinstance(values, dict):
-            raise self.error(f"{key} is no mapping")
+            raise self.error(f"{key} is not a mapping")
         return _Entry(self.file, values)
 
     def entries(self, key: str) -> list["_Entry"]:
         values = self.values.get(key) or []
         if not isinstance(values, list) or not all(isinstance(each, dict) for each in values):
-            raise self.error(f"{key} is no list of mappings")
+            raise self.error(f"{key} is not a list of mappings")
         return [_Entry(self.file, each) for each in values]
 
     def _scalar(self, key: str, value: Any) -> str:
         if isinstance(value, list | dict):
-            raise self.error(f"{key} is no string")
+            raise self.error(f"{key} is not a string")
         return "" if value is None else yaml_text.spell(value)
 
 

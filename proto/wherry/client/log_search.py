@@ -176,7 +176,8 @@ class _Search:
             if f'"{ALL_PODS}"' not in error.message:
                 raise
             raise ConfigError(
-                f"{self._api.config.server} cannot search logs: it is no Wherry, or an older one"
+                f"{self._api.config.server} cannot search logs: it is not Wherry, or is an "
+                "older release"
             ) from error
         self._nodes = msgspec.json.decode(raw, type=_Nodes).nodes
         for node in self._nodes:
@@ -246,7 +247,7 @@ class _Search:
         finally:
             if not connected:
                 self._connecting.release()
-        raise UnavailableError("the answer broke off")
+        raise UnavailableError("the response was cut off")
 
 
 def _sum(answers: Sequence[Selected | None]) -> Selected | None:

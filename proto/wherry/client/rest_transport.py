@@ -37,7 +37,7 @@ class UntrustedError(UnavailableError):
     def __init__(self, server: str, error: ssl.SSLCertVerificationError) -> None:
         self.code, self.reason = error.verify_code, error.verify_message
         super().__init__(
-            f"{server} shows a certificate that the kubeconfig does not trust: {self.reason}"
+            f"{server} presents a certificate that the kubeconfig does not trust: {self.reason}"
         )
 
 

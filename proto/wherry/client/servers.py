@@ -58,7 +58,7 @@ class Servers:
         gone = self._look()
         self._at = (self._at + 1) % len(self._servers)
         if len(self._servers) > 1:
-            log.debug("leaving API server %s for %s", server.address, self.current.address)
+            log.debug("switching from API server %s to %s", server.address, self.current.address)
             await server.wait_for_pongs(PONG_S)
         elif silent:
             await server.wait_for_pongs(SLOW_PONG_S)

@@ -69,7 +69,9 @@ RECHECK_S: Final = 5.0
 """When to look again at a key whose writes the caches do not show yet and nothing woke."""
 UNAVAILABLE_S: Final = 1.0
 
-_PASSES = Counter("wherry_controller_passes", "Passes of control loops", ["controller", "outcome"])
+_PASSES = Counter(
+    "wherry_controller_passes", "Iterations of control loops", ["controller", "outcome"]
+)
 _decode = Decoder(Meta)
 
 

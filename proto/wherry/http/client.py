@@ -121,10 +121,10 @@ class Answer:
                 data = await self.connection.reader.read(_CHUNK)
                 if not data:
                     if collector.framed:
-                        raise BadGatewayError("the answer broke off")
+                        raise BadGatewayError("the response was cut off")
                     return
         except OSError as error:
-            raise BadGatewayError(f"the answer broke off: {error}") from error
+            raise BadGatewayError(f"the response was cut off: {error}") from error
 
 
 @dataclass(slots=True)
@@ -188,7 +188,7 @@ async def _receive_head(reader: asyncio.StreamReader) -> list[bytes]:
     size = 0
     while (line := await reader.readuntil(b"\n")) not in (b"\r\n", b"\n"):
         if (size := size + len(line)) > HEAD_BYTES:
-            raise asyncio.LimitOverrunError("the head is too long", size)
+            raise asyncio.LimitOverrunError("the response headers are too long", size)
         lines.append(line[:-1].removesuffix(b"\r"))
     return lines
 

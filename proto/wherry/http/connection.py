@@ -660,7 +660,7 @@ class Connection(asyncio.Protocol):
         except ConnectionError:
             raise
         except Exception:
-            log.exception("an upgraded connection broke off")
+            log.exception("an upgraded connection failed")
 
 
 def _no_room() -> Response:

@@ -71,7 +71,7 @@ class Framing:
         if self._left is not None:
             self._left -= len(piece)
             if self._left < 0:
-                raise InternalError("the body is longer than was said")
+                raise InternalError("the body is longer than its Content-Length")
         return chunk(piece) if self.chunked else piece
 
     def check_complete(self) -> None:

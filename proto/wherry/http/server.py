@@ -149,12 +149,12 @@ class HttpServer:
                 self._turnover.let_go(self.holdings.cut_bytes - self._told_of)
                 self._told_of = self.holdings.cut_bytes
                 log.warning(
-                    "clients keep us waiting with %d MB, the most is %d MB; cut %d of them so far",
+                    "slow clients hold %d MB, the limit is %d MB; closed %d of them so far",
                     *(self.holdings.bytes >> 20, self.limits.held_bytes >> 20, self.holdings.cut),
                 )
             if self._cut or self._refused:
                 log.warning(
-                    "%d connections are open, which is the most: cut %d that had been waited for "
+                    "%d connections are open, which is the limit: closed the %d idle for "
                     "longest, refused %d new ones",
                     *(len(self._connections), self._cut, self._refused),
                 )
@@ -185,7 +185,7 @@ class HttpServer:
             async with asyncio.timeout(self.limits.drain_s):
                 await self._empty.wait()
         except TimeoutError:
-            log.warning("cutting %d connections that did not end", len(self._connections))
+            log.warning("closing %d connections that are still open", len(self._connections))
             for connection in tuple(self._connections):
                 connection.abort()
 

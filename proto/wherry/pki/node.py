@@ -59,11 +59,13 @@ def node_pairs(name: str, address: str) -> dict[str, Subject]:
 def why_no_node_name(name: str) -> str:
     """Return why a node may not have this name, "" if it may."""
     if not _NAME.fullmatch(name):
-        return f"{name!r} is no node name: expected lower case letters, digits, '-' and '.'"
+        return (
+            f"{name!r} is not a valid node name: expected lower case letters, digits, '-' and '.'"
+        )
     if len(name) > _MAX_NAME:
-        return f"{name!r} is no node name: it has more than {_MAX_NAME} characters"
+        return f"{name!r} is not a valid node name: it has more than {_MAX_NAME} characters"
     if name.partition(".")[0] in ("kubernetes", "localhost"):
-        return f"{name!r} is no node name: clients expect an API server there"
+        return f"{name!r} is not a valid node name: clients expect an API server there"
     return ""
 
 

@@ -37,7 +37,7 @@ class ClientFlags:
     ] = ("127.0.0.1:6444",)
     ca_file: Annotated[Path, FILE, "The cluster's authority."]
     cert_file: Annotated[Path, FILE, "Our certificate."]
-    key_file: Annotated[Path, FILE, "Our private key."]
+    key_file: Annotated[Path, FILE, "The client's private key."]
 
     def __post_init__(self) -> None:
         # Here, where it is one line: gRPC would go on trying with a key that does not fit.
@@ -62,13 +62,13 @@ class ElectionFlags:
 
     leader_elect: Annotated[
         bool,
-        "Be one of several, of which the elected one acts.",
+        "Use leader election: of several instances, only the leader acts.",
         Flag("--leader-elect/--no-leader-elect"),
     ] = True
     lease_s: Annotated[
         float,
         click.FloatRange(min=1),
-        "Silence, in seconds, after which another takes over.",
+        "Seconds without a renewal after which another instance takes over.",
         Flag("--leader-elect-lease-duration"),
     ] = 15.0
     renew_s: Annotated[
@@ -86,8 +86,8 @@ class ElectionFlags:
     masters: Annotated[
         Path | None,
         FILE,
-        "The names of all masters, one on each line. While there is one, the three times above "
-        "are 10 s longer, which spares its disk.",
+        "The names of all masters, one on each line. With only one master, the three durations "
+        "above are 10 s longer, which spares its disk.",
         Flag("--leader-elect-masters"),
     ] = None
 

@@ -76,7 +76,7 @@ class Argument(Flag):
 Word = Annotated[str, Argument()]
 File = Annotated[Path, FILE, Argument()]
 Directory = Annotated[Path, DIRECTORY, Argument()]
-Output = Annotated[Literal["text", "json"], "For people or programs.", Flag("-o", "--output")]
+Output = Annotated[Literal["text", "json"], "Output format.", Flag("-o", "--output")]
 
 
 def duration_s(text: str) -> float:

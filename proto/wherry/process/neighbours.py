@@ -27,7 +27,8 @@ class NeighbourFlags:
 
     metrics_of: Annotated[
         tuple[str, ...],
-        "Also serve at /metrics of the TLS port what the process with this --health-port has.",
+        "Also serve at /metrics of the TLS port the metrics of the process with this "
+        "--health-port.",
         Flag(metavar="NAME=PORT"),
     ] = ()
 

@@ -19,5 +19,5 @@ async def keep_running(run: Callable[[], Awaitable[None]]) -> None:
         try:
             return await run()
         except Exception:
-            log.exception("a task of the agent failed; again in %.0f s", RESTART_S)
+            log.exception("a task of the agent failed; retrying in %.0f s", RESTART_S)
         await asyncio.sleep(RESTART_S)

@@ -342,14 +342,14 @@ def _note_end(child: Child, life: _Life, code: int, said: str) -> None:
         life.failure = f"{child.name} keeps failing: {why}; it is retried (log: {child.log_file})"
     elif child.log_file is not None and life.short_lives >= _FAILING:
         life.failure = (
-            f"{child.name} keeps ending with code {code}; it is retried (log: {child.log_file}; "
-            "'dmesg' shows whether the kernel kills it for lack of memory)"
+            f"{child.name} keeps exiting with code {code}; it is retried (log: "
+            f"{child.log_file}; 'dmesg' shows whether the kernel kills it for lack of memory)"
         )
     else:
         values: dict[str, object] = {"child": child.name, "code": code}
         if has_said:
             values |= {"log": str(child.log_file), "said": said}
-        log.warning("process ended; starting it again", extra=values)
+        log.warning("process exited; restarting it", extra=values)
     if life.failure:
         life.tried.set()
         life.outcome.set()

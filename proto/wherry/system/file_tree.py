@@ -236,7 +236,7 @@ class TreeWriter:
             fd, self._file = self._file[0], None
             os.close(fd)
         if not 0 < len(self._open) <= MAX_DEPTH + 1:
-            raise ValueError("the stream has left the tree")
+            raise ValueError("the stream has a path outside the tree")
         parent = self._open[-1]
         if entry.type is Type.END:
             self._finish(parent, entry)
@@ -276,7 +276,7 @@ class TreeWriter:
 
     def _append(self, data: bytes) -> None:
         if self._file is None:
-            raise ValueError("the stream continues no file")
+            raise ValueError("the stream has data that belongs to no file")
         fd, rest = self._file[0], memoryview(data)
         self.tally.size_bytes += len(data)
         if data == _ZEROS:  # a sparse file stays sparse

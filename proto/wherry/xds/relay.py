@@ -174,7 +174,7 @@ class Relay:
             context.set_code(grpc.StatusCode.INVALID_ARGUMENT)
             context.set_details(str(errors.exceptions[0]))
         except* grpc.aio.BaseError:
-            log.debug("the sidecar of pod %s has gone", uid)
+            log.debug("the sidecar of pod %s has disconnected", uid)
         finally:
             del self._sessions[session]
 

@@ -247,7 +247,9 @@ class Controller:
                 "type": "Ready",
                 "status": str(ready),
                 "reason": "Configured" if ready else "NotUsable",
-                "message": "the server is first asked with an order" if ready else parsed,
+                "message": "the ACME server is first contacted with the first order"
+                if ready
+                else parsed,
                 "observedGeneration": given.metadata.generation,
                 "lastTransitionTime": transition_time(old, str(ready), self._clock.now()),
             }
@@ -317,7 +319,9 @@ class Controller:
             with suppress(NotFoundError):
                 found = await self._api.get(SECRET, name, namespace)
                 if msgspec.json.decode(found, type=Secret).type != _TLS:
-                    raise lego.OrderError(f"Secret {name} is not of type {_TLS}; name another")
+                    raise lego.OrderError(
+                        f"Secret {name} is not of type {_TLS}; use another secretName"
+                    )
             await self._save(namespace, name, order, await lego.obtain(order))
             outcome: Json = {"lastOrder": {"error": ""}, "issuedFor": order.wish.hosts}
             log.info("%s: issued", key)

@@ -165,7 +165,7 @@ def _order(
     if (solver := issuer.solver(wish.hosts, wish.labels)) is None:
         return (
             "NoSolver",
-            f"no solver of ClusterIssuer {wish.issuer} is for all of {', '.join(wish.hosts)}",
+            f"no solver of ClusterIssuer {wish.issuer} covers all of {', '.join(wish.hosts)}",
             ("add one (a wildcard needs dns01), or give the hosts separate Secrets"),
         )
     if not solver.provider and not world.entrance:

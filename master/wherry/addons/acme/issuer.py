@@ -153,9 +153,9 @@ def parse(issuer: ClusterIssuer, secrets: Secrets) -> Issuer:
     """
     acme, notes = _convert(issuer.spec, _Spec).acme, issuer.metadata.annotations
     if not re.fullmatch(r"https://[-\w.:\[\]]+(/[!-~]*)?", acme.server):
-        raise ValueError("spec.acme.server is no https:// URL")
+        raise ValueError("spec.acme.server is not an https:// URL")
     if not re.fullmatch(r"[-\w.+=']+@[-\w.]+", acme.email):
-        raise ValueError("spec.acme.email is no mail address")
+        raise ValueError("spec.acme.email is not an email address")
     solvers = [_solver(each, secrets) for each in acme.solvers]
     ref = acme.private_key_secret_ref
     if ref.name not in secrets and not acme.disable_account_key_generation:
@@ -181,7 +181,7 @@ def _solver(given: _Solver, secrets: Secrets) -> Solver:
     if name == "webhook":
         return _any_provider(given.selector, fields, secrets)
     if name not in _PROVIDERS:
-        raise ValueError(f"dns01.{name} is not served; name lego's provider in dns01.webhook")
+        raise ValueError(f"dns01.{name} is not supported; name lego's provider in dns01.webhook")
     _refuse_others(f"dns01.{name}", fields, list(_PROVIDERS[name]))
     variables = {
         _PROVIDERS[name][key]: (
@@ -203,21 +203,25 @@ def _any_provider(selector: _Selector, webhook: Json, secrets: Secrets) -> Solve
     _refuse_others("dns01.webhook.config", config, ["secretName"])
     provider, name = str(webhook.get("solverName")), str(config.get("secretName"))
     if provider in ("exec", "manual"):
-        raise ValueError(f"lego's provider {provider} needs a program or a person, and is refused")
+        raise ValueError(
+            f"lego's provider {provider} runs a program or needs manual input, and is not allowed"
+        )
     if name not in secrets:
         raise ValueError(f"Secret {NAMESPACE}/{name} does not exist")
     variables = {}
     for key in secrets[name]:
         value = _value(_SecretKey(name=name, key=key), secrets)
         if key.endswith("_FILE"):
-            raise ValueError(f"Secret {NAMESPACE}/{name}: lego sees no files, so {key} is refused")
+            raise ValueError(
+                f"Secret {NAMESPACE}/{name}: lego cannot read files, so {key} is not allowed"
+            )
         variables[key] = value
     return Solver(selector, provider, variables)
 
 
 def _refuse_others(where: str, fields: Json, served: Sequence[str]) -> None:
     if others := fields.keys() - set(served):
-        raise ValueError(f"{where}.{min(others)} is not served")
+        raise ValueError(f"{where}.{min(others)} is not supported")
 
 
 def _value(ref: _SecretKey, secrets: Secrets) -> str:
@@ -234,7 +238,7 @@ def _convert(value: Any, view: Any) -> Any:
     try:
         return msgspec.convert(value, view)
     except msgspec.ValidationError as error:
-        raise ValueError(f"the add-on acme does not serve this spec: {error}") from error
+        raise ValueError(f"the add-on acme does not support this spec: {error}") from error
 
 
 def _words(text: str) -> list[str]:

@@ -35,7 +35,7 @@ def unusable() -> str:
     """Return why this master's `lego` cannot be used, and what helps; "" if it can."""
     host = os.uname().nodename
     if not (program := shutil.which("lego")):
-        return f"{host} has no program lego; install lego 4 on every master: apt install lego"
+        return f"lego is not installed on {host}; install lego 4 on every master: apt install lego"
     try:
         if _is_version_4(program, Path(program).stat().st_mtime_ns):
             return ""
@@ -78,11 +78,11 @@ async def obtain(order: Order) -> dict[str, bytes]:
                 status = await place.run(list(_arguments(order)), variables)
             if status:
                 said = _error(place.err.read_text(errors="replace"), order)
-                raise OrderError(f"lego has ended with status {status}: {said}")
+                raise OrderError(f"lego exited with status {status}: {said}")
             made = place.root / "tmp/certificates"
             return {name: (made / name).read_bytes() for name in ("tls.crt", "tls.key")}
     except TimeoutError:
-        raise OrderError(f"lego has not ended within {_DEADLINE_S} s") from None
+        raise OrderError(f"lego did not finish within {_DEADLINE_S} s") from None
     except (OSError, ValueError) as error:
         raise OrderError(f"lego cannot run on {os.uname().nodename}: {error}") from error
 

@@ -121,19 +121,21 @@ def wishes(
                 continue
             if off := [host for host in hosts if _is_fenced_off(meta.namespace, host, fenced)]:
                 problems.append(
-                    f"{where} is left out: the namespace is fenced, so {off[0]} must be no "
-                    "wildcard, and be named by a rule of an Ingress or by an HTTPRoute"
+                    f"{where} is skipped: the namespace is fenced, so {off[0]} must not be a "
+                    "wildcard, and must appear in an Ingress rule or an HTTPRoute"
                 )
                 continue
             counts[meta.namespace] += len(hosts)
             if counts[meta.namespace] > MAX_HOSTS:
-                problems.append(f"{where} is left out: the namespace has over {MAX_HOSTS} hosts")
+                problems.append(f"{where} is skipped: the namespace has over {MAX_HOSTS} hosts")
                 break
             wish = found.setdefault(f"{meta.namespace}/{secret}", Wish(issuer, meta.labels))
             if wish.issuer == issuer:
                 wish.hosts = list(dict.fromkeys([*wish.hosts, *hosts]))
             else:
-                problems.append(f"an older object has Secret {secret} from issuer {wish.issuer}")
+                problems.append(
+                    f"an older object already uses Secret {secret} from issuer {wish.issuer}"
+                )
         warnings += [warning(kind, meta, "BadConfig", text) for text in problems]
     return found, warnings
 

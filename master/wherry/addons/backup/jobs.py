@@ -65,7 +65,10 @@ def problem(job: Job, state: Mapping[str, str], now: float) -> str:
     if job == "archive" and job in state and now - time_of(state[job]) > RECENT_S:
         return f"the masters have had no backup since {state[job]}: see their logs/addon-backup.log"
     if job == "prune" and job in state and now - time_of(state[job]) > 7 * DAY_S:
-        return f"{JOBS[job]} since {state[job]}, because tasks always run: see 'kubectl get backuptasks -A'"
+        return (
+            f"{JOBS[job]} since {state[job]}, because other tasks are always running: see 'kubectl "
+            "get backuptasks -A'"
+        )
     return ""
 
 

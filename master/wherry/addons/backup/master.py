@@ -132,7 +132,7 @@ class Report:
         """
         said = self._findings(databases=False)
         said += [
-            f"pod {pod.metadata.key} has {COMMAND} and no claim, so the command is not run"
+            f"pod {pod.metadata.key} has {COMMAND} and no PVC, so the command is not run"
             for pod in self.pods.values()
             if COMMAND in pod.metadata.annotations and pod.active and not pod.claim_keys
         ]
@@ -311,7 +311,7 @@ class Controller:
 
     async def _save_all(self, work: Work, after: list[Action]) -> str:
         if work.namespace != NAMESPACE:
-            raise TaskError(f"only a task in {NAMESPACE} saves everything: name a claim")
+            raise TaskError(f"only a task in {NAMESPACE} saves everything: name a PVC")
         keys, failed, world = [], [], self._world()
         claims = world.to_save()
         for claim in world.one_of_each_set(claims):
@@ -341,7 +341,7 @@ class Controller:
             failed.append(f"{jobs.JOBS['archive']}: {failure}")
         if failed:
             raise TaskError(". ".join(failed))
-        return f"saved {len(claims)} claim(s) and the masters' archive"
+        return f"saved {len(claims)} PVC(s) and the masters' archive"
 
     async def _job(self, job: jobs.Job) -> Result:
         return Result([(await self._run_job(job))[1]], again_s=0)

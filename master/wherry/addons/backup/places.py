@@ -33,13 +33,13 @@ def assign(
         takes_place = bool(task.spec.claim) or action == "List"
         if task.metadata.uid not in running:
             if action in blocked:
-                why = "for the prune or check of the repository"
+                why = "for the repository's prune or check"
             elif needs & busy:
-                why = "for another task of the claim"
+                why = "for another task of the PVC"
             elif takes_place and taken[action, namespace] >= places - 1:
-                why = f"for a place: a namespace runs {places - 1} {action} task(s) at a time"
+                why = f"for a free slot: a namespace runs {places - 1} {action} task(s) at a time"
             elif takes_place and taken[action, ""] >= places:
-                why = f"for a place: the cluster runs {places} {action} tasks at a time"
+                why = f"for a free slot: the cluster runs {places} {action} tasks at a time"
             yield task, why and f"waiting {why}"
         if not why:
             busy |= needs

@@ -87,7 +87,7 @@ def parse_outcome(code: int, message: str) -> Outcome:
     try:
         report = msgspec.json.decode(message, type=Report)
     except msgspec.MsgspecError:
-        return Outcome(code or 1, brief(message) or "the pod has left no report")
+        return Outcome(code or 1, brief(message) or "the pod wrote no report")
     return Outcome(code, brief(report.error), report)
 
 

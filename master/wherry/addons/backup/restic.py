@@ -101,7 +101,7 @@ class Restic:
         """
         if (program := shutil.which("restic")) is None:
             raise ResticError(
-                f"{os.uname().nodename} has no program restic on its PATH: install it on every "
+                f"restic is not on the PATH of {os.uname().nodename}: install it on every "
                 "master (apt install restic)"
             )
         with contextlib.ExitStack() as stack:

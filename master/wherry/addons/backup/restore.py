@@ -100,7 +100,7 @@ async def _read(work: Work, name: str) -> PersistentVolumeClaim | None:
         return None
     await work.release_earlier(claim.metadata)
     if claim.metadata.deleting:
-        raise TaskError(f"claim {name} is being deleted: restore it when it is gone")
+        raise TaskError(f"PVC {name} is being deleted: restore it when it is gone")
     return claim
 
 
@@ -122,7 +122,7 @@ async def _choose(work: Work, claim: PersistentVolumeClaim | None) -> tuple[Run,
     for run in () if spec.snapshot else await work.runs(tag):
         if run.record and run.files:
             return run, run.files
-    what = f"no snapshot {spec.snapshot}" if spec.snapshot else "no complete backup of the claim"
+    what = f"no snapshot {spec.snapshot}" if spec.snapshot else "no complete backup of the PVC"
     raise TaskError(f"there is {what}: see 'wherry volume backups -n {work.namespace}'")
 
 
@@ -136,20 +136,22 @@ async def _others(
     if not spec.whole_set:
         if names or now:
             work.warnings.append(
-                f"claim {spec.claim} forms a set with {', '.join(names or now)}, and only it was "
-                "restored: a database may not start on them. --whole-set restores all to one moment"
+                f"PVC {spec.claim} forms a set with {', '.join(names or now)}, and only it was "
+                "restored: a database may not start on them. --whole-set restores all to one "
+                "moment"
             )
         return {}
     if now and not names and not spec.if_missing:
         raise TaskError(
-            f"that backup was not made together with {', '.join(now)}: restore each alone"
+            f"that backup was not made together with {', '.join(now)}: restore each separately"
         )
     found = {r.tag("claim"): r for r in await work.runs(f"run={run.tag('run')}")} if names else {}
     for name in names:
         files = found[name].files if name in found else None
         if files is None or files.tag("copy") != "stopped":
             raise TaskError(
-                f"that backup has no stopped copy of claim {name}: choose another by --at"
+                f"that backup has no copy of PVC {name} made with its pods stopped: choose "
+                "another with --at"
             )
     return {name: found[name] for name in names}
 
@@ -173,7 +175,7 @@ async def _prepare(
         claim = await _bind(work, name, node)
     volume = _decode(await work.api.get(PERSISTENT_VOLUME, claim.spec.volume_name))
     if not volume.names(claim.metadata) or uncovered(volume):
-        raise TaskError(f"volume {volume.metadata.name} is no directory of claim {name}")
+        raise TaskError(f"volume {volume.metadata.name} is not a directory of PVC {name}")
     node = choose_node(work.world(), volume, asked)
     if volume.metadata.annotations.get(backup.SAVED) != claim.metadata.uid:
         notes = {backup.SAVED: claim.metadata.uid, backup.RESTORED: source.id}
@@ -216,8 +218,8 @@ async def _start_empty(work: Work, claim: PersistentVolumeClaim | None) -> str:
         and local_path.owner(volume.metadata.annotations)
     ):
         raise TaskError(
-            "--empty is for a local-path claim that has only dumps; any other starts without its "
-            f"files by the annotation {backup.ALLOW_EMPTY}=true"
+            "--empty is for a local-path PVC that has only dumps; to start any other without "
+            f"its files, set the annotation {backup.ALLOW_EMPTY}=true"
         )
     meta, node = claim.metadata, choose_node(work.world(), volume, work.task.spec.node)
     copy = _Copy(work, meta, volume, node, None)
@@ -229,14 +231,15 @@ async def _start_empty(work: Work, claim: PersistentVolumeClaim | None) -> str:
         await work.annotate(PERSISTENT_VOLUME, volume.metadata, {backup.SAVED: None})
     named = f"{meta.name} -n {meta.namespace}"
     return (
-        f"claim {meta.name} has an empty directory on node {node}. Load the dump that 'wherry volume "
-        f"dump {named} FOLDER' fetches, and then run: kubectl annotate pvc {named} {backup.EMPTIED}-"
+        f"PVC {meta.name} has an empty directory on node {node}. Load the dump that 'wherry "
+        f"volume dump {named} FOLDER' fetches, and then run: kubectl annotate pvc {named} "
+        f"{backup.EMPTIED}-"
     )
 
 
 async def _create(work: Work, name: str, run: Run) -> None:
     if run.record is None:
-        raise TaskError(f"that backup is incomplete and has no manifest: create claim {name} first")
+        raise TaskError(f"that backup is incomplete and has no manifest: create PVC {name} first")
     body = manifest(orjson.loads(await work.restic.run("dump", "--no-lock", run.record.id, RECORD)))
     body["metadata"]["name"] = name
     # A pod that waits for the claim must not start on its empty volume.
@@ -249,7 +252,7 @@ async def _bind(work: Work, name: str, node: str) -> PersistentVolumeClaim:
     await provision(work.api, work.namespace, name, node)
     while not (claim := await read_claim(work.api, work.namespace, name)).bound:
         if work.clock.monotonic() > until:
-            raise TaskError(f"claim {name} gets no volume: see 'wherry why pvc/{name}'")
+            raise TaskError(f"PVC {name} gets no volume: see 'wherry why pvc/{name}'")
         await work.renew()
         await asyncio.sleep(1)
     return claim
@@ -302,8 +305,8 @@ class _Copy:
         self.work.warn_of_attributes(self.claim.name, report)
         if report.damaged:
             self.work.warnings.append(
-                f"claim {self.claim.name}: {damage_text(report)}. They are missing or have zeros in "
-                f"them; {listing} on node {self.node} lists all"
+                f"PVC {self.claim.name}: {damage_text(report)}. They are missing or have zeros "
+                f"in them; {listing} on node {self.node} lists all"
             )
 
     async def place(self) -> None:
@@ -324,13 +327,13 @@ class _Copy:
 
     def told(self, time: str) -> str:
         if self.kept is None:
-            return f"claim {self.claim.name} has its files on node {self.node}"
-        done = f"restored the backup of {time} into claim {self.claim.name} on node {self.node}"
+            return f"PVC {self.claim.name} has its files on node {self.node}"
+        done = f"restored the backup of {time} into PVC {self.claim.name} on node {self.node}"
         return f"{done}; what it replaced stays in {self.kept}" if self.kept else done
 
     async def _step(self, path: str, step: str, name: str, staged: str = "") -> Report:
         work, claim, source = self.work, self.claim, self.source or Snapshot("", "")
-        await work.tell(f"fetching the files of claim {claim.name} to node {self.node}")
+        await work.tell(f"fetching the files of PVC {claim.name} to node {self.node}")
         outcome = await work.copy(
             claim.uid,
             self.node,
@@ -346,9 +349,9 @@ class _Copy:
         if outcome.code == DAMAGED:
             whole = " --whole-set" if work.task.spec.whole_set else ""
             raise TaskError(
-                f"claim {claim.name} is unchanged, because {damage_text(outcome.report)} "
-                f"({outcome.said}). The other files stay in {staged} on node {self.node}, and are "
-                f"not fetched again. To use them: wherry volume restore {claim.name} -n "
+                f"PVC {claim.name} is unchanged, because {damage_text(outcome.report)} "
+                f"({outcome.said}). The other files stay in {staged} on node {self.node}, and "
+                f"are not fetched again. To use them: wherry volume restore {claim.name} -n "
                 f"{claim.namespace} --snapshot {source.id[:8]}{whole} --accept-damage"
             )
         if outcome.code:

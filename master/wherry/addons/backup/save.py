@@ -109,7 +109,7 @@ async def save(work: Work) -> str:
         saved += [f"a dump of pod {pod.metadata.name}" for pod in part.dumping]
         if part.copy != "dump":
             count = f"{part.report.files} file(s), {format_size(part.report.bytes)}"
-            saved.append(f"the files of claim {part.meta.name} ({count})")
+            saved.append(f"the files of PVC {part.meta.name} ({count})")
     state = {"stopped": ", whose pods were stopped", "live": ", whose pods were not stopped"}
     return f"saved {' and '.join(saved)}{state.get(first.copy, '')}"
 
@@ -181,13 +181,13 @@ async def _note(work: Work, part: _Part) -> None:
         work.warnings.append(f"claim {meta.key} {live.cause}: {live.remedy}")
     if part.has_shrunk:
         work.warnings.append(
-            f"the dump of claim {meta.key} is less than half as large as the last one: if its "
+            f"the dump of PVC {meta.key} is less than half as large as the last one: if its "
             "command has a pipe, give the shell -o pipefail"
         )
     if not only_dumps and report.state == "empty":
         work.warnings.append(
-            f"claim {meta.key} holds no file, so its backup is empty: if its pod has data, "
-            "check the mountPath"
+            f"PVC {meta.key} holds no file, so its backup is empty: if its pod has data, check "
+            "the mountPath"
         )
 
 
@@ -249,7 +249,9 @@ async def _dump(work: Work, part: _Part, pod: Pod) -> None:
         try:
             limit = whole(given.strip())
         except (ValueError, WherryError):
-            raise TaskError(f"the namespace's {backup.MAX_DUMP} is no size such as 20Gi") from None
+            raise TaskError(
+                f"the namespace's {backup.MAX_DUMP} is not a size such as 20Gi"
+            ) from None
 
     async def checked(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         before = part.dump_bytes
@@ -265,7 +267,7 @@ async def _dump(work: Work, part: _Part, pod: Pod) -> None:
             said = " ".join(running.errors.decode(errors="replace").split())[-400:]
             raise TaskError(running.failure or f"exit code {running.exit_code}: {said}")
         if part.dump_bytes == before:
-            raise TaskError("the command has written nothing")
+            raise TaskError("the command produced no output")
 
     async with (
         RestApi(work.rest) as rest,
@@ -289,7 +291,9 @@ async def _copy_stopped(work: Work, parts: Sequence[_Part]) -> None:
                 await _copy(work, part, "stopped")
             await work.renew()  # fails if a pod may have started meanwhile
     except TimeoutError:
-        raise TaskError(f"the copy has not ended within {limit_s:.0f} s of the stop") from None
+        raise TaskError(
+            f"the copy did not finish within {limit_s:.0f} s of stopping the pods"
+        ) from None
 
 
 async def _copy(work: Work, part: _Part, kind: str, *tolerated: int) -> None:
@@ -308,9 +312,9 @@ async def _copy(work: Work, part: _Part, kind: str, *tolerated: int) -> None:
         await work.annotate(PERSISTENT_VOLUME, part.volume.metadata, {backup.SAVED: meta.uid})
     elif part.must_have_files:
         raise TaskError(
-            f"the volume of claim {meta.name} is empty now, and was not saved over the earlier "
-            f"backups: run 'wherry volume restore {meta.name} -n {meta.namespace}', or annotate the "
-            f"claim with {backup.ALLOW_EMPTY}=true"
+            f"the volume of PVC {meta.name} is empty now, and was not saved over the earlier "
+            f"backups: run 'wherry volume restore {meta.name} -n {meta.namespace}', or "
+            f"annotate the PVC with {backup.ALLOW_EMPTY}=true"
         )
 
 
@@ -321,10 +325,10 @@ async def _step(work: Work, part: _Part, *tolerated: int, **variables: str) -> R
     if source is None or not node:
         raise TaskError("no pod has run with its volume, so its node is not known")
     verb = "copying" if variables["STEP"] == "save" else "looking at"
-    await work.tell(f"{verb} the files of claim {part.meta.name} on node {node}")
+    await work.tell(f"{verb} the files of PVC {part.meta.name} on node {node}")
     outcome = await work.copy(part.meta.uid, node, source.path, **variables)
     if outcome.code == UNREADABLE and UNREADABLE not in tolerated:
         raise TaskError(f"the backup is incomplete: {outcome.said}")
     if outcome.code not in (0, *tolerated):
-        raise TaskError(f"restic has ended with {outcome.code} on node {node}: {outcome.said}")
+        raise TaskError(f"restic exited with {outcome.code} on node {node}: {outcome.said}")
     return outcome.report

@@ -32,7 +32,7 @@ async def verify(work: Work) -> str:
         await work.tell("reading the repository")
         run = next((each for each in await work.runs(f"uid={meta.uid}") if each.record), None)
         if run is None:
-            raise TaskError(f"the location has no complete backup of claim {meta.name}")
+            raise TaskError(f"the location has no complete backup of PVC {meta.name}")
         message = await _try(work, claim, run)
     except WherryError as error:
         if backup.LAST in meta.annotations and not isinstance(error, NO_API):
@@ -52,7 +52,7 @@ async def _try(work: Work, claim: PersistentVolumeClaim, run: Run) -> str:
     if run.record is not None:  # a deleted claim is made from it
         await work.restic.run("dump", "--no-lock", run.record.id, RECORD, deadline_s=LIST_S)
     if not run.data or (run.tag("files") and run.files is None):
-        raise TaskError("the location has the backup's record, and not the snapshot of its files")
+        raise TaskError("the location has the backup's record, but not the snapshot of its files")
     how = f"restored on node {node}, checked and removed"
     for snapshot in run.data:
         await work.tell(f"restoring snapshot {snapshot.id[:8]} on node {node}")
@@ -72,4 +72,4 @@ async def _try(work: Work, claim: PersistentVolumeClaim, run: Run) -> str:
             how = f"read and checked, but not written: node {node} has too little free space"
     files, size = backup.number_of(run.tag("files")), backup.number_of(run.tag("bytes"))
     count = "" if files is None or size is None else f" ({files} file(s), {format_size(size)})"
-    return f"the backup of {format_time(run.at)} of claim {meta.name}{count} is intact: {how}"
+    return f"the backup of {format_time(run.at)} of PVC {meta.name}{count} is intact: {how}"

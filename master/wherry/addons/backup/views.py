@@ -52,12 +52,12 @@ def uncovered(volume: PersistentVolume) -> str:
     elif spec.host_path is not None and spec.host_path.type[:9] not in ("", "Directory"):
         what = f"a hostPath of the type {spec.host_path.type}"
     elif spec.local is None and spec.host_path is None:
-        what = f"of the CSI driver {spec.csi.driver}" if spec.csi else "no directory of a node"
+        what = f"of the CSI driver {spec.csi.driver}" if spec.csi else "not a directory on a node"
     else:
         return ""
     return (
-        f"its files are not covered, because its volume is {what}; save them in another way, and annotate the "
-        f"claim with {backup.INCLUDE}=false"
+        f"its files are not backed up, because its volume is {what}; save them in another way, "
+        f"and annotate the PVC with {backup.INCLUDE}=false"
     )
 
 

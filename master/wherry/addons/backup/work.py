@@ -103,9 +103,10 @@ class Work:
         """Name the extended attributes that a restore could not write."""
         if report.attributes:
             self.warnings.append(
-                f"claim {claim}: the extended attributes {', '.join(report.attributes)} of "
-                f"{report.attribute_files} file(s), such as {report.attribute_example}, cannot be "
-                "restored by a pod; stock restic as root restores them ('wherry docs backup-reference')"
+                f"PVC {claim}: the extended attributes {', '.join(report.attributes)} of "
+                f"{report.attribute_files} file(s), such as {report.attribute_example}, cannot "
+                "be restored by a pod; stock restic as root restores them ('wherry docs "
+                "backup-reference')"
             )
 
     async def copy(self, claim_uid: str, node: str, path: str, **variables: str) -> Outcome:
@@ -168,7 +169,7 @@ class Work:
         They may still run, so this is only for files that are no longer the claim's afterwards.
         """
         if any(self.world().users.get(f"{self.namespace}/{name}") for name in self.holds):
-            await self.tell("stopping the claim's pods")
+            await self.tell("stopping the PVC's pods")
         until = self.clock.monotonic() + _STOP_S
         while busy := [(h, n) for h in self.holds.values() if (n := await h.stop_pods())]:
             hold, left = busy[0]

@@ -50,7 +50,7 @@ class Helm:
         await self.run(arguments[0], f"--destination={HOME}", *arguments[1:])
         archives = [p.name for p in (self._jail.root / "tmp").iterdir() if p.name[0] != "."]
         if len(archives) != 1:
-            raise HelmError(f"helm pull has left {len(archives)} files instead of one")
+            raise HelmError(f"helm pull wrote {len(archives)} files instead of one")
         return f"{HOME}/{archives[0]}"
 
     async def check_version(self) -> None:
@@ -77,12 +77,11 @@ class Helm:
         if status == confine.FAILED:
             raise BlockedError(
                 "CannotConfine",
-                f"{self._program} cannot run in a root directory of its own ({_error(err)}): it "
-                "must be linked statically and executable by all, and the master needs root or "
-                "user namespaces",
+                f"{self._program} cannot run in a chroot ({_error(err)}): it must be linked "
+                "statically and executable by all, and the master needs root or user namespaces",
             )
         if status:
-            raise HelmError(_error(err) or f"helm has ended with status {status}")
+            raise HelmError(_error(err) or f"helm exited with status {status}")
         return out.read_text(errors="replace")
 
 
@@ -101,7 +100,7 @@ def confined(*, driver: str = "secret", direct: str = "") -> Iterator[Helm]:
     if sys.platform != "linux":
         raise BlockedError("CannotConfine", "the add-on helm needs Linux")
     if (program := shutil.which("helm")) is None:
-        raise BlockedError("HelmMissing", f"{host} has no program helm on its PATH; {_GET}")
+        raise BlockedError("HelmMissing", f"helm is not on the PATH of {host}; {_GET}")
     try:
         with jail(program) as place:
             yield Helm(place, _environment(driver, direct))

@@ -98,7 +98,7 @@ def _counts(wanted: int, *, updated: int, available: int, total: int) -> str:
     if available < wanted:
         return f"has {available} of {wanted} pods available"
     if total > wanted:
-        return f"has not ended its rollout: {total} pods exist, {wanted} should"
+        return f"has not finished its rollout: {total} pods exist, {wanted} are desired"
     return ""
 
 

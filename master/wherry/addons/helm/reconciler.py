@@ -52,7 +52,7 @@ UNMANAGED: Final = "helmcharts.helm.cattle.io/unmanaged"
 _MANAGED_BY: Final = "helmcharts.cattle.io/managed-by"
 _FINALIZERS: Final = (FINALIZER, "wrangler.cattle.io/on-helm-chart-remove")
 """The controller's finalizer, and that of k3s, which HelmCharts exported from k3s still have."""
-_NEXT: Final = f"change the HelmChart or its annotation {inputs.RETRY} for another"
+_NEXT: Final = f"change the HelmChart or its annotation {inputs.RETRY} to retry"
 _NAMED_PROBLEMS: Final = 3
 _HOOK_PERIOD_S: Final = 3
 _decode_chart = Decoder(HelmChart)
@@ -94,7 +94,9 @@ class Pass:
         except BlockedError as error:
             if self._meta.deleting and await self._namespace_ends():
                 # The account ends with its namespace, which must not wait for ever.
-                log.warning("%s: not uninstalled, its namespace ends: %s", self._meta.key, error)
+                log.warning(
+                    "%s: not uninstalled, its namespace is being deleted: %s", self._meta.key, error
+                )
                 await self._let_go()
                 return None
             then = "the controller keeps trying"
@@ -161,8 +163,8 @@ class Pass:
         A new attempt would delete the hook, perhaps in the middle of a migration.
         """
         message = (
-            f"the hook {hook} of revision {record.revision.number} has not ended, and helm runs "
-            "again when it has; to go on sooner, delete it or change the HelmChart"
+            f"the hook {hook} of revision {record.revision.number} is still running, and helm "
+            "runs again when it finishes; to continue sooner, delete it or change the HelmChart"
         )
         await self._report("HookRunning", message, replace(status, attempted_revision=0))
         return _HOOK_PERIOD_S
@@ -201,8 +203,8 @@ class Pass:
             last = records[-1].revision
             until_s = last.changed_s + inputs.timeout_s(self._chart.spec)
             message = (
-                f"another helm has left revision {last.number} {last.status}; "
-                f"it counts as dead at {format_time(until_s)}"
+                f"another helm process left revision {last.number} {last.status}; it is "
+                f"considered abandoned at {format_time(until_s)}"
             )
             await self._report("OperationInProgress", message, status)
             return max(1, until_s - self._clock.now())
@@ -241,9 +243,11 @@ class Pass:
             reason = {Step.INSTALL: "Installing", Step.UPGRADE: "Upgrading"}.get(
                 step, "RollingBack"
             )
-            await self._report(reason, f"helm {verb} is making revision {number}", status)
+            await self._report(reason, f"helm {verb} is creating revision {number}", status)
             if fields := inputs.unused(self._chart.spec):
-                self._event("Warning", "NoEffect", f"{', '.join(fields)}: helm runs in no Job")
+                self._event(
+                    "Warning", "NoEffect", f"{', '.join(fields)}: helm does not run in a Job"
+                )
             try:
                 if step is Step.ROLLBACK:
                     await helm.rollback(given, status.revision)
@@ -281,7 +285,9 @@ class Pass:
                     async with operations(account, records) as helm:
                         await self._report("Uninstalling", "helm uninstall is running", error="")
                         await helm.uninstall()
-                    self._event("Normal", "Uninstalled", "the release is gone; its claims stay")
+                    self._event(
+                        "Normal", "Uninstalled", "the release is uninstalled; its PVCs are kept"
+                    )
         await self._let_go()
 
     def _sign_in(self) -> contextlib.AbstractAsyncContextManager[Account]:

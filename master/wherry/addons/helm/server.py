@@ -38,7 +38,9 @@ class ServerLostError(BlockedError):
     """The API server that helm was using became unavailable during the run."""
 
     def __init__(self, server: str, how: str) -> None:
-        super().__init__("Interrupted", f"helm has lost the API server {server}: {how}")
+        super().__init__(
+            "Interrupted", f"helm lost its connection to the API server {server}: {how}"
+        )
 
 
 async def listed(api: Api) -> list[str]:

@@ -76,7 +76,7 @@ def _server(url: str, namespace: str, host: str, cluster: Cluster) -> tuple[str,
     if found is None or not re.match(r"[/?]|$|\$\{request_uri\}", found[3]):
         raise ValueError("it needs a scheme and a host without variables other than $host")
     if "$" in found[2] and host[:1] in ("", "*"):
-        raise ValueError("$host needs rules with a host that is no wildcard")
+        raise ValueError("$host needs rules with a host that is not a wildcard")
     authority, tls = variables.VARIABLE.sub(lambda _: host, found[2]), found[1] == "https"
     parts = urlsplit(f"//{authority}")
     name, port = parts.hostname or "", parts.port or (HTTPS if tls else HTTP)

@@ -108,7 +108,7 @@ class Cluster:
         if isinstance(port, str) or not 0 < port < 65536:
             raise MissingError(f"Service {meta.key!r} has no TCP port {port!r}")
         if aliases >= _MAX_ALIASES:
-            raise ValueError("too many ExternalNames lead to each other")
+            raise ValueError("too many ExternalNames in a chain")
         try:
             return self.named_backend(meta.namespace, service.spec.external_name, port, aliases + 1)
         except ValueError as error:
@@ -134,8 +134,8 @@ class Cluster:
                 service = Reference(name=name, namespace=of)
                 if fenced and not self.permits(INGRESS, namespace, SERVICE, service):
                     raise ValueError(
-                        f"namespace {namespace} is fenced, and no ReferenceGrant in namespace {of} "
-                        f"offers it the Service {name}"
+                        f"namespace {namespace} is fenced, and no ReferenceGrant in namespace "
+                        f"{of} allows it to use Service {name}"
                     )
                 inner = self.backend(of, name, port, aliases)
                 return Backend(

@@ -37,9 +37,9 @@ class Flags:
     access_log: Annotated[
         bool, "Print a line for each request.", Flag("--access-log/--no-access-log")
     ] = True
-    service_account_dir: Annotated[Path, DIRECTORY, "Where token and ca.crt are."] = Path(
-        "/var/run/secrets/kubernetes.io/serviceaccount"
-    )
+    service_account_dir: Annotated[
+        Path, DIRECTORY, "Directory with the files token and ca.crt."
+    ] = Path("/var/run/secrets/kubernetes.io/serviceaccount")
     state_dir: Annotated[Path, DIRECTORY, "HAProxy's files, with private keys."] = Path(
         "/run/ingress"
     )

@@ -80,7 +80,7 @@ def translate_gateways(cluster: Cluster) -> dict[str, GatewayState]:
 def _unsupported(gateway: Gateway, *, class_parameters: bool) -> Problem | None:
     spec = gateway.spec
     if spec.addresses:
-        return Problem("UnsupportedAddress", "all Gateways have the addresses of one Service")
+        return Problem("UnsupportedAddress", "all Gateways share the addresses of one Service")
     if class_parameters or spec.infrastructure:
         return Problem("InvalidParameters", "parametersRef and infrastructure are not supported")
     if spec.tls or any(each.tls.frontend_validation for each in spec.listeners):
@@ -93,7 +93,9 @@ def _claim_port(listener: ListenerState, ports: dict[int, Port], *, fenced: bool
     if listener.spec.protocol not in ("HTTP", "HTTPS"):
         return Problem("UnsupportedProtocol", "the protocols are HTTP and HTTPS")
     if port.number == STATUS_PORT:
-        return Problem("PortUnavailable", f"port {STATUS_PORT} has HAProxy's /healthz and /metrics")
+        return Problem(
+            "PortUnavailable", f"port {STATUS_PORT} is reserved for HAProxy's /healthz and /metrics"
+        )
     if fenced and all(port.number != each.number for each in STANDARD_PORTS):
         return Problem("PortUnavailable", "a fenced namespace may use only the ports 80 and 443")
     if ports.setdefault(port.number, port) != port:

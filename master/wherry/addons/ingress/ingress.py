@@ -116,7 +116,8 @@ def _translate(ingress: Ingress, cluster: Cluster, share: _Share) -> Translated:
             why = f"more than {MAX_RULES // 2} paths, or too many for its annotations and endpoints"
         elif len(result.rules) > share.rules or size > share.bytes:
             why = (
-                f"more than the older ones of its namespace leave of {_NAMESPACE_RULES // 2} paths"
+                "more paths than older Ingresses leave of its namespace's limit of "
+                f"{_NAMESPACE_RULES // 2}"
             )
         else:
             continue
@@ -276,7 +277,9 @@ def _canary_rules(result: Translated, canary: Canary, main: Sequence[Translated]
         original = originals.get(_place(rule))
         if original is None:
             where = rule.match.host + rule.match.path
-            result.warnings.append(("InvalidRule", f"{where!r} has no Ingress to be a canary of"))
+            result.warnings.append(
+                ("InvalidRule", f"{where!r} has no primary Ingress for this canary")
+            )
         elif rule.action.endpoints or rule.action.outside:
             match, own = original.match, rule.action
             action = replace(

@@ -72,7 +72,7 @@ class Hosts:
         if not self._cluster.is_fenced(namespace):
             return ""
         if host[:1] in ("", "*"):
-            return f"namespace {namespace} is fenced, so it needs a host that is no wildcard"
+            return f"namespace {namespace} is fenced, so it needs a host that is not a wildcard"
         claims = (self._oldest[each] for each in patterns_of(host) if each in self._oldest)
         owner = min(claims, default=("", namespace))[1]
         if owner == namespace:

@@ -77,8 +77,8 @@ class Definitions:
         actions: list[Action] = []
         if theirs := next(filter(definitions.is_istios, found), None):
             why = (
-                f"the add-on mesh stands back, because {theirs.name} is Istio's definition; "
-                "uninstall Istio with its definitions, or start without --enable mesh"
+                f"the add-on mesh is inactive, because {theirs.name} is Istio's CRD; uninstall "
+                "Istio and its CRDs, or start without --enable mesh"
             )
             log.warning("%s", why)
             actions.append(warning(CUSTOM_RESOURCE_DEFINITION, theirs, "MeshStandsBack", why))

@@ -176,7 +176,7 @@ WARNINGS: Final = (
         "innerWildcards",
         r"operation\.(paths|notPaths|hosts|notHosts)\[\]",
         _fits("[*]?[^*]*|[^*]*[*]"),
-        "has a * that matches only itself: a wildcard stands once, at the start or at the end",
+        "has a * that matches only itself: a wildcard may appear once, at the start or at the end",
     ),
 )
 """The rules for AuthorizationPolicies whose violation is only a warning."""
@@ -197,7 +197,7 @@ _DESTINATION_RULE: Final = (
         "subsets",
         r"\.subsets",
         "size(self.map(x, x.name).distinct()) == size(self)",
-        "has two subsets of one name",
+        "has two subsets with the same name",
     ),
 )
 

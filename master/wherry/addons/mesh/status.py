@@ -164,7 +164,7 @@ def _invalid(config: Config) -> Verdict | None:
         return _refused("Invalid", "has no effect: a selector takes no wildcard and no empty key")
     if config.kind != AUTHORIZATION_POLICY:
         why = config.problem
-        return _refused("Invalid", f"counts as STRICT: {why}") if why else None
+        return _refused("Invalid", f"is treated as STRICT: {why}") if why else None
     try:
         policy.translate(config, http=True)
     except ValueError as error:
@@ -179,10 +179,10 @@ def _conflict(objects: Objects, config: Config, pods: Sequence[Workload]) -> Ver
     kind, meta = config.kind, config.metadata
     if not config.labels:
         first = policy.winner(objects.oldest_first(kind.kind, meta.namespace)).metadata.name
-        why = f"PeerAuthentication {first} holds instead"
+        why = f"PeerAuthentication {first} applies instead"
         return _refused("Conflicted", why) if first != meta.name else None
     lost = [
-        f"PeerAuthentication {first} holds instead for pod {pod.metadata.name}"
+        f"PeerAuthentication {first} applies instead to pod {pod.metadata.name}"
         for pod in pods
         if (first := policy.winner(objects.selecting(kind, meta.namespace, pod)).metadata.name)
         != meta.name
@@ -224,7 +224,7 @@ def _destination_rule(objects: Objects, config: Config) -> Verdict:
     if why := _why_not_parent(objects, meta.namespace, key, routes=False):
         return _refused("NoMatchingHost", f"{named(key, host)} {why}")
     if (first := objects.oldest_first(config.kind.kind, key)[0].metadata).name != meta.name:
-        return _refused("Conflicted", f"the older DestinationRule {first.name} holds for {host}")
+        return _refused("Conflicted", f"the older DestinationRule {first.name} applies to {host}")
     return _ACCEPTED
 
 
@@ -257,7 +257,7 @@ def _of_host(objects: Objects, config: Config, host: str) -> Iterator[Verdict]:
         if holder is None or found.is_void(len(config.spec.http)):
             continue
         if (first := holder[0].metadata.name) != meta.name:
-            yield _refused("Conflicted", f"the older VirtualService {first} holds for {host}")
+            yield _refused("Conflicted", f"the older VirtualService {first} applies to {host}")
             continue
         yield _ACCEPTED
         for why in found.unresolved:
@@ -266,7 +266,7 @@ def _of_host(objects: Objects, config: Config, host: str) -> Iterator[Verdict]:
 
 def _why_not_parent(objects: Objects, namespace: str, key: str, *, routes: bool) -> str:
     if not key.startswith(f"{namespace}/"):
-        return "is in another namespace; only its own can configure it"
+        return "is in another namespace; only that namespace can configure it"
     if (service := objects.service(key)) is None:
         return "is not found"
     return table.why_no_listener(service) if routes else ""
@@ -288,7 +288,7 @@ def _parent(objects: Objects, route: HttpRoute, ref: Reference, key: str) -> lis
         return [_refused("NoMatchingParent", f"{named(key, ref.name)} {_NOT_HTTP}"), resolved]
     holders = [table.virtual_service_of(objects, service, each) for each in ports]
     if holders[0] and all(holders):
-        why = f"VirtualService {holders[0][0].metadata.name} holds for {named(key, ref.name)}"
+        why = f"VirtualService {holders[0][0].metadata.name} applies to {named(key, ref.name)}"
         return [_refused("Conflicted", why), resolved]
     dropped = "; ".join(f"Dropped Rule {n}: {why}" for n, why in sorted(found.invalid.items()))
     if not dropped:

@@ -134,7 +134,10 @@ def validity(service: Service | None) -> NewCondition:
     if service.spec.type == "ExternalName":
         why = "a Service of type ExternalName cannot be exported"
     elif service.spec.cluster_ip == "None":
-        why = "a headless Service cannot be exported, because pod addresses do not pass a link"
+        why = (
+            "a headless Service cannot be exported, because pod IPs are not routed between linked "
+            "clusters"
+        )
     elif IPV4 not in service.spec.ip_families:
         why = "a Service without an IPv4 address cannot be exported"
     elif IMPORT_LABEL in service.metadata.labels:

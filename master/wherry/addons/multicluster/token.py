@@ -50,7 +50,9 @@ def parse(text: str) -> Token:
     """
     text = "".join(text.split())
     if not text.startswith(_PREFIX):
-        raise ConfigError(f"this is no token of 'wherry cluster link', which begin with {_PREFIX}")
+        raise ConfigError(
+            f"this is not a token of 'wherry cluster link': those begin with {_PREFIX}"
+        )
     try:
         data = base64.urlsafe_b64decode(text.removeprefix(_PREFIX) + "==")
         if data[:4] == _checksum(data[4:]):

@@ -43,7 +43,7 @@ class Sessions:
                 gone = {each for each in {*self._tasks.values()} if await _is_gone(*each, lookup)}
                 for task, account in list(self._tasks.items()):
                     if account in gone:
-                        log.info("ending a request of %s, who was removed", account[0])
+                        log.info("closing a request of %s: the user was removed", account[0])
                         task.cancel()
 
 

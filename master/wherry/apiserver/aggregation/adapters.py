@@ -60,7 +60,7 @@ async def list_metric(aggregator: Aggregator, request: ApiRequest, options: List
     for segment in segments:
         check_segment("Metric", segment)
     if not all(segments[: 3 if request.subresource or options.fields else 2]):
-        raise BadRequestError("the address of the metric is incomplete")
+        raise BadRequestError("the metric's path is incomplete")
     offered = [api for api in aggregator.discovered() if api.group == kind.group]
     best = min(offered, key=lambda api: api.resources is None, default=None)
     api = None if best is None else aggregator.find(best.group, best.version)
@@ -85,4 +85,6 @@ async def list_metric(aggregator: Aggregator, request: ApiRequest, options: List
         if status == 200:
             return Page([orjson.dumps(item) for item in answer.items or ()], 0)
         why = answer.message
-    raise UnclassifiedError(why or f"the adapter's answer (status {status}) is no list of metrics")
+    raise UnclassifiedError(
+        why or f"the adapter's answer (status {status}) is not a list of metrics"
+    )

@@ -92,7 +92,7 @@ class Aggregator(Collector):
         """Return the `aggregator_unavailable_apiservice` metrics of the non-local APIServices."""
         name = "aggregator_unavailable_apiservice"
         now = Metric(name, "1 while an APIService is not available.", "gauge")
-        lost = Metric(name, "How often it has become unavailable.", "counter")
+        lost = Metric(name, "Times an APIService has become unavailable.", "counter")
         for api in self._remote:
             now.add_sample(name, {"name": api.name}, int(api.unavailable))
             for reason, count in dict(api.losses).items():

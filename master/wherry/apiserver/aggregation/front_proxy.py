@@ -37,17 +37,18 @@ class FrontProxyFlags:
     """The `--proxy-client-*` and `--requestheader-*` flags, named as kube-apiserver's."""
 
     proxy_client_cert_file: Annotated[
-        Path | None, FILE, "Client certificate towards aggregated API servers."
+        Path | None, FILE, "Client certificate for connections to aggregated API servers."
     ] = None
     proxy_client_key_file: Annotated[Path | None, FILE, "Its key."] = None
     requestheader_client_ca_file: Annotated[
         Path | None,
         FILE,
-        "Its authority, published for those servers. Not that of --client-ca-file.",
+        "The CA of that certificate, published for those servers. Must differ from "
+        "--client-ca-file.",
     ] = None
     requestheader_allowed_names: Annotated[
         str,
-        "Common names that those servers accept from this authority.  [default: all]",
+        "Common names that those servers accept from this CA.  [default: all]",
         Flag(metavar="NAME[,NAME...]"),
     ] = ""
 
@@ -90,7 +91,7 @@ class FrontProxyFlags:
         if not names and {*pem_certificates(ca)} & {*pem_certificates(client_ca)}:
             raise ConfigError(
                 "--requestheader-client-ca-file and --client-ca-file share a certificate: use "
-                "another authority, or give --requestheader-allowed-names"
+                "another CA, or give --requestheader-allowed-names"
             )
         lists = {
             "allowed-names": names,

@@ -60,7 +60,7 @@ class RotatedFile:
         self._unseen_bytes += len(data)
         self._torn = os.write(self._fd, data) < len(data)
         if self._torn:
-            raise OSError("the disk took only a part of a line")
+            raise OSError("partial write of a line")
 
     def _open(self) -> int:
         self._path.parent.mkdir(parents=True, exist_ok=True)

@@ -47,7 +47,7 @@ class AuditFlags:
         Path | None, FILE, "A Policy of audit.k8s.io/v1.  [default: everything at level Metadata]"
     ] = None
     audit_log_mode: Annotated[
-        Literal["batch", "blocking"], "Write events within 0.1 s, or before each answer is sent."
+        Literal["batch", "blocking"], "Write events within 0.1 s, or before each response is sent."
     ] = "batch"
     audit_log_maxsize: Annotated[
         int, _COUNT, "Megabytes at which the log is rotated. 0: never."
@@ -117,7 +117,9 @@ class AuditLog(Collector):
     def collect(self) -> Iterable[Metric]:
         """Yield the counters of audit events and failed writes, for Prometheus."""
         yield CounterMetricFamily("apiserver_audit_event", "Audit events.", self._events)
-        yield CounterMetricFamily("apiserver_audit_error", "Failed writes of them.", self._errors)
+        yield CounterMetricFamily(
+            "apiserver_audit_error", "Failed writes of audit events.", self._errors
+        )
 
 
 @contextmanager

@@ -134,10 +134,10 @@ class Feed:
                         self._apply(batch)
             except (CompactedError, FutureRevisionError) as error:
                 # The second only happens when a store was restored from an older copy.
-                _LOG.warning("reading everything again, was at %d: %s", self.revision, error)
+                _LOG.warning("relisting everything, was at revision %d: %s", self.revision, error)
                 self._loaded = False
             except UnavailableError as error:
-                _LOG.warning("the store is away: %s", error)
+                _LOG.warning("the store is unavailable: %s", error)
                 await asyncio.sleep(self._backoff.next_s())
 
     async def join(self, follower: CacheFollower) -> None:

@@ -35,8 +35,8 @@ class _Key(_Strict, frozen=True):
     def __post_init__(self) -> None:
         if not _KEY_NAME.fullmatch(self.name):
             raise ValueError(
-                f"{self.name[:_LONGEST_NAME]!r} cannot name a key: use 1 to {_LONGEST_NAME} ASCII "
-                "characters without a colon, as key1"
+                f"{self.name[:_LONGEST_NAME]!r} is not a valid key name: use 1 to "
+                f"{_LONGEST_NAME} ASCII characters without a colon, as key1"
             )
         if len(self.secret) not in (16, 24, 32):
             raise ValueError(f"the secret has {len(self.secret)} bytes, expected 16, 24 or 32")
@@ -87,10 +87,12 @@ class _Entry(_Strict, frozen=True):
         for name in self.resources:
             custom = _CUSTOM.fullmatch(name) and name.partition(".")[2] not in groups
             if not (custom or name in stored):
-                raise ValueError(f"{name!r} is no stored resource, as secrets or deployments.apps")
+                raise ValueError(
+                    f"{name!r} is not a stored resource, such as secrets or deployments.apps"
+                )
         prefixes = [each.prefix for provider in self.providers for each in provider.build()]
         if len(set(prefixes)) < len(prefixes):
-            raise ValueError("each key needs a name of its own")
+            raise ValueError("each key needs a unique name")
 
 
 class _File(_Strict, frozen=True):

@@ -147,7 +147,7 @@ class FlowControl(Collector):
                     await self._sync()
                     synced = changed
                 except WherryError as error:
-                    log.info("flow schemas are synced later: %s", error)
+                    log.info("flow schemas are not synced yet: %s", error)
             await asyncio.sleep(_SYNC_S)
 
     async def _sync(self) -> None:

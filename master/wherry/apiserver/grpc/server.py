@@ -96,7 +96,7 @@ class GrpcServer:
             self.port = server.add_secure_port(f"{self._host}:{self.port}", self._credentials())
         except RuntimeError as error:
             raise ConfigError(
-                f"cannot listen on {self._host}:{self.port}: is the port taken?"
+                f"cannot listen on {self._host}:{self.port}: is the port in use?"
             ) from error
         await server.start()
         self.listening.set()

@@ -96,7 +96,7 @@ class _Versions:
             self._blocks[row.block] = versions
             self._bytes += sum(len(value) for value, _ in versions)
         if not 0 <= row.slot < len(self._blocks[row.block]) or row.type & 3 == 3:
-            raise DamagedError(f"a row of {row.key} names no version")
+            raise DamagedError(f"a row of {row.key} has no version")
         return self._blocks[row.block][row.slot]
 
 
@@ -274,7 +274,7 @@ class Past:
             return await self.recorder.database.read(work)
         except DamagedError as error:
             self.recorder.report(error)
-            why = f"the history is damaged, and begins anew: {error}"
+            why = f"the history is damaged, and starts over: {error}"
             raise ServiceUnavailableError(why, retry_after_s=1) from error
         except DiskError as error:
             raise ServiceUnavailableError(f"cannot read the history: {error}") from error
@@ -366,7 +366,7 @@ class Moment:
             rows = tables.at(time, first, end, _STEP_ROWS + 1, floor)
             late = sorted(name for name, since in state.trimmed.items() if since > time)
             if late and not namespace and request.resource.kind.namespaced:
-                request.advise(f"left out, as their history begins later: {', '.join(late)}")
+                request.advise(f"omitted, because their history begins later: {', '.join(late)}")
             for index, row in enumerate(rows):
                 if index == _STEP_ROWS or versions.full:
                     return found, row.key
@@ -409,7 +409,7 @@ def _check_time(state: State, time: int, namespace: str) -> None:
             "--history-max-bytes keeps more"
         )
     if time < state.since or not state.since:
-        begins = f"it begins at {_shown(state.since)}" if state.since else "it begins anew"
+        begins = f"it begins at {_shown(state.since)}" if state.since else "it starts over"
         raise ExpiredError(f"the history does not reach back to {_shown(time)}: {begins}")
     for start, end, why in state.gaps:
         if start < time < end:

@@ -238,7 +238,7 @@ class Recorder:
                 try:
                     await self._round(asked=asked)
                 except DamagedError as error:
-                    log.warning("the history is discarded and begins anew: %s", error)
+                    log.warning("the history is discarded and starts over: %s", error)
                     self._damage = ""
                     await self.database.discard()
                     await self._round(asked=asked)
@@ -301,8 +301,9 @@ class Recorder:
             return
         if steady_s < _DOUBT_S:
             raise _ClockError(
-                f"this master's clock is before {format_time(last / 1e6)}, which is recorded: set "
-                "it, or the changes after its time are dropped in an hour"
+                "this master's clock is before the last recorded change, "
+                f"{format_time(last / 1000000.0)}: set the clock, or the later changes are "
+                "dropped in an hour"
             )
         if not 0 < self._reached.since <= now:
             raise DamagedError(_CLOCK)

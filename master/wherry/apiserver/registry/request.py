@@ -137,7 +137,7 @@ def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchT
                 return merged | {name: old[name] for name in ("apiVersion", "kind")}
             return merged
         case PatchType.APPLY:
-            raise UnsupportedMediaError("an apply is no patch of an object")
+            raise UnsupportedMediaError("an apply cannot be handled as a plain patch")
 
 
 def refusal_of(made: Object, patch: Any, patch_type: PatchType) -> Refuse:

@@ -98,7 +98,7 @@ class Writer:
                 raise
             if isinstance(outcome, Outcome):
                 return outcome
-        raise InternalError(f"{_ATTEMPTS} attempts to write {name!r} met another writer")
+        raise InternalError(f"update of {name!r} failed after {_ATTEMPTS} conflicts")
 
     async def change(self, request: ApiRequest, transform: Transform) -> Outcome:
         """Update or delete an object by the `Plan` from `transform`, retrying on conflicts.
@@ -130,7 +130,7 @@ class Writer:
             if outcome is None:
                 raise refusal.not_found(resource, name)
             current = _current(outcome)
-        raise ConflictError(f"{_ATTEMPTS} attempts to write {name!r} met another writer")
+        raise ConflictError(f"update of {name!r} failed after {_ATTEMPTS} conflicts")
 
     def _believed(self, resource: Resource, key: bytes) -> Current | None:
         entry = self._caches[resource].get(key)
@@ -218,7 +218,7 @@ def _current(kv: KeyValue) -> Current:
 
 def _first(result: object) -> KeyValue | None:
     if not isinstance(result, RangeResult):
-        raise InternalError("the store answered a read with something else")
+        raise InternalError("the store returned an unexpected response to a read")
     return result.kvs[0] if result.kvs else None
 
 

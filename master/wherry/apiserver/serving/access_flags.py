@@ -32,15 +32,15 @@ class AccessFlags:
         str, "Accept the ID tokens of this OpenID Connect provider.", Flag(metavar="URL")
     ] = ""
     oidc_client_id: Annotated[str, "The audience that ID tokens must have."] = ""
-    oidc_ca_file: Annotated[
-        Path | None, FILE, "Authority of the provider.  [default: the system's]"
-    ] = None
+    oidc_ca_file: Annotated[Path | None, FILE, "CA of the provider.  [default: the system's]"] = (
+        None
+    )
     oidc_username_claim: Annotated[str, "The claim that names the user."] = "sub"
     oidc_username_prefix: Annotated[
-        str, "Put before user names; '-' for none.  [default: 'ISSUER#', none for email]"
+        str, "Prefix of user names; '-' for none.  [default: 'ISSUER#', none for email]"
     ] = ""
     oidc_groups_claim: Annotated[str, "The claim that lists the user's groups."] = ""
-    oidc_groups_prefix: Annotated[str, "Put before group names."] = ""
+    oidc_groups_prefix: Annotated[str, "Prefix of group names."] = ""
     oidc_required_claim: Annotated[
         tuple[str, ...],
         "A claim that ID tokens must have; repeat for each.",

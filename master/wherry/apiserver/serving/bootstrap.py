@@ -395,4 +395,4 @@ class Bootstrap:
             async with asyncio.timeout(1):
                 await self._store.lease_revoke(self._lease)
         except (LeaseNotFoundError, UnavailableError, TimeoutError) as error:
-            _LOG.info("this master's lease ends by itself: %s", error)
+            _LOG.info("this master's lease is left to expire: %s", error)

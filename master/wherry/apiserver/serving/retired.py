@@ -26,7 +26,7 @@ class RetiredGuard:
         self._store = store
         self._held = held
         self._at_start = held()
-        self._failure: str | None = "waiting for a majority of the stores"
+        self._failure: str | None = "waiting for a quorum of the stores"
 
     def failure(self) -> str | None:
         """Return why the server does not serve, None if it may."""

@@ -81,7 +81,7 @@ class SpaceMonitor:
             with contextlib.suppress(InsufficientStorageError, UnavailableError):
                 await self.explained(self._store.txn([_NEVER], [Put(_NEVER.key, b"")]))
                 if self.problem():
-                    log.info("the store takes writes again")
+                    log.info("the store accepts writes again")
                 self._refusal = self._disk_failure = None
             await asyncio.sleep(_PROBE_REFUSED_S if self.problem() else _PROBE_S)
 
@@ -153,4 +153,6 @@ class MonitoredStore:
         try:
             return await self._explained(self._store.lease_grant(ttl_s, lease))
         except UnavailableError as error:
-            raise ServiceUnavailableError(f"the store is away: {error}", retry_after_s=1) from error
+            raise ServiceUnavailableError(
+                f"the store is unavailable: {error}", retry_after_s=1
+            ) from error

@@ -87,7 +87,7 @@ def open_store(
         if found and scheme not in ("unix", "file"):
             raise ConfigError(
                 f"--store {endpoint}: expected unix:///PATH, HOST:PORT, etcd://HOST:PORT or "
-                "memory://, and not kinds mixed"
+                "memory://, without mixing kinds"
             )
         if not found:
             _host(endpoint)

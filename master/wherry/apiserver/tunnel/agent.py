@@ -110,7 +110,7 @@ async def request(
             return await exchange(connection, method, target, [("Host", host), *headers])
     except (UnavailableError, TimeoutError) as error:
         why = str(error) or "i/o timeout"
-        raise BadGatewayError(f"error dialing backend: {host} gave no answer: {why}") from error
+        raise BadGatewayError(f"error dialing backend: {host} did not respond: {why}") from error
 
 
 async def refusal(answer: Answer) -> dict[str, Any]:

@@ -86,7 +86,9 @@ class Backend:
         except ValueError as error:
             raise UnavailableError(f"invalid address: {error}") from error
         if not re.fullmatch(r"[-\w.:]+", host):
-            raise UnavailableError(f"invalid address: {host!r} is no host of an https URL")
+            raise UnavailableError(
+                f"invalid address: {host!r} is not a valid host for an https URL"
+            )
         # client-go cleans the path, and envtest relies on it: its URLs have `//validate`.
         clean = posixpath.normpath("/" + path.lstrip("/"))
         slash = "/" if path.endswith("/") and clean != "/" else ""  # we follow no redirect to it

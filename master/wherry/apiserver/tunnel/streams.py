@@ -203,7 +203,7 @@ class PodStreams:
         raw = await self._verbs.get(ApiRequest("get", _CLAIM, namespace, name, user=user))
         claim = _decode_claim(raw)
         if not claim.bound:
-            raise BadRequestError(f"claim {name} has no volume: no pod has used it yet")
+            raise BadRequestError(f"PVC {name} has no volume: no pod has used it yet")
         check_segment("volume", claim.spec.volume_name)
         raw = await self._verbs.get(
             ApiRequest("get", _VOLUME, "", claim.spec.volume_name, user=user)
@@ -272,7 +272,7 @@ def _upgrade_headers(http: Request) -> list[tuple[str, str]]:
     if protocol == "websocket":
         passed = websocket_protocols(http.headers.get("sec-websocket-protocol", ""))
         if passed is None:
-            raise BadRequestError("Upgrade request required: none of the subprotocols is served")
+            raise BadRequestError("Upgrade request required: none of the subprotocols is supported")
         if passed:
             headers.append(("Sec-WebSocket-Protocol", passed))
     return headers

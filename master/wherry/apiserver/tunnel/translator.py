@@ -39,8 +39,8 @@ _GOODBYE_S: Final = 5.0
 _SILENT_S: Final = 10.0
 _BROKE_OFF: Final = InternalError("the connection to the node ended before the command")
 _UNREAD_INPUT: Final = InternalError(
-    "the command has ended without reading all its input, and then containerd reports no exit "
-    "code; let it read the rest, as with `cat > /dev/null`"
+    "the command exited without reading all its input, so containerd reports no exit code; let "
+    "it read the rest, as with `cat > /dev/null`"
 )
 
 

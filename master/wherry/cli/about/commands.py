@@ -23,16 +23,16 @@ HEADINGS: Final = {
         ),
     },
     "Look at it": {
-        "why": Entry("wherry.cli.why", "Say why an object is as it is, and what would help."),
+        "why": Entry("wherry.cli.why", "Explain an object's state, and suggest a fix."),
         "dashboard": Entry("wherry.cli.dashboard", "Show the cluster in a browser, also its past."),
         "history": Entry("wherry.cli.history", "Show who changed an object, when, and what."),
         "logs": Entry("wherry.cli.logs", "Search the logs of many pods, also deleted ones."),
-        "status": Entry("wherry.cli.status", "Say what runs here, what is wrong, and what helps."),
+        "status": Entry("wherry.cli.status", "Show what runs here, what is wrong, and the fix."),
     },
     "Deploy": {
         "stack": Entry("wherry.cli.stack", "Run Compose files."),
-        "image": Entry("wherry.cli.image", "Give images to nodes without a registry."),
-        "volume": Entry("wherry.cli.volume.command", "Copy, move, back up and restore claims."),
+        "image": Entry("wherry.cli.image", "Load images onto nodes without a registry."),
+        "volume": Entry("wherry.cli.volume.command", "Copy, move, back up and restore PVCs."),
         "cluster": Entry("wherry.cli.cluster", "Link clusters, to share exported Services."),
     },
     "Test operators": {
@@ -44,16 +44,16 @@ HEADINGS: Final = {
     },
     "Maintain": {
         "undo": Entry(
-            "wherry.cli.maintain.undo", "Bring back what was deleted or changed by mistake."
+            "wherry.cli.maintain.undo", "Restore what was deleted or changed by mistake."
         ),
         "backup": Entry(
             "wherry.cli.backup", "Save the store and all keys of a master to one file."
         ),
         "restore": Entry("wherry.cli.restore", "Make this machine a master again, from a backup."),
         "recovery": Entry(
-            "wherry.cli.recovery", "Name the backup location; write the recovery file."
+            "wherry.cli.recovery", "Set the backup location; write the recovery file."
         ),
-        "user": Entry("wherry.cli.user", "Give people a namespace and a kubeconfig; end it."),
+        "user": Entry("wherry.cli.user", "Add users, each with a kubeconfig; remove them."),
         "alerts": Entry("wherry.cli.alerts", "Send a test message to the destinations of alerts."),
         "rotate": Entry(
             "wherry.cli.maintain.rotate", "Replace the join token, ServiceAccount key or CA."
@@ -61,7 +61,7 @@ HEADINGS: Final = {
         "secrets-encrypt": Entry("wherry.cli.maintain.secrets_encrypt", "Encrypt stored Secrets."),
         "datastore": Entry("wherry.cli.maintain.datastore", "Move the cluster to an etcd."),
         "uninstall": Entry(
-            "wherry.cli.uninstall", "End this machine's pods; remove the installation."
+            "wherry.cli.uninstall", "Stop this machine's pods; remove the installation."
         ),
     },
     "Processes, which 'wherry up' starts": {

@@ -51,7 +51,7 @@ def remove_master(*, name: Word, data_dir: DataDir = None) -> None:
     directory = (data_dir or default_directory()).absolute()
     cluster = read_masters(directory)
     if not (datastore := cluster.datastore):
-        raise ConfigError("this is no master on etcd: see 'wherry docs masters#remove-a-master'")
+        raise ConfigError("this is not a master on etcd: see 'wherry docs masters#remove-a-master'")
 
     async def remove() -> None:
         async with keys.opened(datastore, cluster_id(directory)) as etcd:
@@ -69,4 +69,4 @@ def remove_master(*, name: Word, data_dir: DataDir = None) -> None:
             await keys.remove_host(etcd, name)
 
     asyncio.run(remove())
-    click.echo(f"removed {name}; it lists itself again if it starts")
+    click.echo(f"removed {name}; it registers itself again if it starts")

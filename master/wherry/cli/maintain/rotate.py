@@ -24,7 +24,9 @@ _Timeout = Annotated[
     "Give up after waiting so long for one machine; the rotation can be continued. 0s: never.",
     Flag(metavar="DURATION"),
 ]
-_Force = Annotated[bool, "Also in a later step. The old and the new credential may then both work."]
+_Force = Annotated[
+    bool, "Abort even in a later step. The old and the new credential may then both work."
+]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -26,7 +26,7 @@ class Flags:
     snapshot_dir: Annotated[
         Path | None,
         click.Path(exists=True, file_okay=False, path_type=Path),
-        "That of 'wherry up', if it was given one.",
+        "The --snapshot-dir of 'wherry up', if it was given one.",
     ] = None
 
     @property
@@ -56,7 +56,7 @@ def reencrypt(
     *,
     flags: Flags,
     delete_snapshots: Annotated[
-        bool, "Also delete the saved snapshots that hold values in clear or with an old key."
+        bool, "Also delete the saved snapshots that hold values unencrypted or with an old key."
     ] = False,
 ) -> None:
     """Re-encrypt objects, compact history and rewrite the store's files; then check as 'status'."""

@@ -35,7 +35,7 @@ __all__ = ["command"]
 def restore_command(
     *,
     file: File,
-    data_dir: Annotated[Path, DIRECTORY, "To be made; must be empty."],
+    data_dir: Annotated[Path, DIRECTORY, "The directory to create; must be empty."],
     name: Annotated[str, "This member; one of --initial-cluster."],
     initial_cluster: Annotated[
         str,

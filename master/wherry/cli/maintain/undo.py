@@ -45,12 +45,12 @@ class _Flags:
     ] = ""
     dry_run: Annotated[bool, "Show the plan, and change nothing."] = False
     yes: Annotated[
-        bool, "Do not ask; also WHERRY_YES=1. It includes no --allow.", Flag(envvar="WHERRY_YES")
+        bool, "Do not ask; also WHERRY_YES=1. Does not imply --allow.", Flag(envvar="WHERRY_YES")
     ] = False
     allow: Annotated[
         tuple[str, ...],
         click.Choice([each.value for each in Consent]),
-        "Agree to the steps that the plan shows apart; may be repeated.",
+        "Approve the steps that the plan lists separately; may be repeated.",
     ] = ()
     output: Annotated[
         Literal["plan", "yaml"],
@@ -127,8 +127,8 @@ async def _plan(api: RestApi, flags: _Flags, word: str, name: str) -> Plan:
     if not is_served:
         definition = report.command_line(Ref(k.CUSTOM_RESOURCE_DEFINITION, kind.qualified))
         raise ConfigError(
-            f"the definition of {kind.qualified} was deleted. It comes back with all its objects "
-            f"by: {definition}"
+            f"the CRD of {kind.qualified} was deleted. To restore it with all its objects: "
+            f"{definition}"
         )
     target = Ref(kind, name, namespace if kind.namespaced else "")
     situation = await read_situation(api, target, flags.to, _note)
@@ -161,7 +161,7 @@ def _master_directory(given: Path | None) -> Path | None:
         if os.access(directory / "pki" / "ca.key", os.R_OK):
             return directory
     if given:
-        raise ConfigError(f"--data-dir: {given} is no master's data directory that you may read")
+        raise ConfigError(f"--data-dir: {given} is not a master's data directory that you may read")
     return None
 
 
@@ -182,6 +182,6 @@ async def _perform(api: RestApi, plan: Plan, steps: list[Step]) -> Writer:
     try:
         await writer.perform(steps)
     except (UnavailableError, asyncio.CancelledError):
-        _note(f"interrupted after {len(writer.done)} object(s). To go on: {again}")
+        _note(f"interrupted after {len(writer.done)} object(s). To continue: {again}")
         raise
     return writer

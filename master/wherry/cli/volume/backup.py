@@ -69,7 +69,7 @@ async def run_task(
             click.echo("nothing was changed", err=True)
         else:
             cancel = f"kubectl delete backuptask {name} -n {namespace}"
-            click.echo(f"the task goes on; to cancel it: {cancel}", err=True)
+            click.echo(f"the task keeps running; to cancel it: {cancel}", err=True)
         raise
     for warning in task.status.warnings:
         click.echo(f"warning: {plain(warning)}", err=True)
@@ -98,20 +98,20 @@ def _choose(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
         for each in listing.status.snapshots:
             if each.future and each.complete and each.dump == dump and each not in chosen:
                 click.echo(
-                    f"warning: snapshot {each.id} is passed over, because its date {each.time} is in "
-                    "the future",
+                    f"warning: snapshot {each.id} is skipped, because its date {each.time} is "
+                    "in the future",
                     err=True,
                 )
         return chosen
     what = "dump" if dump else "backup of its files"
     if not (dump or at) and newest(listing.status.snapshots, moment, dump=True):
         raise ConfigError(
-            f"claim {claim} has no complete {what}, only dumps: 'wherry volume dump {claim} -n "
+            f"PVC {claim} has no complete {what}, only dumps: 'wherry volume dump {claim} -n "
             f"{namespace} FOLDER' fetches one, and --empty gives its pod a new directory"
         )
     raise ConfigError(
-        f"claim {claim} has no complete {what}{' from before that time' if at else ''}: see "
-        f"'wherry volume backups -n {namespace}', also if the namespace was made anew"
+        f"PVC {claim} has no complete {what}{(' from before that time' if at else '')}: see "
+        f"'wherry volume backups -n {namespace}', also if the namespace was recreated"
     )
 
 
@@ -122,11 +122,11 @@ async def save(
     namespace: str,
     *,
     claim: Word = "",
-    everything: Annotated[bool, "Every claim, and the masters' archive.", Flag("--all")] = False,
+    everything: Annotated[bool, "Every PVC, and the masters' archive.", Flag("--all")] = False,
 ) -> None:
     """Back up the PersistentVolumeClaim CLAIM now, with the other claims of its set."""
     if bool(claim) == everything:
-        raise click.UsageError("name a claim, or give --all")
+        raise click.UsageError("name a PVC, or give --all")
     task = await run_task(api, backup.NAMESPACE if everything else namespace, "Backup", claim)
     click.echo(plain(task.status.message))
 
@@ -139,7 +139,7 @@ async def show(api: RestApi, namespace: str, claim: Word = "") -> None:
     if not found:
         click.echo(f"No backups of {claim or 'any claim'} in namespace {namespace}.", err=True)
         click.echo(
-            "If the namespace was deleted and made anew, it sees its earlier backups after: "
+            "If the namespace was deleted and recreated, it sees its earlier backups after: "
             f"kubectl annotate namespace {namespace} {backup.INHERIT}=true",
             err=True,
         )
@@ -165,16 +165,18 @@ async def restore(
     *,
     claim: Word,
     at: _At = "",
-    snapshot: Annotated[str, "One that 'backups' lists, of any claim.", Flag(metavar="ID")] = "",
-    node: Annotated[
-        str, "The node for the volume.  [default: the claim's; another if that is not Ready]"
+    snapshot: Annotated[
+        str, "A snapshot that 'backups' lists, of any PVC.", Flag(metavar="ID")
     ] = "",
-    whole_set: Annotated[bool, "Also the claims that were copied in the same stop."] = False,
+    node: Annotated[
+        str, "The node for the volume.  [default: the PVC's; another if that is not Ready]"
+    ] = "",
+    whole_set: Annotated[bool, "Also the PVCs that were copied together with it."] = False,
     accept_damage: Annotated[
-        bool, "Go on without the files that cannot be read from the backup."
+        bool, "Continue without the files that cannot be read from the backup."
     ] = False,
     empty: Annotated[
-        bool, "For a claim that has only dumps: a new, empty directory, to load a dump into."
+        bool, "For a PVC that has only dumps: a new, empty directory, to load a dump into."
     ] = False,
 ) -> None:
     """Restore the files of CLAIM from a backup, even if it was deleted or its node is gone.

@@ -29,7 +29,7 @@ _Timeout = Annotated[
     "How long to wait for pods.",
     Flag("--timeout", metavar="SECONDS"),
 ]
-_Stop = Annotated[bool, "Stop the claim's pods for the copy."]
+_Stop = Annotated[bool, "Stop the PVC's pods for the copy."]
 
 
 @click.command("list", cls=Command)
@@ -38,8 +38,8 @@ async def list_(
     api: RestApi,
     namespace: str,
     *,
-    everywhere: Annotated[bool, "Of all namespaces.", Flag("-A", "--all-namespaces")] = False,
-    old: Annotated[bool, "Instead, the nodes' directories that no volume uses."] = False,
+    everywhere: Annotated[bool, "List all namespaces.", Flag("-A", "--all-namespaces")] = False,
+    old: Annotated[bool, "List instead the nodes' directories that no volume uses."] = False,
 ) -> None:
     """Show each claim's node, used space, pods and last backup."""
     rows = await (old_rows(api) if old else claim_rows(api, "" if everywhere else namespace))
@@ -48,7 +48,7 @@ async def list_(
     elif old:
         say("No old directories.")
     else:
-        say("No claims." if everywhere else f"No claims in namespace {namespace}; -A shows all.")
+        say("No claims." if everywhere else f"No PVCs in namespace {namespace}; -A shows all.")
 
 
 @click.command("import", cls=Command)
@@ -59,8 +59,8 @@ async def import_(
     *,
     claim: Word,
     folder: Annotated[Path, click.Path(exists=True, file_okay=False, path_type=Path), Argument()],
-    create: Annotated[bool, "Create the claim if it is missing."] = False,
-    node: Annotated[str, "The node for a claim that no pod has used yet."] = "",
+    create: Annotated[bool, "Create the PVC if it is missing."] = False,
+    node: Annotated[str, "The node for a PVC that no pod has used yet."] = "",
     overwrite: Annotated[bool, "Overwrite files that exist, and keep the others."] = False,
     replace: Annotated[bool, "Stop the pods, and set all present files aside."] = False,
     stop: _Stop = False,
@@ -68,7 +68,7 @@ async def import_(
 ) -> None:
     """Copy the content of a folder into a claim."""
     if overwrite and replace:
-        raise ConfigError("--overwrite and --replace exclude each other")
+        raise ConfigError("--overwrite and --replace are mutually exclusive")
     if create:
         spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
         body = orjson.dumps({"metadata": {"name": claim}, "spec": spec})
@@ -81,11 +81,11 @@ async def import_(
     if stop or replace:
         copy = partial(_stopped, api, namespace, claim, "an import", timeout_s, copy)
     done = await copy()
-    click.echo(f"imported {amount(done.tally)} into claim {claim} on {done.node}")
+    click.echo(f"imported {amount(done.tally)} into PVC {claim} on {done.node}")
     if node not in ("", done.node):
-        say(f"warning: --node had no effect, because the claim is on {done.node} already")
+        say(f"warning: --node had no effect, because the PVC is on {done.node} already")
     for path in done.directories:
-        click.echo(f"its former files stay: {path} on {done.node}")
+        click.echo(f"its previous files are kept: {path} on {done.node}")
 
 
 @click.command(cls=Command)

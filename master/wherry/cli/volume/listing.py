@@ -55,7 +55,7 @@ async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
             pass
         except WherryError as error:
             used = "?"
-            say(f"claim {meta.key} was not measured: {error}")
+            say(f"PVC {meta.key} was not measured: {error}")
         users = [p.metadata.name for p in pods if meta.key in p.claim_keys and not p.finished]
         held = f" (held for {record.reason})" if (record := record_of(meta)) else ""
         notes = backup.notes_of(meta)

@@ -60,7 +60,7 @@ def obstacles(pod: Pod, node: Node, staying: Mapping[str, PersistentVolume]) -> 
     for claim, volume in staying.items():
         reach = volume.spec.node_affinity.required
         if volume.claim_key in pod.claim_keys and reach is not None and not reach.matches(meta):
-            yield f"it also uses claim {claim}, which is elsewhere: name that claim too"
+            yield f"it also uses PVC {claim}, which is elsewhere: name that PVC too"
 
 
 def _owner(volume: PersistentVolume) -> str:
@@ -92,7 +92,7 @@ class Move:
             if not here:
                 raise ConfigError(f"the agent of node {self._to} offers no local-path volumes")
             if _owner(volume) == self._to and f"{local_path.path_of(volume)}.".startswith(here):
-                say(f"claim {name} is on {self._to} already")
+                say(f"PVC {name} is on {self._to} already")
             else:
                 moving[name] = volume
         if not moving:
@@ -171,14 +171,14 @@ class Move:
             prepare = partial(hold.prepare, self._to, path, first)
             volumes.append(await persist(prepare, HoldBusyError))
             if volumes[-1].metadata.name != name:
-                raise ConfigError(f"nothing was moved: claim {hold.claim} was made anew meanwhile")
+                raise ConfigError(f"nothing was moved: PVC {hold.claim} was recreated meanwhile")
         await stop_pods(holds, self._timeout_s)
         for hold, volume in zip(holds, volumes, strict=True):
             await self._copy(hold, volume)
         for hold, volume in zip(holds, volumes, strict=True):
             await persist(hold.switch)
             old = f"{local_path.path_of(volume)} on {_owner(volume)}"
-            say(f"claim {hold.claim} is on {self._to}; its old directory stays: {old}")
+            say(f"PVC {hold.claim} is on {self._to}; its old directory is kept: {old}")
 
     async def _copy(self, hold: Hold, volume: PersistentVolume) -> None:
         raw = await persist(partial(self._api.get, NODE, _owner(volume)))
@@ -195,7 +195,7 @@ class Move:
             raise CopyError(f"nothing was moved: {error}") from error
         except WherryError as error:
             raise UnavailableError(f"nothing was moved: node {self._to}: {error}") from error
-        say(f"claim {hold.claim}: copied and compared {amount(done.tally)}")
+        say(f"PVC {hold.claim}: copied and compared {amount(done.tally)}")
         warn_of_losses(done.tally)
 
     async def _wait_for_pods(self, claims: Sequence[str], wanted: int) -> None:

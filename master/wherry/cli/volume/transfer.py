@@ -153,7 +153,7 @@ async def holding(holds: Sequence[Hold], work: Callable[[], Coroutine[Any, Any, 
                 await hold.release()
             except WherryError as error:
                 if hold in taken:
-                    say(f"the hold on claim {hold.claim} stays for up to a minute: {error}")
+                    say(f"the hold on PVC {hold.claim} stays for up to a minute: {error}")
 
 
 async def stop_pods(holds: Sequence[Hold], timeout_s: float) -> None:
@@ -183,14 +183,14 @@ async def give_volume(api: RestApi, namespace: str, name: str, node: str) -> Non
         node = names[0]
     if not node or (names and node not in names):
         choice = f" ({', '.join(names)})" if names else ""
-        raise ConfigError(f"no pod has used claim {name}: choose its node with --node{choice}")
+        raise ConfigError(f"no pod has used PVC {name}: choose its node with --node{choice}")
     await provision(api, namespace, name, node)
     deadline, bound = monotonic() + _PROVISION_S, False
     try:
         while not (bound := (await read_claim(api, namespace, name)).bound):
             if monotonic() > deadline:
                 why = f"see `wherry why pvc/{name} -n {namespace}`"
-                raise ConfigError(f"claim {name} has got no volume on node {node}: {why}")
+                raise ConfigError(f"PVC {name} has no volume on node {node}: {why}")
             await asyncio.sleep(POLL_S)
     finally:
         if not bound:  # a mistyped node would keep every pod from the claim

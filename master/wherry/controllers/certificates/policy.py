@@ -117,7 +117,7 @@ def judge(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
     if not why and from_node and not joining:
         user = parse_request(spec.request).user
         if user not in (spec.username, *(helper.user for helper in HELPERS.values())):
-            why = f"{spec.username} may not ask for a certificate of {user}"
+            why = f"{spec.username} may not request a certificate for {user}"
     if why:
         return Verdict(DENIED, "NotPermitted", why)
     how = "its own" if from_node and not joining else "a joining"
@@ -143,7 +143,7 @@ def why_not(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -
     for helper in HELPERS.values():
         if request.user == helper.user:
             return _helper(request, helper) or _usages(usages, _CLIENT_USAGES)
-    return f"{request.user or 'its subject'!r} is neither a node nor a process of one"
+    return f"{request.user or 'its subject'!r} is neither a node nor a node component"
 
 
 def order(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()) -> Order | str:
@@ -248,13 +248,13 @@ def _helper(request: Request, helper: Subject) -> str:
     if request.groups != helper.groups:
         return f"the organization of {helper.user} is {_list(helper.groups)}, not {_list(request.groups)}"
     if request.dns or request.ips:
-        return f"{helper.user} serves nobody: no names and addresses are possible"
+        return f"{helper.user} is only a client: DNS names and IP addresses are not allowed"
     return ""
 
 
 def _usages(usages: frozenset[str], allowed: frozenset[str], required: str = "client auth") -> str:
     if surplus := usages - allowed:
-        return f"usages {_list(sorted(surplus))} are not possible here"
+        return f"usages {_list(sorted(surplus))} are not allowed here"
     return "" if required in usages else f"usages must include {required!r}"
 
 

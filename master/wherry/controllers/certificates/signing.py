@@ -86,7 +86,7 @@ class CSRSigningController:
             why = f"only node {node} may ask for its serving certificate: use another common name"
             return self._failed(csr, "SignerValidationFailure", why, env.now)
         if left_s <= 0:
-            why = "the cluster's authority has expired"
+            why = "the cluster's CA has expired"
             return self._failed(csr, "AuthorityExpired", why, env.now)
         try:
             return Result([self._signed(csr, wanted, left_s, env.now)])

@@ -113,7 +113,9 @@ class Allocator:
             why = "it is a node's" if wanted[0] in self._hosts else "add it to the key addresses"
         elif not (why := self._obstacle(service, wanted[0])):
             rest = ", ".join(wanted[1:])
-            return self._take(service, wanted[0], rest and f"{rest}: one IPv4 address is the most")
+            return self._take(
+                service, wanted[0], rest and f"{rest}: at most one IPv4 address is supported"
+            )
         obstacle = f"loadBalancerIP {wanted[0]!r} is not free in the pool of ConfigMap {CONFIG_MAP_KEY}: {why}"
         for address in held if annotated_addresses(service) else ():
             if not self._obstacle(service, address):
@@ -169,7 +171,7 @@ class Allocator:
         occupied = {node for port in granted for node in host_ports[port]}
         wanted, unmet = wanted_addresses(service), ""
         if wanted and self._hosts.isdisjoint(wanted):
-            unmet = f"{wanted[0]!r} is no node's address: add it to {_ADDRESSES}"
+            unmet = f"{wanted[0]!r} is not a node's address: add it to {_ADDRESSES}"
             if origin_of(service) != NODE_ADDRESSES or not annotated_addresses(service):
                 return Decision("NoPoolAddress", obstacle=unmet)
             wanted = []

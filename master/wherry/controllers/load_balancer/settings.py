@@ -46,7 +46,7 @@ def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Setti
         raise ValueError(f"defaultClass: {default!r} is not {NODES}, {POOL} or none")
     for port in ports:
         if not (port.isdecimal() and 0 < int(port) < 65536):
-            raise ValueError(f"reservedPorts: {port!r} is no port number")
+            raise ValueError(f"reservedPorts: {port!r} is not a port number")
     return Settings(tuple(pool), default, frozenset(map(int, ports)))
 
 
@@ -60,7 +60,9 @@ def _addresses(text: str) -> Iterator[str]:
             margin = int(network.num_addresses > 2)
             first, last = int(network[margin]), int(network[-1 - margin])
     except ValueError as error:
-        raise ValueError(f"addresses: {text!r} is no IPv4 address, FIRST-LAST or CIDR") from error
+        raise ValueError(
+            f"addresses: {text!r} is not an IPv4 address, FIRST-LAST or CIDR"
+        ) from error
     if first > last:
         raise ValueError(f"addresses: {text!r} ends before it begins")
     for each in map(IPv4Address, range(first, last + 1)):

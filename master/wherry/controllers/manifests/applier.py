@@ -377,7 +377,10 @@ class Manifests:
             if _decode(await self._api.get(kind, of.name, of.namespace)).metadata.uid != uid:
                 return
             if of.holds_data:
-                why = f"{of} is in no file, and stays because it may hold data; use kubectl delete"
+                why = (
+                    f"{of} is no longer in any file, but is kept because it may hold data; use "
+                    "kubectl delete"
+                )
                 self._warn(name, "PruneSkipped", why)
                 return
             await self._api.delete(kind, of.name, of.namespace, uid=uid, propagation="Background")

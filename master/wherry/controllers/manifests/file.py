@@ -139,7 +139,7 @@ def _manifest(obj: Any, line: int, custom: CustomKinds) -> Manifest:
         raise ManifestError(f"line {line}: {kind_name}: metadata.name is required")
     if not (isinstance(name, str) and isinstance(namespace, str)):
         raise ManifestError(
-            f"line {line}: {kind_name}: metadata.name and metadata.namespace must be texts: "
+            f"line {line}: {kind_name}: metadata.name and metadata.namespace must be strings: "
             "put them in quotes"
         )
     return Manifest(Identity(kind, namespace if kind.namespaced else "", name), obj, line)

@@ -32,7 +32,7 @@ _RUNNING_SIDECARS: Final = {
     "labels": mesh.SIDECAR_LABEL,
     "fields": "status.phase!=Succeeded,status.phase!=Failed",
 }
-_MESSAGE: Final = "the add-on mesh is off; only sidecars from before keep their last configuration"
+_MESSAGE: Final = "the add-on mesh is off; only existing sidecars keep their last configuration"
 _LOOK_S: Final = 10.0
 _IDLE_LOOK_S: Final = 60.0
 _RETRY_S: Final = 2.0
@@ -63,10 +63,10 @@ class MeshOff:
                     return
                 pause_s = _LOOK_S if self._problem else _IDLE_LOOK_S
             except (StatusError, UnavailableError) as error:
-                log.debug("cannot look for what remains of the mesh: %s", error)
+                log.debug("cannot look for leftover mesh objects: %s", error)
                 pause_s = _RETRY_S
             except Exception:  # a status may hold anything, and must not end the controllers
-                log.exception("cannot look for what remains of the mesh")
+                log.exception("cannot look for leftover mesh objects")
                 pause_s = _IDLE_LOOK_S
             await asyncio.sleep(pause_s)
 

@@ -113,7 +113,7 @@ def _fail(volume: PersistentVolume, reason: str, message: str) -> list[Action]:
 def _with_claim(volume: PersistentVolume, claim: PersistentVolumeClaim, caches: Caches) -> Result:
     meta, chosen = volume.metadata, claim.spec.volume_name
     if not chosen and (why := mismatch(volume, claim)):
-        message = f'Cannot bind PersistentVolume "{meta.name}" to the claim that it names: {why}'
+        message = f'Cannot bind PersistentVolume "{meta.name}" to the PVC that it names: {why}'
         event = warning(CLAIM, claim.metadata, "VolumeMismatch", message)
         return Result([*_enter(volume, "Available"), event] if volume.reclaimable else [event])
     if chosen in ("", meta.name):

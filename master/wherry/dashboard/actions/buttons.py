@@ -121,7 +121,7 @@ async def _run_now(session: Session, subject: Subject) -> None:
 async def _cordon(session: Session, subject: Subject, *, closed: bool) -> None:
     obj, verb = subject.obj, "Cordon" if closed else "Uncordon"
     with prompt(session, f"{verb} {_named(subject)}?", verb) as asking:
-        effect = "no new pods; those that run there stay" if closed else "new pods again"
+        effect = "no new pods; running pods are not affected" if closed else "new pods again"
         text(f"The scheduler gives the node {effect}.", "w-muted")
         await asking.perform(
             lambda: plans.cordon(NODE, obj, closed=closed),

@@ -99,7 +99,7 @@ def _fields(form: Form, change: Callable[[str, str], None]) -> None:
     ask("Namespace", "namespace")
     ask("Image", "image", "nginx")
     ask("Replicas", "replicas")
-    ask("Port", "port", "80", "A Service needs one.")
+    ask("Port", "port", "80", "A Service needs a port.")
     with labelled("Service"):
         choice("Service", _SERVICES, form.service, partial(change, "service"))
     ask("CPU request", "cpu", "100m")
@@ -153,7 +153,7 @@ def _by_yaml(session: Session, namespace: str) -> None:
             "Deploy",
             write,
             deployed,
-            lambda _: button("Take these fields over", take_over),
+            lambda _: button("Force, and take ownership of these fields", take_over),
         )
     editor.map_key("Mod-s", review.check)
     with box("w-long"):

@@ -117,7 +117,7 @@ def _checked(value: Any, line: int) -> Json:
     fields |= {"metadata.name": name, "metadata.namespace": namespace}
     for field, given in fields.items():
         if not (isinstance(given, str) and given):
-            raise BadRequestError(f"The object at line {line} needs a text as {field}.")
+            raise BadRequestError(f"The object at line {line} needs a string as {field}.")
     if not re.fullmatch(r"([a-z0-9][-a-z0-9.]*/)?[a-z0-9]+", obj["apiVersion"]):
         raise BadRequestError(f"The object at line {line} has an invalid apiVersion.")
     if {name, namespace} & {".", ".."} or "/" in f"{name}{namespace}":

@@ -113,5 +113,5 @@ def prompt(session: Session, title: str, verb: str, *, danger: bool = False) -> 
 def explained(error: WherryError) -> str:
     """Return a failed write's message; without an answer, warn that it may have succeeded."""
     if isinstance(error, UnavailableError):
-        return f"{error}. The change may have been made: look before you try again."
+        return f"{error}. The change may have been made: check before you try again."
     return str(error)

@@ -80,7 +80,7 @@ async def send(api: RestApi, plan: Plan, **query: str) -> tuple[Json, list[str]]
             warnings = [value for name, value in response.headers if name.lower() == "warning"]
             return orjson.loads(await response.read()), [*map(_warning, warnings)]
     except (TimeoutError, orjson.JSONDecodeError) as error:
-        raise UnavailableError(f"{api.config.server}: no whole answer") from error
+        raise UnavailableError(f"{api.config.server}: incomplete response") from error
 
 
 def _warning(header: str) -> str:
@@ -164,7 +164,7 @@ async def deploy(
             outcomes.append(await (_create if create else _apply)(api, kind, obj, query))
         except StatusError as error:
             if dry_run and waits and isinstance(error, NotFoundError):
-                note = "The dry run cannot check this before its Namespace or definition exists."
+                note = "The dry run cannot check this before its Namespace or CRD exists."
                 outcomes.append(
                     Outcome(_title(given), "unchecked", difference(None, given), [note])
                 )

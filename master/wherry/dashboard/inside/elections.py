@@ -33,7 +33,7 @@ def quorum(raft: Raft) -> tuple[Tone, str]:
     up, needed = sum(not member.problem for member in voters), len(voters) // 2 + 1
     count = f"{up} of {len(voters)} voting members answer, and a write needs {needed}:"
     if up < needed:
-        return "broken", f"{count} the store takes no writes; pods keep running."
+        return "broken", f"{count} the store accepts no writes; pods keep running."
     if not raft.leader:
         return "waiting", f"{count} they are electing a leader."
     spare = f"{up - needed} more may fail." if up > needed else "none may fail."
@@ -51,7 +51,7 @@ def news(before: Raft | None, now: Raft) -> list[News]:
         if bool(member.problem) != bool(was.get(member.name))
     ]
     if now.leader and (not before or (before.leader, before.term) != (now.leader, now.term)):
-        told.append(News("fine", f"{now.leader} leads in term {now.term}"))
+        told.append(News("fine", f"{now.leader} is the leader in term {now.term}"))
     elif not now.leader and (not before or before.leader):
-        told.append(News("waiting", "No member leads"))
+        told.append(News("waiting", "There is no leader"))
     return told

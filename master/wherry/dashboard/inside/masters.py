@@ -34,7 +34,7 @@ async def _masters(session: Session) -> None:
     with box("w-columns"):
         with card("Elections and failures", "since this page was opened") as journal:
             pass
-        with card("Who else leads", "by a Lease in kube-system") as leaders:
+        with card("Other leaders", "by a Lease in kube-system") as leaders:
             session.spawn(_leases(session, leaders))
     seen: deque[tuple[float, News]] = deque(maxlen=30)
     before: Raft | None = None

@@ -64,7 +64,7 @@ async def _recent(session: Session, recorded_since: float, until: float) -> list
 
 
 async def _timeline(session: Session) -> None:
-    with heading("The way of an apply", "from a user's write to running pods"):
+    with heading("The path of an apply", "from a user's write to running pods"):
         pass
     recorded = await history.span(session.api)
     if recorded is None:
@@ -86,7 +86,7 @@ async def _timeline(session: Session) -> None:
                     _commands(session, given, chosen)
                     _steps(session, steps, objects)
                 else:
-                    state("timeline", "No user has written lately", "Deploy something, and watch.")
+                    state("timeline", "No recent writes by users", "Deploy something, and watch.")
         if session.at is not None:
             return
         await asyncio.sleep(1)

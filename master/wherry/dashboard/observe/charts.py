@@ -177,7 +177,9 @@ async def _metrics(session: Session, subject: Subject) -> None:
                 elif series.problem:
                     failure(series.problem)
                 else:
-                    state("insights", "Nothing is measured", "Only running containers are.")
+                    state(
+                        "insights", "Nothing is measured", "Only running containers are measured."
+                    )
             since = datetime.fromtimestamp(series.samples[0].time).astimezone()
             note.text = f"The dashboard has sampled this every {PERIOD_S:g} s since {since:%H:%M:%S}, and keeps an hour."
         await asyncio.sleep(1)

@@ -233,7 +233,7 @@ class _Logs:
         elif mode == "live":
             state("notes", "No lines yet", "They appear here as the containers write them.")
         elif mode == "previous":
-            state("notes", "No container has crashed", "Or it wrote nothing before it did.")
+            state("notes", "No container has crashed", "Or it wrote nothing before it crashed.")
         else:
             state("notes", "No lines in this time")
 

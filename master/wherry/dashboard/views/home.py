@@ -207,7 +207,7 @@ def _show_problems(session: Session, found: Survey, *, complete: bool) -> None:
             state(
                 "check_circle",
                 "Nothing is wrong",
-                "No problem was found in workloads, Services and claims.",
+                "No problem was found in workloads, Services and PVCs.",
             ).classes("w-all-fine")
         if count > MAX_PROBLEMS:
             text(

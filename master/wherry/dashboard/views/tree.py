@@ -126,7 +126,7 @@ class _Family:
             branch, meta = await self._get(kind, owner["name"])
             if meta.get("uid", owner["uid"]) != owner["uid"]:
                 return replace(
-                    branch, tone="plain", note="deleted, and made again", children=(tree,)
+                    branch, tone="plain", note="deleted, and recreated", children=(tree,)
                 )
             tree = replace(branch, children=(tree,))
             if not (owners := meta.get("ownerReferences")):

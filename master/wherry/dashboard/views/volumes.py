@@ -84,7 +84,8 @@ def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> Non
         text(f"{len(volumes) - MAX_ROWS} more: choose a namespace.", "w-more w-muted")
     if not backups:
         text(
-            "Nothing saves these volumes: start the masters with --enable backup.", "w-more w-muted"
+            "Nothing backs up these volumes: start the masters with --enable backup.",
+            "w-more w-muted",
         )
 
 

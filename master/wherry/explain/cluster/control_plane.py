@@ -15,9 +15,10 @@ def store_failure(server: Requester) -> str:
         if "[-]etcd" in error.message:
             return (
                 "the API server is running, but cannot read its store: the store has lost its "
-                "quorum, or this master is cut off from the others. Running pods go on, and nothing "
-                "can be changed. Start the masters (or etcd members) that are down, until more than "
-                "half of them run; on Wherry, 'wherry status' on a master names them."
+                "quorum, or this master is cut off from the others. Pods keep running, but "
+                "nothing can be changed. Start the masters (or etcd members) that are down, "
+                "until more than half of them run; on Wherry, 'wherry status' on a master "
+                "names them."
             )
     except UnavailableError:
         pass

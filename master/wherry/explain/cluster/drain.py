@@ -80,7 +80,11 @@ def _obstacles(pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
             names = " and ".join(each.metadata.name for each in budgets)
             cause = f"cannot be evicted, because several PodDisruptionBudgets select it: {names}"
             yield Answer(
-                ref, BROKEN, "NoDisruptionsAllowed", cause, "let only one budget select it"
+                ref,
+                BROKEN,
+                "NoDisruptionsAllowed",
+                cause,
+                "change the selectors so that only one PodDisruptionBudget selects it",
             )
         elif budgets and not budgets[0].status.disruptions_allowed:
             yield explain_budget(budgets[0], reader)

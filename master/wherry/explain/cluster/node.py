@@ -45,9 +45,9 @@ def _not_ready(about: Ref, ready: Condition | None, reader: CachedReader) -> Ans
             about,
             BROKEN,
             "NodeNotReady",
-            f"has not answered, and counts as lost since {ready.last_transition_time}",
+            f"has been unreachable since {ready.last_transition_time}",
             f"check that {about.name} has power and network, and check {logs} there",
-            "the node lifecycle controller evicts its pods when their tolerations have ended, 5 "
+            "the node lifecycle controller evicts its pods when their tolerations expire, 5 "
             "minutes after that time by default; it is Ready again as soon as it reports",
         )
     part = (

@@ -37,8 +37,9 @@ def with_node_plugin(answer: Answer, reader: CachedReader) -> Answer:
             found = reader.one(NODE, Node, node)
             taints = ", ".join(each.key for each in found.spec.taints) if found else ""
             helps = (
-                f"let {Ref.of(DAEMON_SET, meta)} of namespace {meta.namespace} run on node {node}, "
-                f"where it has no pod: check its nodeSelector and tolerations ({taints or 'no taints'})"
+                f"make {Ref.of(DAEMON_SET, meta)} of namespace {meta.namespace} run on node "
+                f"{node}, where it has no pod: check its nodeSelector and tolerations "
+                f"({taints or 'no taints'})"
             )
             return replace(answer, helps=helps, fix=None)
     return answer

@@ -45,7 +45,8 @@ _FAILURES: Final = (
     (
         r"deadline exceeded|[Tt]imeout|timed out|no route to host|Address is not allowed",
         "the API server cannot reach its server in time",
-        "let the control plane reach the port of the webhook's pods: check firewall rules, security groups and NetworkPolicies",
+        "allow the control plane to reach the port of the webhook's pods: check firewall "
+        "rules, security groups and NetworkPolicies",
     ),
     (
         _NOT_UP,

@@ -189,7 +189,7 @@ def _controller_at_work(case: _Case) -> Answer | None:
         answer,
         state=WAITING,
         cause=f"{_symptom(answer)}: {quoted([last])}",
-        helps=f"wait; if that lasts, check the log of {last.reporter}",
+        helps=f"wait; if it persists, check the log of {last.reporter}",
         fix=None,
         culprit=None,
     )
@@ -212,7 +212,7 @@ def _node_autoscaler(case: _Case) -> Answer | None:
     answer = replace(answer, cause=f"{answer.cause}; {quoted(refusing)}")
     if not any(_AT_LIMIT.search(f"{each.reason} {each.message}") for each in refusing):
         return answer
-    helps = "lift the limit that the autoscaler reports"
+    helps = "raise the limit that the autoscaler reports"
     return replace(answer, helps="; or ".join(filter(None, (helps, answer.helps))), fix=None)
 
 
@@ -234,7 +234,7 @@ def _node_leaves(case: _Case) -> Answer | None:
     if not remover:
         return None
     cause = f"{answer.cause}; {remover} is taking node/{node.metadata.name} out of service"
-    helps = "" if answer.reason == "Cordoned" else f"if that lasts, {answer.helps}"
+    helps = "" if answer.reason == "Cordoned" else f"if it persists, {answer.helps}"
     return replace(answer, state=WAITING, cause=cause, helps=helps, fix=None)
 
 
@@ -247,7 +247,7 @@ def _node_joins(case: _Case) -> Answer | None:
     if age_s > (_NEW_CLOUD_NODE_S if node.spec.provider_id else _NEW_NODE_S):
         return None
     cause = f"{answer.cause}; node/{node.metadata.name} has joined only {age_s:.0f} s ago"
-    helps = f"wait; if that lasts, {answer.helps}"
+    helps = f"wait; if it persists, {answer.helps}"
     return replace(answer, state=WAITING, cause=cause, helps=helps, fix=None)
 
 
@@ -297,7 +297,7 @@ def _wanted_by_operator(case: _Case) -> Answer | None:
         actor = "" if actors.is_deployer(manager) else manager
     if not actor:
         return None
-    helps = f"{actor} manages it, and may want it so; if not, change it there"
+    helps = f"{actor} manages it, and this may be intended; if not, change it there"
     return replace(answer, state=HINT, helps=helps, fix=None)
 
 

@@ -335,7 +335,7 @@ def _not_permitted(case: _Case) -> Iterator[Clue]:
         yield Clue(
             f"it lacks the capability {lacking[0]}{f': {why}' if why else ''}",
             f"add {', '.join(lacking)} to securityContext.capabilities.add",
-            manifest.fix(change, caution="this gives the container some of root's powers"),
+            manifest.fix(change, caution="this gives the container some of root's privileges"),
         )
     elif not needed:
         helps = "find the capability for that call in capabilities(7), and add it to securityContext.capabilities.add"
@@ -364,9 +364,9 @@ def _locked(case: _Case) -> Iterator[Clue]:
                     helps, found = recreate(mine[1], reader)
                     again = Write("delete", me)  # or it waits out its back-off while no pod serves
                     yield Clue(text, helps, found and replace(found, writes=(*found.writes, again)))
-                helps = "run one replica, or use a StatefulSet, which gives each pod its own claim"
+                helps = "run one replica, or use a StatefulSet, which gives each pod its own PVC"
                 yield Clue(text, helps, fix.scale(mine[1], 1, reader) if mine == theirs else None)
-            yield Clue(text, "stop that pod, or give each pod its own claim")
+            yield Clue(text, "stop that pod, or give each pod its own PVC")
 
 
 def _no_file(case: _Case) -> Iterator[Clue]:
@@ -515,7 +515,7 @@ def _port_in_use(case: _Case) -> Iterator[Clue]:
     elif others:
         yield Clue(
             f"it shares its ports with container {', '.join(others)}",
-            "give each container a port of its own",
+            "give each container its own port",
         )
 
 

@@ -41,7 +41,7 @@ def deletion_text(ref: Ref, reader: CachedReader) -> str | Unknown:
     is_remade = deletion.owner and ref.kind not in _NOT_REMADE
     if reader.is_past or is_remade:
         return text
-    return f"{text}; '{undo_command(ref)}' brings it back"
+    return f"{text}; '{undo_command(ref)}' restores it"
 
 
 def not_found_hint(kind: k.Kind, name: str, namespace: str, reader: CachedReader) -> str:

@@ -136,5 +136,5 @@ def _lost_pods(ref: Ref, reader: CachedReader) -> Iterator[Evidence]:
     if service is not None and (lost := lost_workload(service, reader)):
         text = describe(*lost, reader)
         if not reader.is_past:
-            text += f"; '{undo_command(lost[0])}' brings it back"
+            text += f"; '{undo_command(lost[0])}' restores it"
         yield Evidence("change", text, lost[0], deleted=True)

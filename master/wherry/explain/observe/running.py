@@ -319,7 +319,7 @@ def _stale(ref: Ref, pod: Pod, reader: CachedReader) -> Iterator[Answer]:
             HINT,
             "StaleConfig",
             f"started before {used} was changed: {effect}",
-            f"restart {ref}" if restarts else "create the pod again",
+            f"restart {ref}" if restarts else "recreate the pod",
             evidence=(Evidence("change", seen, used),),
             fix=fix.make(reader, Write("restart", ref)) if restarts else None,
         )
@@ -390,7 +390,10 @@ def _replaced(ref: Ref, pods: Sequence[Pod], reader: CachedReader) -> Iterator[A
     same = [c for c in edits if field in c.fields]
     if len(same) > _OFTEN and (field != "spec.replicas" or len(set(map(who, same))) > 1):
         why = f"{field} was changed {len(same)} times, by {_users(same)}"
-        helps = "unless that was done by hand, let only one tool set that field, and only when it differs"
+        helps = (
+            "unless that was done by hand, make sure that only one tool sets that field, and only "
+            "when it differs"
+        )
     elif not edits and len(deleted) >= 2 * len(pods):
         why, helps = (
             f"they were deleted by {_users(list(deleted.values()))}",

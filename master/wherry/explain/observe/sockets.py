@@ -55,11 +55,15 @@ def sockets_of(pod: Pod, reader: CachedReader) -> Sequence[Socket] | Unknown:
     path, node = sockets_path(pod), pod.spec.node_name
     raw = reader.request("sockets", "POST", path, namespace=pod.metadata.namespace, node=node)
     if isinstance(raw, Unknown):
-        return Unknown("its node cannot tell") if "404" in raw.why or "Upgrade" in raw.why else raw
+        return (
+            Unknown("its node does not report this")
+            if "404" in raw.why or "Upgrade" in raw.why
+            else raw
+        )
     try:
         found = msgspec.json.decode(raw, type=Sockets).sockets
     except msgspec.DecodeError:
-        return Unknown("its node cannot tell")
+        return Unknown("its node does not report this")
     meshed = mesh.SIDECAR_LABEL in pod.metadata.labels
     return [each for each in found if not (meshed and each.port in _SIDECAR_PORTS)]
 

@@ -32,7 +32,7 @@ def attempt(pod: Pod, host: str, port: int, protocol: str, reader: CachedReader)
     """
     node = pod.spec.node_name
     step = Step(
-        STAGE, WAITING, "NotTried", "not tried: only TCP tells whether it has arrived", node=node
+        STAGE, WAITING, "NotTried", "not tried: only TCP connections can be tested", node=node
     )
     if protocol != "TCP":
         return step
@@ -47,7 +47,11 @@ def attempt(pod: Pod, host: str, port: int, protocol: str, reader: CachedReader)
     if tried.outcome == "connected":
         if mesh.SIDECAR_LABEL in pod.metadata.labels:
             return replace(
-                step, text=f"the pod's own sidecar took a connection to {target}, as it takes any"
+                step,
+                text=(
+                    f"the pod's own sidecar accepted a connection to {target}, but it accepts "
+                    "every connection"
+                ),
             )
         return replace(
             step, state=FINE, reason="Connected", text=f"a real connection to {target} was accepted"

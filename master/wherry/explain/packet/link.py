@@ -62,7 +62,7 @@ def why_not_imported(name: str, namespace: str, reader: CachedReader) -> tuple[s
         return _why_down(link), f"kubectl describe clusterlink/{link.metadata.name}"
     return (
         f"namespace {namespace} has no ServiceImport {name}",
-        f"create a ServiceExport {name} beside the Service, here or in a linked cluster",
+        f"create a ServiceExport {name} next to the Service, here or in a linked cluster",
     )
 
 

@@ -159,7 +159,7 @@ def _with_attempt(path: Path, tried: Step, source: str, target: str) -> Path:
         return Path(BROKEN, f"{source} does not reach {target}", steps)
     lost = sum(step.share for step in path.steps if step.state == BROKEN)
     if tried.state == FINE and (not lost or lost > 0.999_999):
-        despite = ", although a step says otherwise" if lost else ""
+        despite = ", although a step suggests otherwise" if lost else ""
         return Path(FINE, f"{source} reaches {target}{despite}", steps)
     if path.state == FINE:
         return Path(WAITING, f"{source} may reach {target}: no connection was tried", steps)
@@ -496,9 +496,7 @@ class _Way:
                 return
 
     def _outside(self, address: str) -> Step:
-        text = (
-            f"{address} is the address of no pod that you may list; the way is not followed further"
-        )
+        text = f"{address} does not belong to a pod that you may list; the trace stops here"
         return Step("port", WAITING, "OutsideCluster", text)
 
     def _port_step(self, pod: Pod, port: int) -> Step:

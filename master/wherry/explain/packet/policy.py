@@ -113,7 +113,7 @@ def check(
             stage,
             FINE,
             "NotIsolated",
-            f"no NetworkPolicy keeps {own} from itself and its node",
+            f"no NetworkPolicy applies to traffic between {own} and itself or its node",
             node=node,
         )
     address = parse_range(peer.address)

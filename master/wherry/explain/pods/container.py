@@ -278,7 +278,7 @@ class Container:
         ended = f"{self._name} exits with code {end.exit_code}{how_often}"
         found = partial(Trouble, container=self._status.name)
         if end.reason == "OOMKilled":
-            than = f"its memory limit of {limit}" if limit else "the node had left"
+            than = f"its memory limit of {limit}" if limit else "the node had available"
             helps = (
                 "raise resources.limits.memory of the container, or reduce the program's memory use"
             )

@@ -67,7 +67,7 @@ def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
             about,
             WAITING,
             "SchedulingGated",
-            f"is not scheduled before its scheduling gates are removed: {gates}",
+            f"is not scheduled until its scheduling gates are removed: {gates}",
             "find out which controller set them in spec.schedulingGates; it removes them too",
         )
     who = responsible(spec.scheduler_name, reader)
@@ -166,8 +166,8 @@ def _among_nodes(
     if verdicts[0].fits:
         answer = _fitting(pod, verdicts[0].node, _provisioning(info, cache), who, reader)
     elif kept := pod.status.nominated_node_name:
-        cause = f"waits until node {kept} has room: the scheduler evicts less important pods there"
-        soon = leader.absent(who.lease, reader) or "the pod runs there when they have ended"
+        cause = f"waits until node {kept} has room: the scheduler evicts lower-priority pods there"
+        soon = leader.absent(who.lease, reader) or "the pod runs there when they have terminated"
         answer = Answer(about, WAITING, "Preempting", cause, "", soon)
     else:
         answer = _unschedulable(pod, info, cache, who, found, reader)
@@ -179,7 +179,7 @@ def _fitting(pod: Pod, node: str, claim: str, who: Responsible, reader: CachedRe
     about, said, absent = Ref.of(POD, pod.metadata), _said(pod), leader.absent(who.lease, reader)
     if claim:
         helps = f"check the provisioner of persistentvolumeclaim/{claim}"
-        cause = f"waits until its claim {claim} has a volume for node {node}"
+        cause = f"waits until its PVC {claim} has a volume for node {node}"
         return Answer(about, WAITING, "Provisioning", cause, helps, absent)
     if said and not absent and not reader.is_wherry and _age_s(pod, reader) > _PATIENCE_S:
         # Its plugins or their settings may differ from those that ran here.
@@ -225,8 +225,8 @@ def _unschedulable(
     }
     remedy = remedy._replace(text="; or ".join(filter(None, (*sorted(limits), remedy.text))))
     again = (
-        "the scheduler tries again when a node, pod or claim changes so that it may fit, and every "
-        f"{LONGEST_PARKED_S / 60:g} minutes"
+        "the scheduler tries again when a node, pod or PVC changes so that it may fit, and "
+        f"every {LONGEST_PARKED_S / 60:g} minutes"
     )
     changes = [
         (
@@ -276,7 +276,7 @@ def _by_others(
             return _own_old_daemon(answer, pod, reader)
         jobs = [p.metadata.uid for p in placed if not p.metadata.deleting]
         if jobs and _age_s(pod, reader) < _QUEUE_S and _fits_without(jobs, info, cache, who):
-            cause = f"{answer.cause}. It fits when pods of Jobs have ended"
+            cause = f"{answer.cause}. It fits when pods of Jobs have finished"
             return dataclasses.replace(answer, state=WAITING, cause=cause, fix=None)
     return answer
 
@@ -403,7 +403,7 @@ def summary(found: Mapping[str, Sequence[Obstacle]]) -> str:
     """
     meant = {n: each for n, each in found.items() if all(o.what != ELSEWHERE for o in each)}
     if 0 < len(meant) < len(found):  # a DaemonSet's pod
-        return f"it does not fit on the node that it is for: {_reasons(meant)}"
+        return f"it does not fit on the node that it is meant for: {_reasons(meant)}"
     if len(selected := _selected(found)) < len(found):
         nodes = f"any of the {len(selected)} nodes" if len(selected) > 1 else "the only node"
         return f"it does not fit on {nodes} that it selects: {_reasons(selected)}"
@@ -542,24 +542,30 @@ def _commands(proposal: Proposal, pod: Pod, reader: CachedReader) -> Fix | None:
 
 
 _NODE_LIMITS: Final = (
-    ("too many pods", "add nodes, or raise their maxPods, which on a cloud may need a larger type"),
-    ("max volume count", "add nodes, or use a type that takes more disks"),
+    (
+        "too many pods",
+        "add nodes, or raise their maxPods, which on a cloud may need a larger instance type",
+    ),
+    ("max volume count", "add nodes, or use an instance type that attaches more disks"),
 )
 """The remedy for a limit of the node, which no change to the pod gets around."""
 _CLAIMS: Final = (
-    ('" is held for ', "wait: the hold ends with that work, or a minute after it was killed"),
+    (
+        '" is held for ',
+        "wait: the hold ends when that operation finishes, or a minute after it was killed",
+    ),
     (
         'persistentvolumeclaim "',
         "create the PersistentVolumeClaim, or correct claimName in the pod's volumes",
     ),
-    (volume_binding.UNBOUND, "wait until its claims are bound"),
+    (volume_binding.UNBOUND, "wait until its PVCs are bound"),
     (
         volume_binding.NO_VOLUME,
-        "create a PersistentVolume of the claim's class, size and access modes",
+        "create a PersistentVolume of the PVC's class, size and access modes",
     ),
     (volume_binding.ELSEWHERE, "bring back the node that has the volume"),
-    (NO_DEVICES, "compare its claims with the free devices in the ResourceSlices"),
-    (volume_restrictions.IN_USE, "delete the other pod that uses the claim"),
+    (NO_DEVICES, "compare its ResourceClaims with the free devices in the ResourceSlices"),
+    (volume_restrictions.IN_USE, "delete the other pod that uses the PVC"),
 )
 """The remedy for a reason that contains these words."""
 

@@ -68,7 +68,7 @@ def silent_node(name: str, reader: CachedReader) -> str:
     if ready is None or ready.status == "True":
         return ""
     if ready.status == "Unknown":
-        return f"has not answered, and counts as lost since {ready.last_transition_time}"
+        return f"has been unreachable since {ready.last_transition_time}"
     return f"is not ready: {ready.message or ready.reason}"
 
 
@@ -84,7 +84,8 @@ def _deleting(pod: Pod, reader: CachedReader) -> Answer:
             "NodeNotReady",
             f"is being deleted, but its node {node} {silent}, and cannot confirm that it has stopped",
             "start the machine again; if it is off for good, delete its Node",
-            "the pod goes when the node answers or is deleted; a StatefulSet replaces it only then",
+            "the pod is removed when the node answers or is deleted; a StatefulSet replaces it "
+            "only then",
             culprit=Ref(NODE, node),
             fix=_forget(node, reader),
         )
@@ -106,7 +107,7 @@ def _deleting(pod: Pod, reader: CachedReader) -> Answer:
         about,
         BROKEN,
         "TerminationOverdue",
-        f"is being deleted, and should have ended at {meta.deletion_timestamp}",
+        f"is being deleted, and should have terminated at {meta.deletion_timestamp}",
         f"check the {reader.advice('agent', 'kubelet')}'s log on node {node}",
         f"node {node} reports that the containers have stopped",
     )

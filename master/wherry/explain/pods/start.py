@@ -63,7 +63,7 @@ _REMEDIES: Final = (
     (r"nul byte|null byte", "mount binary values as files, instead of env or envFrom"),
     (r"PostStartHook", "correct the command in lifecycle.postStart, or remove it"),
     (r"Multi-Attach", "set spec.strategy.type to Recreate, or use a ReadWriteMany volume"),
-    (r"no IP addresses available", "run fewer pods on node {node}: its subnet is used up"),
+    (r"no IP addresses available", "run fewer pods on node {node}: its subnet is exhausted"),
     (r"mount\.nfs|nfs", "compare nfs.server and nfs.path with the server's exports"),
 )
 _EXECUTED: Final = re.compile(r'exec:? "?([^"]+?)"?: (?:stat [^:]*: )?(.*)')

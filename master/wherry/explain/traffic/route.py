@@ -63,7 +63,7 @@ _WARNINGS: Final = {
 }
 """For each warning of Wherry's controller, the worst first: reason, effect and remedy."""
 _UNSHARE: Final = (
-    "if that is not agreed, an administrator can give the other namespace the label "
+    "if that is not intended, an administrator can give the other namespace the label "
     "wherry.io/fenced=true"
 )
 _ROUTE_REMEDIES: Final = {
@@ -90,7 +90,10 @@ def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
         k for k, v in meta.annotations.items() if k.endswith("/backends") and "UNHEALTHY" in v
     ):
         cause = f"{served}, but its load balancer reports in {key}: {meta.annotations[key]}"
-        helps = "let the load balancer's health check succeed: compare its path and port with the pods' readinessProbe"
+        helps = (
+            "make the load balancer's health check pass: compare its path and port with the pods' "
+            "readinessProbe"
+        )
         return replace(told, state=BROKEN, reason="BackendNotReady", cause=cause, helps=helps)
     if told.state == FINE:
         told = replace(told, reason="Ready", cause=served)
@@ -248,7 +251,7 @@ def _entrance(ingress: Json, address: str, reader: CachedReader) -> tuple[Answer
                 ends = End(address_of(proxy), proxy), End(address_of(pod), pod)
                 step = policy.check(isolation.INGRESS, *ends, "TCP", port, reader)
                 if step.state == BROKEN:
-                    cause = f"keeps the ingress controller out: {step.text}"
+                    cause = f"blocks the ingress controller: {step.text}"
                     denials[step.objects[0]] = Answer(
                         step.objects[0], BROKEN, step.reason, cause, step.helps, fix=step.fix
                     )

@@ -66,7 +66,8 @@ def nearest(service: Service, pods: Sequence[Pod]) -> Near | None:
             is_alone = len({listed(own_labels(each.labels)) for each in rest}) == 1
             own = {key: meta.labels[key]} if key in meta.labels else {}
             return Near(
-                f"pod/{meta.name} has all but {key}={value}", others | own if is_alone else None
+                f"pod/{meta.name} has all of these labels except {key}={value}",
+                others | own if is_alone else None,
             )
     return None
 

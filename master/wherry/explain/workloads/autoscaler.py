@@ -34,7 +34,7 @@ _CAUSES: Final[tuple[tuple[str, State, str, str], ...]] = (
         "ScalingDisabled",
         HINT,
         "ScaledToZero",
-        "scale {target} up: an autoscaler leaves a workload at 0 alone",
+        "scale {target} up: an autoscaler ignores a workload with 0 replicas",
     ),
     (
         "AmbiguousSelector",
@@ -82,7 +82,7 @@ def _by_conditions(hpa: HorizontalPodAutoscaler, conditions: list[Condition]) ->
     about, spec = Ref.of(HORIZONTAL_POD_AUTOSCALER, hpa.metadata), hpa.spec
     target = f"{spec.scale_target_ref.kind.lower()}/{spec.scale_target_ref.name}"
     if not conditions:
-        return Answer(about, WAITING, "NotObserved", "has not been looked at by its controller yet")
+        return Answer(about, WAITING, "NotObserved", "has not been processed by its controller yet")
     for each in (find(conditions, "AbleToScale"), find(conditions, "ScalingActive")):
         if each is not None and each.status == "False":
             cause = f"cannot scale: {each.type} is False: {each.message or each.reason}"

@@ -14,7 +14,7 @@ def let_old_pod_go(deployment: Ref, reader: CachedReader) -> Remedy:
     """Return the remedy by which a rolling update deletes an old pod before it adds a new one."""
     helps = (
         "set spec.strategy.rollingUpdate.maxUnavailable to 1 and maxSurge to 0 in "
-        f"{deployment}, so that an old pod goes first"
+        f"{deployment}, so that an old pod is deleted first"
     )
     body = {"spec": {"strategy": {"rollingUpdate": {"maxUnavailable": 1, "maxSurge": 0}}}}
     return Remedy(helps, fix.patch(deployment, body, reader, caution=_DOWNTIME))

@@ -533,7 +533,7 @@ def explain_stateful_set(ss: StatefulSet, reader: CachedReader) -> Answer:
 def delete_pod(pod: Ref, reader: CachedReader) -> Fix | None:
     """Return the fix after which a StatefulSet creates a pod from its present template."""
     return fix.delete(
-        pod, "the pod's logs and emptyDirs are deleted with it; its claims stay", reader
+        pod, "the pod's logs and emptyDirs are deleted with it; its PVCs stay", reader
     )
 
 
@@ -587,7 +587,7 @@ def _with_left_out(answer: Answer, pods: Sequence[Pod], reader: CachedReader) ->
     )
     more = f" and {len(others) - 1} more" if len(others) > 1 else ""
     return replace(
-        answer, cause=f"{answer.cause}; it leaves out node {node.metadata.name} ({why}){more}"
+        answer, cause=f"{answer.cause}; it skips node {node.metadata.name} ({why}){more}"
     )
 
 

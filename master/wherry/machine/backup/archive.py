@@ -184,12 +184,12 @@ def _check_whole(path: Path, file: IO[bytes]) -> None:
             "'wherry store snapshot restore', as 'wherry docs emergencies' says"
         )
     if not first.startswith(f"{_CONTENTS}\0".encode()):
-        raise _foreign(path, f"it is no uncompressed tar archive that begins with {_CONTENTS}")
+        raise _foreign(path, f"it is not an uncompressed tar archive that begins with {_CONTENTS}")
     end = max(0, os.fstat(file.fileno()).st_size - 4 * _BLOCK)
     if os.pread(file.fileno(), 4 * _BLOCK, end) != _trailer(file, end):
         raise ConfigError(
-            f"{path} is damaged or cut short: its checksum does not fit; copy it again, or take "
-            "another backup"
+            f"{path} is damaged or truncated: its checksum does not match; copy it again, or "
+            "take another backup"
         )
 
 
@@ -209,10 +209,10 @@ def _read(path: Path, file: IO[bytes]) -> Archive:
     contents = msgspec.convert(values, Contents)
     for member in others:
         if member.type != tarfile.REGTYPE:
-            raise _foreign(path, f"{member.name!r} is no regular file")
+            raise _foreign(path, f"{member.name!r} is not a regular file")
     for name in (*(member.name for member in others), *contents.named.values()):
         if {"", ".", ".."} & set(name.split("/")):
-            raise _foreign(path, f"{name!r} is no path below the data directory")
+            raise _foreign(path, f"{name!r} is not a path below the data directory")
     store = {m.name: (m.offset_data, m.size) for m in others if m.name in (SNAPSHOT, LOG)}
     if SNAPSHOT not in store:
         raise _foreign(path, f"{SNAPSHOT} is missing")

@@ -88,8 +88,8 @@ def perform_restore(prepared: Prepared) -> Outcome:
         except OSError as error:
             why = os.strerror(error.errno) if error.errno else error
             raise ConfigError(
-                f"cannot restore to {directory}: {why}; nothing that was there is lost: see to "
-                "the disk, and run 'wherry restore' again"
+                f"cannot restore to {directory}: {why}; no existing data is lost: check the "
+                "disk, and run 'wherry restore' again"
             ) from error
     revived = prepared.plan.names(Effect.ACCESS_RETURNS, Topic.CREDENTIAL)
     notes = (

@@ -162,13 +162,13 @@ def _notes(
         master.name for master in before.masters if master.name != saved.name and master != host
     ]:
         notes.append(
-            f"It is the only master. Keep {', '.join(others)} stopped, or they are a second "
+            f"It is the only master. Keep {', '.join(others)} stopped, or they form a second "
             "cluster; 'wherry docs emergencies' says how they join again."
         )
     if host.address != saved.address:
         notes.append(
-            f"Nodes and copies of the kubeconfig still use {saved.address}: 'wherry docs backup' says "
-            "how they follow."
+            f"Nodes and copies of the kubeconfig still use {saved.address}: 'wherry docs "
+            "backup' says how to update them."
         )
     if not saved.all_flags:
         notes.append("The backup lacks the flags of 'wherry up': give it those that it had.")

@@ -133,10 +133,10 @@ def check_master(directory: Path) -> None:
 
 def _check_target(file: Path, directory: Path) -> None:
     if file.exists() and not file.is_file():
-        raise ConfigError(f"{file} is no regular file: name a file, and copy that afterwards")
+        raise ConfigError(f"{file} is not a regular file: name a file, and copy that afterwards")
     for name in ("store", "pki", "manifests"):
         if file.is_relative_to((directory / name).resolve()):
-            raise ConfigError(f"{file} would lie in the master's {name}/: choose another place")
+            raise ConfigError(f"{file} would be inside the master's {name}/: choose another place")
 
 
 def _collect(file: Path, directory: Path, include: Sequence[Path], warn: Warn) -> Collection:
@@ -267,7 +267,7 @@ async def _running(directory: Path, file: Path, warn: Warn) -> tuple[str, Sequen
     finally:
         await client.close()
     if not await archive.is_current(endpoint, network, rng):
-        warn("no majority of the masters answers: the backup may lack what others acknowledged")
+        warn("the masters have no quorum: the backup may lack what others acknowledged")
     pieces = archive.fetch(endpoint, network)
     with suppress(FileNotFoundError):  # `write_archive` says so
         if file.parent.stat().st_dev == (directory / "store").stat().st_dev:

@@ -115,8 +115,9 @@ async def restore_etcd(
             await keys.fill(etcd, saved(), record, partial(room.free_room, datastore, etcd))
         except NoSpaceError as error:
             raise ConfigError(
-                f"the restore broke off ({error}): raise --quota-backend-bytes on every member of "
-                "etcd, follow 'wherry docs etcd#when-etcd-is-full', and run this again"
+                f"the restore was interrupted ({error}): raise --quota-backend-bytes on every "
+                "member of etcd, follow 'wherry docs etcd#when-etcd-is-full', and run this "
+                "again"
             ) from error
 
 

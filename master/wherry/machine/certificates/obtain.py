@@ -125,9 +125,9 @@ def _certificate(name: str, subject: Subject, status: dict[str, Any]) -> bytes:
     for condition in status.get("conditions") or ():
         if condition["type"] in ("Denied", "Failed"):
             raise ConfigError(
-                f"the cluster gives no certificate for {subject.user}: "
-                f"{condition.get('message') or condition.get('reason')} "
-                f"(kubectl describe csr {name})"
+                f"the cluster did not issue a certificate for {subject.user}: "
+                f"{condition.get('message') or condition.get('reason')} (kubectl describe csr "
+                f"{name})"
             )
     return base64.b64decode(status.get("certificate") or "")
 

@@ -82,8 +82,8 @@ def why_not_valid(machine: Machine, now_s: float, *, issues: bool) -> str | None
     ca = machine.pki / "ca.crt"
     if why := mismatch(_read([ca]), now_s):
         other = (
-            f"remove {ca} and start again, which signs it anew with the same key, then copy it to "
-            "the other machines"
+            f"remove {ca} and start again, which reissues it with the same key, then copy it "
+            "to the other machines"
             if issues
             else f"copy a valid {ca.name} from a master"
         )

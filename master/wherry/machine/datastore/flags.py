@@ -24,11 +24,11 @@ class Datastore:
         "The members of an etcd to use instead of Wherry's own store; the same on every master.",
         Flag(metavar="https://HOST:PORT,..."),
     ] = ""
-    datastore_cafile: Annotated[Path | None, FILE, "The authority of etcd's certificates."] = None
+    datastore_cafile: Annotated[Path | None, FILE, "The CA of etcd's certificates."] = None
     datastore_certfile: Annotated[
         Path | None, FILE, "The masters' client certificate for etcd."
     ] = None
-    datastore_keyfile: Annotated[Path | None, FILE, "Its private key."] = None
+    datastore_keyfile: Annotated[Path | None, FILE, "The private key of that certificate."] = None
 
     def __bool__(self) -> bool:
         return bool(self.datastore_endpoint)

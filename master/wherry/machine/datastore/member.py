@@ -48,8 +48,7 @@ class EtcdMember:
                     self.problem = await self._look()
                 except UnavailableError as error:
                     self.problem = (
-                        f"{error}; check that a majority of etcd's members runs, and the "
-                        "--datastore flags"
+                        f"{error}; check that etcd has a quorum, and the --datastore flags"
                     )
                 except WherryError as error:
                     self.problem = f"{error}; see 'wherry docs etcd'"

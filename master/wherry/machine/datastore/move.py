@@ -103,12 +103,12 @@ class _Move:
             return
         if (await store.range(Range(STATE))).kvs:
             raise ConfigError(
-                "a 'wherry rotate' has not finished; 'wherry status' says how it goes on"
+                "a 'wherry rotate' has not finished; 'wherry status' says how to continue it"
             )
         found = await keys.read_record(self._etcd)
         if found is not None and (found.source != source or await keys.read_hosts(self._etcd)):
             raise ConfigError(
-                "this etcd is not empty, and the move would delete its keys: take another, or "
+                "this etcd is not empty, and the move would delete its keys: use another, or "
                 "empty it (see 'wherry docs etcd#leave-etcd')"
             )
         order = Order(secrets.token_hex(8), datastore.flags)

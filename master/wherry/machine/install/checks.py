@@ -113,7 +113,7 @@ def _space(wanted: Wanted, facts: Facts) -> _Found:
     for place, (free, total) in facts.space.items():
         data = place == wanted.data_dir
         needed = _GIB if data and _is_first(facts) else 0 if facts.software.complete else _GIB // 2
-        remedy = "make room, or choose another --data-dir" if data else "make room"
+        remedy = "free space, or choose another --data-dir" if data else "make room"
         if free < needed:
             yield True, f"{place} has {free >> 20} MiB free and needs {needed >> 20}: {remedy}"
         elif data and wanted.node and free < total * 0.15:
@@ -152,7 +152,7 @@ def _other_cluster(wanted: Wanted, facts: Facts) -> _Found:
 def _programs(wanted: Wanted, facts: Facts) -> _Found:
     lacks = facts.lacks(wanted)
     if not facts.software.python:
-        yield True, "root owns no Python 3.11 or later: install the distribution's"
+        yield True, "there is no root-owned Python 3.11 or later: install the distribution's"
     if facts.manager is None and (needed := packages.essential(lacks)):
         yield True, f"the packages of this distribution are not known: install {', '.join(needed)}"
     if not facts.installed.systemd:
@@ -165,7 +165,10 @@ def _runtime(wanted: Wanted, facts: Facts) -> _Found:
     if record is None and wanted.own_runtime and "containerd" not in facts.installed.data:
         was = paths.MACHINE_ENDPOINT if facts.installed.ran_pods else None
     if was and was != (wanted.node and wanted.node.endpoint):
-        yield True, f"pods would stay behind in {was}: run 'wherry uninstall', which keeps the data"
+        yield (
+            True,
+            f"pods would be left behind in {was}: run 'wherry uninstall', which keeps the data",
+        )
     if record and was and Path(record.data_dir) != wanted.data_dir:
         yield True, f"pods use {record.data_dir}: run 'wherry uninstall', then move that directory"
     if wanted.node and facts.no_runtime:
@@ -177,7 +180,13 @@ def _unit(_wanted: Wanted, facts: Facts) -> _Found:
     move = f"move its flags to {paths.SETTINGS}"
     ours = f"ExecStart={paths.LAUNCHER} " in unit or provisioned.unit_flags(unit) is not None
     if paths.UNIT in facts.installed.files and not ours:
-        yield True, f"{paths.UNIT} is yours: {move} and other lines to a drop-in, and remove it"
+        yield (
+            True,
+            (
+                f"{paths.UNIT} was not written by Wherry: {move} and other lines to a drop-in, and "
+                "remove it"
+            ),
+        )
     for path in facts.installed.overrides:
         yield (
             True,

@@ -54,8 +54,8 @@ def merge(config: str, drop_ins: Mapping[Path, bytes]) -> str:
                 raise ConfigError(f"{path} names {plugin}: {_FIXED['version',]}")
         if _at(added, (*_CRI, "registry", "mirrors")):
             raise ConfigError(
-                f"{path} sets registry.mirrors, which containerd refuses beside Wherry's "
-                "config_path: see 'wherry docs registries'"
+                f"{path} sets registry.mirrors, which containerd refuses together with "
+                "Wherry's config_path: see 'wherry docs registries'"
             )
         merged = added
     _check_default_runtime(merged)

@@ -131,7 +131,7 @@ class Performer:
         except ConfigError as error:
             if needed:
                 raise
-            self._say(f"warning: going on, although {error}")
+            self._say(f"warning: continuing, although {error}")
 
     def _remember(self, record: Record) -> None:
         paths.RECORD.parent.mkdir(parents=True, exist_ok=True)
@@ -149,7 +149,7 @@ class Performer:
         except OSError as error:
             if not pods.has_mounts(path):
                 raise
-            self._say(f"warning: a file system of yours is mounted in {path}, and stays ({error})")
+            self._say(f"warning: another file system is mounted in {path}, and is kept ({error})")
 
     def _install(self, manager: packages.Manager, names: tuple[str, ...]) -> None:
         """Install the distribution's packages `names`.
@@ -209,8 +209,8 @@ class Performer:
             write_backup(file.resolve(), self._data, (), int(self._clock.now()), self._warn)
         except WherryError as error:
             raise ConfigError(
-                f"nothing was upgraded, because the snapshot failed: {error}\n"
-                "to go on without one: --no-snapshot"
+                f"nothing was upgraded, because the snapshot failed: {error}\nto continue "
+                "without one: --no-snapshot"
             ) from error
 
     def _start_standby(self, arguments: Sequence[str]) -> None:
@@ -226,7 +226,7 @@ class Performer:
         try:
             self.perform(step.otherwise)
         except ConfigError as error:
-            raise ConfigError(f"{failure}\ngoing back has failed, too: {error}") from error
+            raise ConfigError(f"{failure}\nthe rollback failed too: {error}") from error
         raise ConfigError(f"{failure}\n{step.undone}") from failure
 
     def _wait_or_advise(self, step: steps.WaitReady) -> None:
@@ -288,7 +288,7 @@ class Performer:
         if own and preflight.why_no_runtime(endpoint):
             self._try(self._start_runtime, needed=False)
         for failure in asyncio.run(pods.end_pods(endpoint)):
-            self._say(f"warning: killing what the runtime did not end: {failure}")
+            self._say(f"warning: killing what the runtime did not stop: {failure}")
         if step.cgroups:
             pods.remove_cgroups(step.node.cgroup_root)
         if own:

@@ -140,12 +140,12 @@ def _wait(
     # A process may refuse a flag that `wherry up` only passes on: that must not cost the cluster.
     if wanted.settings is not None and wanted.old_settings:
         back.append(Write(paths.SETTINGS, wanted.old_settings, 0o600))
-        undone.append("the earlier settings are back")
+        undone.append("the earlier settings are restored")
     config = paths.CONTAINERD_CONFIG
     if facts.runtime_config and any(isinstance(s, Write) and s.path == config for s in before):
         back += [Write(config, facts.runtime_config, 0o600), _restart_runtime(facts)]
         remedy = f": check your files in {paths.DROP_INS}" if facts.drop_ins else ""
-        undone.append(f"the earlier {config.name} is back{remedy}")
+        undone.append(f"the earlier {config.name} is restored{remedy}")
     if not back:
         return WaitReady(advice=advice, trial=wanted.trial)
     otherwise = (*back, _START, WaitReady(), *afterwards)
@@ -234,7 +234,7 @@ def _write(write: Write, installed: Installed, record: Record) -> list[Step]:
         return []
     if found is None or record.wrote(write.path, found) or write.path == paths.LAUNCHER:
         return [write]
-    return [Note(f"keep {write.path}, which is not as Wherry wrote it")]
+    return [Note(f"keep {write.path}, which was modified")]
 
 
 def _unused_drop_ins(wanted: Wanted, facts: Facts, record: Record) -> Iterator[Note]:

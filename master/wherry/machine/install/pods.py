@@ -89,7 +89,7 @@ def remove_cgroups(root: str) -> None:
             with suppress(OSError):
                 cgroup.rmdir()
         time.sleep(_LOOK_S)
-    raise ConfigError("processes of pods do not end: reboot, and run 'wherry uninstall' again")
+    raise ConfigError("processes of pods do not exit: reboot, and run 'wherry uninstall' again")
 
 
 def unmount_below(directories: Iterable[Path]) -> None:

@@ -94,5 +94,5 @@ def parse_record(data: bytes) -> Record:
     except msgspec.MsgspecError as error:
         raise ConfigError(
             f"{paths.RECORD} is damaged ({error}): remove it and run 'wherry install', which "
-            "then takes the files that it finds for yours"
+            "then treats the existing files as yours"
         ) from error

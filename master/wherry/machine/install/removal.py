@@ -93,7 +93,7 @@ def _files(record: Record, installed: Installed, *, purge: bool) -> Iterator[Ste
         if record.wrote(path, found):
             yield Remove(path)
         else:
-            yield Note(f"keep {path}, which is not as Wherry wrote it")
+            yield Note(f"keep {path}, which was modified")
     if purge:
         for path in _SETTINGS:
             if path in installed.files and (path == paths.SETTINGS or str(path) in record.files):

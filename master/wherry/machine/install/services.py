@@ -134,7 +134,7 @@ class Detached:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL if look else signal.SIGTERM)
             time.sleep(_LOOK_S)
-        raise ConfigError(f"{name} does not end: see {self._log(name)}")
+        raise ConfigError(f"{name} does not stop: see {self._log(name)}")
 
     def has_failed(self, name: str) -> bool:
         """Tell whether the service's process has exited; without systemd nothing restarts it."""

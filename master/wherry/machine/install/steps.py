@@ -223,7 +223,8 @@ def describe(step: Step) -> str:
             return f"fetch the extras with pip: {' '.join(requirements)}"
         case CopyPlugins():
             return (
-                f"copy the distribution's CNI plug-ins to {paths.CNI_BIN}, but over none of yours"
+                f"copy the distribution's CNI plug-ins to {paths.CNI_BIN}, without overwriting "
+                "yours"
             )
         case ChangeFirewall(rule, add):
             return f"{'add to' if add else 'remove from'} {rule}"
@@ -237,7 +238,7 @@ def describe(step: Step) -> str:
             return "wait until the processes are ready"
         case EndPods(node, cgroups):
             and_cgroups = ", and remove their cgroups" if cgroups else ""
-            return f"end the pods in {node.endpoint}{and_cgroups}"
+            return f"stop the pods in {node.endpoint}{and_cgroups}"
         case Unmount(directories):
             return f"unmount what is in {', '.join(map(str, directories))}"
         case RemoveNetwork():

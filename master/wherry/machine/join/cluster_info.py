@@ -70,7 +70,7 @@ async def cluster_info(server: Server) -> ClusterInfo:
         ) from error
     except StatusError as error:
         raise UnavailableError(
-            f"{url} cannot read its store: {error}; check that a majority of the masters is up"
+            f"{url} cannot read its store: {error}; check that a quorum of the masters is up"
         ) from error
     try:
         return read_cluster_info(orjson.loads(raw))

@@ -86,7 +86,7 @@ def pinned(bundle: bytes, ca_hash: str) -> bytes:
     try:
         found = x509.load_pem_x509_certificates(bundle)
     except ValueError as error:
-        raise ConfigError(f"the cluster's authority cannot be read: {error}") from error
+        raise ConfigError(f"the cluster's CA cannot be read: {error}") from error
     hashes = []
     for certificate in found:
         pem = certificate.public_bytes(Encoding.PEM)
@@ -94,6 +94,6 @@ def pinned(bundle: bytes, ca_hash: str) -> bytes:
         if hashes[-1] == ca_hash:
             return pem
     raise ConfigError(
-        f"this is not the cluster that the token is for: its authority has hash {hashes[0]}, "
-        f"the token says {ca_hash}; somebody may be in between"
+        f"this is not the cluster that the token is for: its CA has hash {hashes[0]}, the "
+        f"token says {ca_hash}; this may be a man-in-the-middle attack"
     )

@@ -151,7 +151,7 @@ class JoinMaster:
         """Fetch and decrypt the files that all masters share."""
         ident, url = self._token.ident, self._server.address.url
         api = self._server.by_token(ca, self._token.bearer)
-        again = "make a new one on a master: wherry token create --role master"
+        again = "create a new one on a master: wherry token create --role master"
         try:
             raw = await api.get(SECRET, f"bootstrap-token-{ident}", "kube-system")
         except UnauthorizedError as error:

@@ -66,8 +66,8 @@ def unseal(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
         files = {name: base64.b64decode(data, validate=True) for name, data in found.items()}
     except (InvalidTag, ValueError, binascii.Error) as error:
         raise ConfigError(
-            f"the token {token_id} does not open the masters' keys: it was not copied whole, or the "
-            f"Secret bootstrap-token-{token_id} was changed"
+            f"the token {token_id} does not decrypt the masters' keys: it was copied "
+            f"incompletely, or the Secret bootstrap-token-{token_id} was changed"
         ) from error
     if missing := [name for name in (*REQUIRED, CLUSTER) if name not in files]:
         raise ConfigError(f"the cluster's keys are not complete: {', '.join(missing)} is missing")

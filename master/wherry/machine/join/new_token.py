@@ -125,4 +125,4 @@ async def _create(directory: Path, cluster: ClusterFile, secret: Mapping[str, An
             lost.append(f"{address.url} does not store the token: {error}")
         else:
             return address
-    raise ConfigError(f"no master takes the token: {'; '.join(lost)}")
+    raise ConfigError(f"no master could store the token: {'; '.join(lost)}")

@@ -46,11 +46,11 @@ def join(
     parsed, master = parse_token(token), "master" in roles
     if master and not parsed.key:
         raise ConfigError(
-            "this token makes a machine a node only; a master's is made on a master: "
-            "wherry token create --role master"
+            "this token can only join a node; create a master token on a master: wherry token "
+            "create --role master"
         )
     if parsed.key and not master:
-        raise ConfigError("this token is a master's: add --role master")
+        raise ConfigError("this token is a master token: add --role master")
     reach = RestServer(parse_address(server))
     have = parse_machine(read_or_empty(directory / FILE_NAME))
     as_now = have is not None and name in ("", have.host.name)
@@ -103,7 +103,10 @@ def _join_master(
     report = f"{host.name} can be a master now; start it: {Start(service_of(directory))}"
     if read_masters(directory).datastore:
         return report
-    return f"{report}\nits store gets everything first, and votes when all its processes are ready"
+    return (
+        f"{report}\nits store first catches up as a learner, and votes when all its processes are "
+        "ready"
+    )
 
 
 def _refuse_in_use(directory: Path, name: str) -> None:

@@ -132,13 +132,12 @@ class RestServer:
                     "compare 'date -u' on both, and set it ('timedatectl')"
                 ) from error
             raise ConfigError(
-                f"{url} shows a certificate that is not for this name, or not of this cluster: "
-                f"{error.reason}"
+                f"{url} presents a certificate that is not for this name, or not from this "
+                f"cluster: {error.reason}"
             ) from error
         except NoAnswerError as error:
             raise UnavailableError(
-                f"{url} does not answer within {timeout_s:g} s: it can only while a majority of "
-                "the masters is up"
+                f"{url} does not answer within {timeout_s:g} s: it needs a quorum of the masters"
             ) from error
         finally:
             self.local_address = api.local_address or self.local_address

@@ -49,9 +49,9 @@ def judge(
     )
     if answer is NotFound.OTHER_AUTHORITY:
         return (
-            f"{who} runs another cluster: its certificate is of another authority, as after a start "
-            f"with an empty data directory, or if one of the two has missed a 'wherry rotate ca'; "
-            f"{keep}"
+            f"{who} runs another cluster: its certificate is from another CA, as after a start "
+            "with an empty data directory, or if one of the two has missed a 'wherry rotate "
+            f"ca'; {keep}"
         )
     if isinstance(answer, Found) and cluster not in ("", answer.status.cluster):
         return (
@@ -127,8 +127,10 @@ class Fellows:
         if 2 * answers.count(NotFound.OTHER_AUTHORITY) > len(others):
             # This master may be the one that is wrong, so removing the others is no advice.
             return {
-                f"master-{master.name}": f"{master.name} ({master.address}) runs another cluster: "
-                "its certificate is of another authority; 'wherry status' says what to do"
+                f"master-{master.name}": (
+                    f"{master.name} ({master.address}) runs another cluster: its certificate is "
+                    "from another CA; 'wherry status' says what to do"
+                )
                 for master, answer in zip(others, answers, strict=True)
                 if answer is NotFound.OTHER_AUTHORITY
             }

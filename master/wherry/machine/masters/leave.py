@@ -28,8 +28,8 @@ from wherry.store.rpc.pin import ClusterPin, pin_file, read_pin
 AGREE_S: Final = 15.0
 _HELP: Final = (
     "nothing was uninstalled. Start the masters that are down ('wherry status' names them), or "
-    "give --keep-member: the others then go on counting this one, until 'wherry store member "
-    "remove' on one of them"
+    "give --keep-member: the others then still count this one as a member, until 'wherry store "
+    "member remove' on one of them"
 )
 
 
@@ -74,7 +74,7 @@ async def leave(directory: Path, say: Callable[[str], None], *, dry_run: bool) -
         if not others:  # a lone master that was killed has left its socket
             return False
         raise ConfigError(
-            f"{name} is one of {len(others) + 1} masters, and no majority of them answers, so it "
+            f"{name} is one of {len(others) + 1} masters, and they have no quorum, so it "
             f"cannot leave the store; {_HELP}"
         ) from error
     finally:
@@ -86,8 +86,7 @@ async def _remove(client: StoreClient, own: MemberInfo) -> None:
     answer = await client.change_members(RemoveMember(own.id))
     if isinstance(answer, MemberError) and answer != NOT_FOUND:  # a repeated request finds none
         raise ConfigError(
-            f"the other masters would have no majority without {own.name} ({answer.message}); "
-            f"{_HELP}"
+            f"the other masters would have no quorum without {own.name} ({answer.message}); {_HELP}"
         )
 
 

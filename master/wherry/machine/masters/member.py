@@ -139,7 +139,7 @@ class Member:
                 return 0.0
             got = await store.change_members(step)
         except UnavailableError as error:
-            self._say(f"the masters have no majority, or this one cannot reach them: {error}")
+            self._say(f"the masters have no quorum, or this one cannot reach them: {error}")
             return self._backoff.next_s()
         self._refused = None
         if got == NOT_IN_SYNC:
@@ -148,7 +148,7 @@ class Member:
             self._refused = why_no_voter(members, self._host, got)
         else:
             self._backoff.reset()
-            log.info("changed the masters", extra={"change": str(step)})
+            log.info("changed the store's membership", extra={"change": str(step)})
         return self._backoff.next_s()
 
     async def _becomes_ready(self) -> bool:
@@ -175,9 +175,8 @@ class Member:
             self._moved = (
                 f"the other masters look for {self._host.name} at {was}, but it listens at "
                 f"{change.peer}; start it with its former --address, or run on another master, "
-                "while a majority is up: "
-                f"wherry store member update {change.id:x} --peer-addr {change.peer} "
-                "--socket DATA-DIR/store.sock"
+                f"while there is a quorum: wherry store member update {change.id:x} "
+                f"--peer-addr {change.peer} --socket DATA-DIR/store.sock"
             )
 
     def _next(self, members: Sequence[MemberInfo]) -> Change | Standing:

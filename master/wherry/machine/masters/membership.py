@@ -154,8 +154,8 @@ def why_unhealthy(members: Sequence[MemberInfo], answering: Collection[str], hos
     up = len(voters) - len(silent)
     if up <= len(voters) // 2:
         return (
-            f"the masters have no majority: {up} of {len(voters)} answer, not {_names(silent)}; start what is "
-            "down, or see 'wherry docs emergencies#the-majority-is-lost'"
+            f"the masters have no quorum: {up} of {len(voters)} answer, not {_names(silent)}; "
+            "start what is down, or see 'wherry docs emergencies#the-majority-is-lost'"
         )
     others = [m for m in silent if m.name != host.name]
     if not any(m.name == host.name or _host(m.peer) == host.address for m in members):

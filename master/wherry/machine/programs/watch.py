@@ -162,6 +162,6 @@ async def _refresh() -> tuple[int, str]:
             stderr=asyncio.subprocess.STDOUT,
         )
     except OSError as error:
-        return 1, f"cannot run {sys.executable} to take new programs into use: {error.strerror}"
+        return 1, f"cannot run {sys.executable} to switch to the new programs: {error.strerror}"
     output = (await process.communicate())[0].decode(errors="replace")
     return await process.wait(), " ".join(output.split())

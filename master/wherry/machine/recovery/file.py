@@ -71,7 +71,7 @@ def parse_location(text: str) -> str:
     """
     location = text.rstrip("/")
     if not any(re.fullmatch(form, location) for form in _FORMS.values()):
-        raise ConfigError(f"{shown(text)!r} is no location: write {', or '.join(_FORMS)}")
+        raise ConfigError(f"{shown(text)!r} is not a valid location: write {', or '.join(_FORMS)}")
     return location
 
 

@@ -45,14 +45,15 @@ def needs_store(recovery: Recovery, directory: Path, *, rehearse: bool = False) 
         began_as_rehearsal = (directory / MARKER).exists()
         if rehearse != began_as_rehearsal and (began_as_rehearsal or not needs):
             raise ConfigError(
-                f"this machine's restore began {'with' if began_as_rehearsal else 'without'} "
-                "--rehearse: go on in that way, or begin again after 'wherry uninstall --purge'"
+                f"this machine's restore began {('with' if began_as_rehearsal else 'without')} "
+                "--rehearse: continue the same way, or begin again after 'wherry uninstall "
+                "--purge'"
             )
         return needs
     for path in (directory / "store", directory / "pki", paths.SETTINGS):
         if path.exists():
             raise ConfigError(
-                f"--restore needs an empty machine, and this one has {path}: take another. Its "
+                f"--restore needs an empty machine, and this one has {path}: use another. Its "
                 "data directory may hold volumes; 'wherry docs machines' says how to empty it"
             )
     return True

@@ -119,7 +119,7 @@ async def _wanted(
         passwords = [now or before for now, before in zip(passwords, had, strict=True)]
         if old.cluster != cluster or passwords != had:
             raise ConfigError(
-                f"{path} opens other backups than this cluster's: name a new file. To get that "
+                f"{path} belongs to another cluster's backups: name a new file. To get that "
                 "cluster back, run 'wherry install --restore FILE' on an empty machine"
             )
     same = volumes.get("RESTIC_REPOSITORY") == f"{location}/volumes".encode()
@@ -152,6 +152,6 @@ async def _open_or_make(restic: Restic) -> None:
                     f"copy the location's two folders into an empty one, and name that ({error})"
                 ) from error
             raise ConfigError(
-                f"{shown(restic.repository)} exists, and this cluster cannot open it: give each "
-                f"cluster a location of its own ({error})"
+                f"{shown(restic.repository)} exists, and this cluster cannot open it: give "
+                f"each cluster its own location ({error})"
             ) from error

@@ -63,11 +63,14 @@ async def restore_volumes(
             name = node["metadata"]["name"]
             if alive or keep_nodes:
                 spared.add(name)
-                say(f"node {name} {'answers, and ' if alive else ''}keeps its pods and claims")
+                say(f"node {name} {('answers, and ' if alive else '')}keeps its pods and PVCs")
             else:
                 await _give_up(api, node)
                 back = f"kubectl taint node {name} {OUT_OF_SERVICE}-"
-                say(f"node {name} does not answer: its claims come here. When it is back: {back}")
+                say(
+                    f"node {name} does not answer: its PVCs are restored here. When it is back: "
+                    f"{back}"
+                )
         tasks = []
         await _wait_for_node(api, here)
         world = await _world(api)
@@ -86,13 +89,13 @@ async def restore_volumes(
                     )
                 named = f"{meta.name} -n {meta.namespace}"
                 say(
-                    f"claim {key} has only dumps: run 'wherry volume restore "
-                    f"{named} --empty', and load the dump that 'wherry volume dump {named} FOLDER' fetches"
+                    f"PVC {key} has only dumps: run 'wherry volume restore {named} --empty', "
+                    f"and load the dump that 'wherry volume dump {named} FOLDER' fetches"
                 )
             elif volume.metadata.annotations.get(backup.SAVED) == meta.uid:
                 if not pulls_images:
                     raise ConfigError(
-                        "the cluster runs, and no claim is restored, because this machine cannot "
+                        "the cluster runs, and no PVC is restored, because this machine cannot "
                         "pull images: run this command again with --registry-mirror HOST:PORT"
                     )
                 body = backup.task_body(
@@ -101,15 +104,15 @@ async def restore_volumes(
                 made = await api.create(backup.BACKUP_TASK, orjson.dumps(body), meta.namespace)
                 tasks.append(_decode_task(made))
             else:
-                say(f"claim {key} has no backup with files")
-        say(f"wait for the backups of {len(tasks)} claims")
+                say(f"PVC {key} has no backup with files")
+        say(f"wait for the backups of {len(tasks)} PVCs")
         restored = [await _succeeds(api, task, say) for task in tasks]
         for task in tasks:  # an agent may have asked first, but the owner has asked too
             await _note(api, task.metadata.namespace, task.spec.claim, backup.REFILLED, None)
     if not all(restored):
         raise ConfigError(
-            f"the cluster runs, and {restored.count(False)} claims are not restored; their pods "
-            "wait: see to the cause, and run this command again"
+            f"the cluster runs, and {restored.count(False)} PVCs are not restored; their pods "
+            "wait: fix the cause, and run this command again"
         )
 
 

@@ -34,7 +34,7 @@ def afterwards(
         case Credential.SERVICE_ACCOUNT:
             result = "Every master refuses the tokens of the old key."
             tasks.append("Restart pods that read their token only once; they get 401 now.")
-            tasks.append("Make anew the tokens of 'kubectl create token' that are still needed.")
+            tasks.append("Recreate the tokens of 'kubectl create token' that are still needed.")
             tasks.append(_NEW_KUBECONFIGS)
             if renewed := ", ".join(name for name, new in secrets.items() if new):
                 tasks.append(f"Replace the copies of the tokens in these Secrets: {renewed}")
@@ -43,19 +43,20 @@ def afterwards(
             if behind:
                 tasks.append(f"On {nodes}, so that the pods get new tokens: {Restart(service)}.")
         case Credential.CA:
-            result = "Every master refuses the certificates of the old authority."
+            result = "Every master refuses the certificates of the old CA."
             tasks += [
                 f"Replace all copies of {directory}/admin.kubeconfig; for kubectl's own file: "
                 f"wherry kubeconfig merge {data_dir}",
                 _NEW_KUBECONFIGS,
                 "Give other users the new pki/ca.crt, and new certificates.",
-                "Restart pods that read ca.crt only once, unless they started after the step trust.",
-                "After a leak, go on with 'wherry docs rotation#after-a-leak'.",
+                "Restart pods that read ca.crt only once, unless they started after the step "
+                "'trust'.",
+                "After a leak, continue with 'wherry docs rotation#after-a-leak'.",
             ]
             if behind:
                 tasks.append(
-                    f"On {nodes}, which may still trust the old authority: {Stop(service)}, "
-                    "remove pki/ca.crt, and run 'wherry join' with the new join.token."
+                    f"On {nodes}, which may still trust the old CA: {Stop(service)}, remove "
+                    "pki/ca.crt, and run 'wherry join' with the new join.token."
                 )
     tasks.append(
         f"Make a backup, since earlier ones have the old one: wherry backup FILE {data_dir}"

@@ -106,7 +106,7 @@ def _follow_in_kubeconfig(path: Path, pairs: Pairs) -> None:
     try:
         config = Kubeconfig(read_text(path))
     except ValueError as error:
-        raise ConfigError(f"cannot read {path}: {error}; mend or remove it") from error
+        raise ConfigError(f"cannot read {path}: {error}; repair or remove it") from error
     for section, name, field, data in (
         ("clusters", CLUSTER, "certificate-authority-data", pairs.read("ca")),
         ("users", USER, "client-certificate-data", pairs.read("admin")),

@@ -121,9 +121,9 @@ class MasterRotation:
             return
         if state is None:
             self.problem = (
-                "the store holds a rotation that this master's authority has not signed; if no "
-                "other master can continue it, end it: "
-                f"'wherry rotate abort --data-dir {self._machine.directory}'"
+                "the store holds a rotation that this master's CA has not signed; if no other "
+                "master can continue it, abort it: 'wherry rotate abort --data-dir "
+                f"{self._machine.directory}'"
             )
             return
         self.problem = state.unfinished(self._machine.directory)

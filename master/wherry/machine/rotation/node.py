@@ -97,7 +97,7 @@ class NodeRotation:
         state = verified(annotations[ORDER].encode(), State, self._pairs.read("ca"))
         if state is None:
             self.problem = None
-            raise ConfigError(f"no authority in its ca.crt has signed the annotation {ORDER}")
+            raise ConfigError(f"no CA in its ca.crt has signed the annotation {ORDER}")
         self.problem = state.unfinished()
         if self._taken != state.mark and annotations.get(DONE) != state.mark:
             await self._take(api, state)
@@ -128,5 +128,5 @@ class NodeRotation:
             certificate = await obtain(api, subject, key, requester=requester, rng=self._rng)
             if not issued_by(certificate, authority):
                 pairs.path(name, "key.next").unlink(missing_ok=True)  # a new key is a new request
-                raise ConfigError(f"the old authority has signed its request for {subject.user}")
+                raise ConfigError(f"the old CA has signed its request for {subject.user}")
             pairs.install(name, certificate)

@@ -154,7 +154,7 @@ class Rotation:
             )
         await self._release_nodes()
         if not await self._records.delete(found.revision):
-            raise ConfigError("the rotation has moved on meanwhile: stop the command that leads it")
+            raise ConfigError("the rotation has advanced meanwhile: stop the command that runs it")
         self._say("The rotation is aborted.")
         if not untouched:
             self._say("The old and the new credential may both work now: rotate again.")
@@ -178,8 +178,8 @@ class Rotation:
             found = await self._records.read()
             if found.revision and found.state is None:
                 raise ConfigError(
-                    "the store holds a rotation that this master's authority has not signed: "
-                    f"continue it on another master, or run 'wherry rotate abort --data-dir "
+                    "the store holds a rotation that this master's CA has not signed: continue "
+                    "it on another master, or run 'wherry rotate abort --data-dir "
                     f"{self._directory}'"
                 )
             state = found.state or State(id=secrets.token_hex(8), credential=credential)
@@ -212,7 +212,7 @@ class Rotation:
         self, found: Found, state: State, masters: Sequence[Host], options: Options
     ) -> Wait | None:
         if state.step is options.until:
-            self._say(f"Stopped after {state.step}. To go on, run the command without --until.")
+            self._say(f"Stopped after {state.step}. To continue, run the command without --until.")
             return None
         if state.work.grace and options.grace_s and self._graced != state.mark:
             self._say(f"  pods get {options.grace_s:g} s to read their new files")
@@ -276,8 +276,8 @@ class Rotation:
             behind := await objects.namespaces_without(api, state.authority)
         ):
             reason = (
-                f"the ConfigMap {behind[0]}/kube-root-ca.crt lacks the new authority; see the "
-                "log of the controller manager"
+                f"the ConfigMap {behind[0]}/kube-root-ca.crt lacks the new CA; see the log of "
+                "the controller manager"
             )
             return Wait((reason,))
         return None

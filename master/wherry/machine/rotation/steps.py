@@ -64,7 +64,7 @@ class Work:
     grace: bool = False
 
 
-_IF_LONG: Final = "if that lasts, see 'wherry status' there"
+_IF_LONG: Final = "if it persists, see 'wherry status' there"
 _SIGNERS: Final = ("apiserver", "controller-manager")
 _SERVERS: Final = ("store", *_SIGNERS, ADDONS, "agent")
 STEPS: Final[Mapping[Credential, Mapping[Step, Work]]] = {
@@ -84,12 +84,10 @@ STEPS: Final[Mapping[Credential, Mapping[Step, Work]]] = {
     },
     Credential.CA: {
         Step.PREPARE: Work("every machine answers", nodes=True),
-        Step.TRUST: Work(
-            "machines and pods trust both authorities", _SERVERS, nodes=True, grace=True
-        ),
-        Step.SWITCH: Work("the masters get certificates of the new authority", _SERVERS),
-        Step.RENEW: Work("the nodes get certificates of the new authority", nodes=True),
-        Step.RETIRE: Work("certificates of the old authority are refused", _SERVERS, nodes=True),
+        Step.TRUST: Work("machines and pods trust both CAs", _SERVERS, nodes=True, grace=True),
+        Step.SWITCH: Work("the masters get certificates from the new CA", _SERVERS),
+        Step.RENEW: Work("the nodes get certificates from the new CA", nodes=True),
+        Step.RETIRE: Work("certificates of the old CA are refused", _SERVERS, nodes=True),
     },
 }
 
@@ -203,7 +201,7 @@ def next_for_masters(
     if problems:
         return Wait(tuple(problems))
     if state.turn in pending:
-        return Wait((f"master {state.turn} takes this step; {_IF_LONG}",), usual=True)
+        return Wait((f"master {state.turn} is running this step; {_IF_LONG}",), usual=True)
     if down:  # a restart beside a master that is down may cost the majority
         return Wait(tuple(_is_down(name) for name in masters if name in down))
     if not pending:
@@ -266,17 +264,17 @@ def next_for_nodes(state: State, nodes: Sequence[NodeProgress]) -> Wait | None:
     reasons = []
     pending = [n for n in nodes if n.done != state.mark and n.name not in state.skipped]
     for node in pending:
-        skip = f"or go on without it: --skip-node {node.name}"
+        skip = f"or continue without it: --skip-node {node.name}"
         if not node.ready:
             reasons.append(f"node {node.name} is not Ready; start it, {skip}")
         elif node.problem:
-            reasons.append(f"node {node.name}: {node.problem}; mend that, {skip}")
+            reasons.append(f"node {node.name}: {node.problem}; fix that, {skip}")
         elif state.step is Step.PREPARE:
             reasons.append(
                 f"node {node.name} has not answered; it needs 'wherry up' of a release that has "
                 f"'wherry rotate': start or upgrade it, {skip}"
             )
         else:
-            reasons.append(f"node {node.name} takes this step; {_IF_LONG}, {skip}")
+            reasons.append(f"node {node.name} is running this step; {_IF_LONG}, {skip}")
     usual = state.step is not Step.PREPARE and all(n.ready and not n.problem for n in pending)
     return Wait(tuple(reasons), usual) if reasons else None

@@ -44,7 +44,7 @@ class Settings:
         "Certificates, state and logs.  [default: ~/.wherry, /var/lib/wherry for root]",
     ] = None
     role: Annotated[
-        tuple[Literal["master", "node"], ...], "What this machine is; repeat for both."
+        tuple[Literal["master", "node"], ...], "This machine's role; repeat for both."
     ] = ("master", "node")
     runtime: Annotated[
         Literal["hollow", "cri"], "Simulated nodes, or real containers by containerd."
@@ -55,8 +55,8 @@ class Settings:
     name: Annotated[str, "This machine's name.  [default: the host name]"] = ""
     address: Annotated[
         str,
-        "The address others reach it at. With auto: that of its last start, or else the one on the "
-        "way to the masters or on its default route.",
+        "The address others reach it at. With auto: that of its last start, or else the one "
+        "that routes to the masters, or that of its default route.",
     ] = "127.0.0.1"
     master: Annotated[
         tuple[str, ...],
@@ -74,8 +74,8 @@ class Settings:
     tls_san: Annotated[tuple[str, ...], SAN_HELP, Flag(metavar="NAME|IP")] = ()
     extra_bind_address: Annotated[
         tuple[str, ...],
-        "A further IPv4 address of this master at which kubectl reaches the API, such as a VPN's; "
-        "repeat for several. The machine may get it after the start.",
+        "An additional IPv4 address of this master at which kubectl reaches the API, such as a "
+        "VPN's; repeat for several. The machine may get it after the start.",
         Flag(metavar="IP"),
     ] = ()
     api_address: Annotated[
@@ -87,14 +87,15 @@ class Settings:
     cluster_cidr: Annotated[str, CLUSTER_HELP] = CLUSTER_CIDR
     service_cidr: Annotated[str, SERVICE_HELP] = SERVICE_CIDR
     ipv6_address: Annotated[
-        str, "Of a dual-stack node.  [default: the first on the interface of --address]"
+        str,
+        "IPv6 address of a dual-stack node.  [default: the first on the interface of --address]",
     ] = ""
     cluster_signing_duration: Annotated[
-        str, "How long certificates of nodes that join last; nodes renew them in time."
+        str, "Lifetime of the certificates of nodes that join; nodes renew them in time."
     ] = "8760h0m0s"
     quota_backend_bytes: Annotated[
         int | None,
-        "Size of the store's data above which it refuses writes; negative: no bound.  "
+        "Size of the store's data above which it refuses writes; negative: no limit.  "
         "[default: that of 'wherry store']",
     ] = None
     datastore: Datastore
@@ -109,7 +110,7 @@ class Settings:
     ] = ()
     disable: Annotated[
         tuple[str, ...],
-        "Built-in parts to leave out, with commas or repeated; the same on every machine: "
+        "Built-in components to disable, with commas or repeated; the same on every machine: "
         f"{', '.join(PARTS)}.",
         Flag(metavar="NAME", parse=parse_parts),
     ] = ()

@@ -39,7 +39,7 @@ def judge_etcd(etcd: Etcd | None) -> Iterator[Row]:
             text = f"{each.address} does not answer ({each.failure}): start that member, or check the network"
             yield Row("etcd", Level.WARNING, text)
     if not total:
-        text = "no majority of its members answers, so no API server is ready: start those that are down"
+        text = "it has no quorum, so no API server is ready: start those that are down"
         yield Row("etcd", Level.CRITICAL, text)
     elif len(up) < total and len(up) == len(etcd.members):
         text = f"it has {total} members, and only {len(up)} are used and checked: add the others to --datastore-endpoint"
@@ -53,7 +53,7 @@ def judge_etcd(etcd: Etcd | None) -> Iterator[Row]:
         yield Row("etcd alarms", Level.CRITICAL, text)
     if etcd.open_to_nodes:
         text = (
-            f"{', '.join(etcd.open_to_nodes)} can be read with a node's certificate, Secrets included: "
-            "give etcd an authority of its own and --client-cert-auth (see 'wherry docs etcd')"
+            f"{', '.join(etcd.open_to_nodes)} can be read with a node's certificate, Secrets "
+            "included: give etcd its own CA and --client-cert-auth (see 'wherry docs etcd')"
         )
         yield Row("etcd access", Level.WARNING, text)

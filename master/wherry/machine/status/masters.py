@@ -101,7 +101,10 @@ def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
     rows = [*_voters(voters, voting, foreign, here), *_learners(masters, here)]
     if here.name and all(one.name != here.name for one in masters):
         names = ", ".join(one.name for one in masters)
-        text = f"{here.name} is no member of the store, only {names}: see the other lines"
+        text = (
+            f"{here.name} is not a member of the store, whose members are {names}: see the other "
+            "lines"
+        )
         rows.append(Row("members", Level.CRITICAL, text))
     if majority:
         rows += _replication(voting, len(voters), here)
@@ -112,7 +115,7 @@ def compare(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
         yield Row("cluster id", Level.CRITICAL, _other_authority(outvoted, here))
     for one in foreign:
         differs = (
-            "its certificate is of another authority"
+            "its certificate is from another CA"
             if one.other_authority
             else f"its cluster id is {one.cluster_id} and not {here.cluster_id}"
         )
@@ -129,7 +132,7 @@ def _compare_on_etcd(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row
     foreign = [one for one in others if one.other_authority or one.uses_etcd is False]
     for one in foreign:
         differs = (
-            "its certificate is of another authority"
+            "its certificate is from another CA"
             if one.other_authority
             else "it serves from a store of its own, and not from etcd"
         )
@@ -149,7 +152,7 @@ def _other_authority(others: Sequence[Master], here: Viewpoint) -> str:
     names = ", ".join(one.name for one in others)
     renew = RenewCredentials(Service(here.manager, here.directory), others[0].name)
     return (
-        f"the certificate of {names} is of another authority. If this master is a copy from before "
+        f"the certificate of {names} is from another CA. If this master is a copy from before "
         f"a 'wherry rotate ca', {renew}; if not, see 'wherry docs "
         "emergencies#a-master-runs-another-cluster'"
     )
@@ -176,8 +179,8 @@ def _voters(
     if len(voting) <= len(voters) // 2:
         helps = f"{ask}, or check the network" if silent else "see the other lines"
         text = (
-            f"no majority: {count}: {helps}; if they are lost for good, see "
-            "'wherry docs emergencies#the-majority-is-lost'"
+            f"no quorum: {count}: {helps}; if they are lost for good, see 'wherry docs "
+            "emergencies#the-majority-is-lost'"
         )
         yield Row("members", Level.CRITICAL, text)
     elif silent:
@@ -198,9 +201,9 @@ def _learners(masters: Sequence[Master], here: Viewpoint) -> Iterator[Row]:
     for one in masters:
         if one.learner and one.answers:
             text = (
-                f"{one.name} is a learner, and does not count for the majority yet: it votes once "
-                f"it has caught up and its processes are ready; if this lasts, run 'wherry status' "
-                f"on {one.name}"
+                f"{one.name} is a learner, and does not count towards the quorum yet: it votes "
+                "once it has caught up and its processes are ready; if this persists, run "
+                f"'wherry status' on {one.name}"
             )
             yield Row("members", Level.WARNING, text)
         elif one.learner:
@@ -229,8 +232,8 @@ def _replication(voting: Sequence[Master], voters: int, here: Viewpoint) -> Iter
         facts = ["has no leader"] if one.leader == "" else []
         facts += [f"is {one.lag} entries behind"] if one.lag else []
         text = (
-            f"{one.name} {' and '.join(facts)}, so it cannot stand in for another master: {port}; "
-            f"if it is open, run 'wherry status' on {one.name}"
+            f"{one.name} {' and '.join(facts)}, so it cannot take over from another master: "
+            f"{port}; if it is open, run 'wherry status' on {one.name}"
         )
         yield Row("lag", level, text)
 
@@ -276,9 +279,10 @@ def judge_api_address(endpoint: Endpoint | None, cluster_id: str = "") -> Iterat
         yield Row("API address", Level.CRITICAL, text)
     elif endpoint is not None and endpoint.failure:
         text = (
-            f"{endpoint.address} does not serve: {endpoint.failure}; if an API server is ready, "
-            "check the firewall for this address, and that no other host or cluster uses it: if this "
-            "master was emptied or restored, run 'wherry status' on its former fellows"
+            f"{endpoint.address} does not serve: {endpoint.failure}; if an API server is "
+            "ready, check the firewall for this address, and that no other host or cluster "
+            "uses it: if this master was emptied or restored, run 'wherry status' on the other "
+            "masters of its former cluster"
         )
         yield Row("API address", Level.CRITICAL, text)
     elif endpoint is not None:

@@ -239,8 +239,8 @@ def _processes(facts: Facts) -> Iterator[Row]:
         yield Row("processes", Level.CRITICAL, _why_stopped(facts))
     elif not facts.processes:
         text = (
-            f"{facts.holder} has the directory and lists no processes: ask again later, or "
-            f"{facts.restart} if it is of an earlier release"
+            f"{facts.holder} has locked the directory and lists no processes: ask again later, "
+            f"or {facts.restart} if it is of an earlier release"
         )
         yield Row("processes", Level.WARNING, text)
     elif ready := [one.name for one in facts.processes if not one.not_ready]:
@@ -255,13 +255,13 @@ def _processes(facts: Facts) -> Iterator[Row]:
         if one.not_ready:
             text = f"not ready: {one.not_ready}; see {facts.directory}/logs/{one.name}.log"
             if one.not_ready == NO_ANSWER:
-                text += f"; if this lasts, {facts.restart}"
+                text += f"; if this persists, {facts.restart}"
             yield Row(one.name, Level.CRITICAL, text)
 
 
 def _why_stopped(facts: Facts) -> str:
     if not facts.usable:
-        return f"stopped, and '{facts.unfinished}' did not come to its end: run it again"
+        return f"stopped, and '{facts.unfinished}' did not finish: run it again"
     start = (
         f"run '{facts.start_command}'"
         if facts.start_command
@@ -317,7 +317,7 @@ def _disk(facts: Facts) -> Iterator[Row]:
         text = "read-only: see 'dmesg' for the cause, and mount it for writing"
         yield Row("disk", Level.CRITICAL, text)
     elif facts.free_bytes < _LEAST_FREE_BYTES + snapshot:
-        text = f"{free}, too little to go on writing: free space on the disk of {facts.directory}"
+        text = f"{free}, too little to keep writing: free space on the disk of {facts.directory}"
         yield Row("disk", Level.CRITICAL, text)
     elif facts.free_bytes < _LITTLE_FREE_BYTES + 2 * snapshot:
         text = f"only {free}: free space on the disk of {facts.directory}"
@@ -363,7 +363,10 @@ def _certificates(facts: Facts) -> Iterator[Row]:
     renew = (
         f"{facts.restart}, or renew with 'wherry init' if that made them"
         if facts.masters
-        else "a node renews them while it reaches a master; after their end, run 'wherry join' again"
+        else (
+            "a node renews them while it reaches a master; once they have expired, run 'wherry "
+            "join' again"
+        )
     )
     rows = [
         *_ending(facts, [one for one in facts.certificates if one.name != "ca.crt"], renew),
@@ -371,9 +374,9 @@ def _certificates(facts: Facts) -> Iterator[Row]:
         *_ending(
             facts,
             [one for one in facts.certificates if one.name == "ca.crt"],
-            f"the cluster needs a new authority: run 'wherry rotate ca --data-dir {directory}'"
+            f"the cluster needs a new CA: run 'wherry rotate ca --data-dir {directory}'"
             if facts.masters
-            else "the cluster needs a new authority: run 'wherry rotate ca' on a master",
+            else "the cluster needs a new CA: run 'wherry rotate ca' on a master",
         ),
     ]
     if damaged := [one.name for one in facts.certificates if one.valid is None]:

@@ -28,22 +28,25 @@ _SUBJECTS: Final = {
 }
 _RESOURCES: Final = {"minions/": "nodes/", "services/specs/": "services/"}
 _EXPLANATIONS: Final = {
-    (Effect.UNKNOWN, Topic.PRESENT): "it cannot be read, so more may be lost, return or end",
-    (Effect.UNKNOWN, Topic.ETCD_QUOTA): "its /metrics does not answer, so room is not checked",
+    (Effect.UNKNOWN, Topic.PRESENT): "it cannot be read, so this list may be incomplete",
+    (
+        Effect.UNKNOWN,
+        Topic.ETCD_QUOTA,
+    ): "its /metrics does not answer, so free space is not checked",
     (Effect.STAYS_REVOKED, Topic.USER): "'wherry user add' gives access again",
     (Effect.ACCESS_RETURNS, Topic.ENCRYPTION_KEY): "new objects are encrypted with it again",
-    (Effect.UNDELETED, Topic.VOLUME): "the PVC returns, but not its deleted files",
+    (Effect.UNDELETED, Topic.VOLUME): "the PVC is restored, but not its deleted files",
     (Effect.UNREADABLE, Topic.OBJECT): "add its encryption key before the start",
 }
 _MESSAGES: Final = {
     Reason.OLD_MAJORITY: "{0}",
     Reason.OTHER_AUTHORITY: (
-        "the master at {all} has another authority than this backup, which would bring back the "
-        "certificates that a 'wherry rotate ca' has revoked; nothing was changed. Restore on that "
-        "master with --keep-credentials, or take a newer backup. --force goes on anyway"
+        "the master at {all} has a different CA than this backup, which would bring back the "
+        "certificates that a 'wherry rotate ca' has revoked; nothing was changed. Restore on "
+        "that master with --keep-credentials, or use a newer backup. --force continues anyway"
     ),
     Reason.FOREIGN_ETCD: (
-        "this etcd holds the keys of another cluster or program; nothing was changed. Take an "
+        "this etcd holds the keys of another cluster or program; nothing was changed. Use an "
         "empty one, or have --force delete them"
     ),
     Reason.RETIRED_CREDENTIALS: (
@@ -57,8 +60,8 @@ _MESSAGES: Final = {
     ),
     Reason.NEWER_ETCD: (
         "etcd holds this cluster, and its objects have changed since the backup; nothing was "
-        "changed. Add --etcd-objects keep to go on with them and restore only keys and settings, "
-        "or --etcd-objects replace to go back to the backup's"
+        "changed. Add --etcd-objects keep to continue with them and restore only keys and "
+        "settings, or --etcd-objects replace to go back to the backup's"
     ),
     Reason.NOTHING_TO_KEEP: (
         "--etcd-objects keep needs an etcd that holds all of this cluster; nothing was changed. "
@@ -103,7 +106,11 @@ def format_plan(plan: Plan, *, whole: bool = True) -> list[str]:
         if not whole and topic is Topic.OBJECT and effect in _SHORTENED and more > 0:
             texts[MAX_OBJECTS:] = [f"... and {more} more, which --dry-run lists"]
         lines += [f"  {_format_word(effect)}: {text}" for text in texts]
-    return lines if plan.consequences else [*lines, "  nothing is lost, and no access returns"]
+    return (
+        lines
+        if plan.consequences
+        else [*lines, "  nothing is lost, and no revoked access is restored"]
+    )
 
 
 def _format_word(value: Effect | Topic) -> str:

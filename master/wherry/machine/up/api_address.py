@@ -34,8 +34,8 @@ def parse_api_address(text: str) -> str:
         return text and str(IPv4Address(text))
     except ValueError as error:
         raise ConfigError(
-            f"--api-address {text!r} is no IPv4 address; for the name of a load balancer of your "
-            "own, use --tls-san"
+            f"--api-address {text!r} is not an IPv4 address; for the name of a load balancer "
+            "of your own, use --tls-san"
         ) from error
 
 
@@ -118,8 +118,8 @@ class ApiAddress:
             )
         why = self._floating.problem
         return why and (
-            f"this master cannot take --api-address {self._machine.api_address}: {why}; mend the "
-            "interface ('ip address'), or choose another address"
+            f"this master cannot take --api-address {self._machine.api_address}: {why}; fix "
+            "the interface ('ip address'), or choose another address"
         )
 
     async def placed(self) -> None:

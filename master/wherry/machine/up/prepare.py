@@ -54,7 +54,8 @@ def own_host(name: str, address: str) -> Host:
         ipaddress.IPv4Address(address)
     except ValueError as error:
         raise ConfigError(
-            f"--address {address!r} is no IPv4 address: give the one at which others reach this machine"
+            f"--address {address!r} is not an IPv4 address: give the one at which others reach "
+            "this machine"
         ) from error
     try:
         return parse_host(f"{name or os.uname().nodename.lower()}={address}")

@@ -18,7 +18,7 @@ from wherry.scheduler.cache.nomination import Nominations
 from wherry.scheduler.preemption import Preemption
 
 log = logging.getLogger(__name__)
-_VICTIMS: Final = Counter("scheduler_preemption_victims", "Pods evicted for more important ones")
+_VICTIMS: Final = Counter("scheduler_preemption_victims", "Pods evicted for higher-priority ones")
 
 
 @dataclass(frozen=True, slots=True)

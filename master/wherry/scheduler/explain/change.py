@@ -113,7 +113,7 @@ def tolerate(taint: Taint) -> Change:
         return _with_spec(pod, tolerations=[*pod.spec.tolerations, new])
 
     if _PASSING_TAINT.search(taint.key):
-        text = f"let the controller of the taint {taint.key} finish with the node"
+        text = f"wait for the controller of the taint {taint.key} to finish with the node"
         if taint.key.endswith("/uninitialized"):
             text = (
                 f"start or repair the cloud controller manager, which removes the taint {taint.key}"

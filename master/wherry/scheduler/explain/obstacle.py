@@ -25,7 +25,7 @@ from wherry.scheduler.plugins.taint_toleration import untolerated
 
 MAX_VALUES: Final = 3
 """The most values of a label that are listed, to help with a misspelt value."""
-ELSEWHERE: Final = "pod is for another node"
+ELSEWHERE: Final = "pod is meant for another node"
 """The obstacle for a DaemonSet's pod on all nodes but its own."""
 
 

@@ -76,8 +76,8 @@ class ScheduledSnapshots:
         if not self._failing:
             return None
         return (
-            f"the store cannot save its scheduled snapshot in {self._directory}: make room there, "
-            "or choose another --snapshot-dir; the store's log has the cause"
+            f"the store cannot save its scheduled snapshot in {self._directory}: free space "
+            "there, or choose another --snapshot-dir; the store's log has the cause"
         )
 
     async def run(self) -> None:

@@ -26,7 +26,7 @@ def credentials(tls: TlsFiles) -> grpc.ChannelCredentials:
     """
     ca, cert, key = _certificates(tls.ca), _certificates(tls.cert), read_text(tls.key).encode()
     if public_key_of(key) is None:
-        raise ConfigError(f"{tls.key} is no private key in PEM, or has a passphrase")
+        raise ConfigError(f"{tls.key} is not a private key in PEM, or has a passphrase")
     if not has_key(cert, key):
         raise ConfigError(f"{tls.key} is not the key of {tls.cert}")
     return grpc.ssl_channel_credentials(ca, key, cert)
@@ -38,14 +38,14 @@ def _certificates(path: Path) -> bytes:
     except (ConfigError, ValueError) as error:
         if isinstance(error.__cause__, OSError):
             raise
-        raise ConfigError(f"{path} is no certificate in PEM") from error
+        raise ConfigError(f"{path} is not a certificate in PEM") from error
     return pem
 
 
 def explained(details: str, tls: TlsFiles | None) -> str:
     """Return gRPC's `details` of a failed connection; of a handshake, what to check instead."""
     if tls and "CERTIFICATE_VERIFY_FAILED" in details:
-        return f"its certificate has expired, or is not of the authority {tls.ca}"
+        return f"its certificate has expired, or is not signed by the CA {tls.ca}"
     if tls and any(word in details for word in _REFUSED):
         end = format_time(trust.end_s(trust.read(_certificates(tls.cert))[0]))
         return (

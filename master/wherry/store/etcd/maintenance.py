@@ -87,7 +87,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
     @served
     async def Defragment(self, _request: rpc_pb2.DefragmentRequest) -> rpc_pb2.DefragmentResponse:
         """Do nothing: there is no database file with holes, the state is in memory."""
-        log.info("nothing to defragment: the log is trimmed and snapshots are written anew")
+        log.info("nothing to defragment: the log is trimmed and snapshots are rewritten")
         return rpc_pb2.DefragmentResponse()
 
     @served
@@ -174,7 +174,7 @@ async def hash_kv(state: MvccState, revision: int) -> int:
 async def _pause(state: MvccState, replaced: int) -> None:
     await asyncio.sleep(0)
     if state.replaced != replaced:
-        raise ReplacedError("a snapshot took the place of the state")
+        raise ReplacedError("a snapshot replaced the state")
 
 
 def _line(kv: KeyValue) -> bytes:

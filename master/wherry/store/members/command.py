@@ -54,7 +54,8 @@ def list_members(
     *,
     consistency: Annotated[
         Literal["l", "s"],
-        "l: as it is now, which needs a majority (the default); s: as this store knows it.",
+        "l: linearizable, which needs a quorum (the default); s: serializable, as this store "
+        "knows it.",
     ] = "l",
     socket: Socket = SOCKET,
     write_out: WriteOut = "simple",
@@ -78,8 +79,10 @@ def list_members(
 def add(
     *,
     name: Word,
-    peer_addr: Annotated[str, "Where it will listen.", Flag(metavar="HOST:PORT")],
-    learner: Annotated[bool, "It is given everything, and does not vote yet."] = False,
+    peer_addr: Annotated[str, "The new member's peer address.", Flag(metavar="HOST:PORT")],
+    learner: Annotated[
+        bool, "Add it as a learner: it receives all data, and does not vote yet."
+    ] = False,
     socket: Socket = SOCKET,
     write_out: WriteOut = "simple",
 ) -> None:
@@ -121,7 +124,7 @@ def remove(*, number: _Id, socket: Socket = SOCKET, write_out: WriteOut = "simpl
 def update(
     *,
     number: _Id,
-    peer_addr: Annotated[str, "Where it listens now.", Flag(metavar="HOST:PORT")],
+    peer_addr: Annotated[str, "The member's new peer address.", Flag(metavar="HOST:PORT")],
     socket: Socket = SOCKET,
     write_out: WriteOut = "simple",
 ) -> None:

@@ -328,7 +328,7 @@ def refusal(refused: Refused) -> Exception:
     """Return the exception that a `Store` raises for a refusal."""
     make = _REFUSALS.get(refused.code)
     if make is None:
-        return SessionExpiredError(f"the store cannot tell the outcome: {refused.code}")
+        return SessionExpiredError(f"the store cannot determine the outcome: {refused.code}")
     return make(refused.detail)
 
 

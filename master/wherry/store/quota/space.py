@@ -208,8 +208,8 @@ def member_disk_problem(lacking: Shortage, own_name: str) -> str | None:
     if not others:
         return None
     return (
-        f"writes are refused: the store's disk is full or nearly so on {others}, and the majority "
-        "needs it; free space there, or start the masters that are down"
+        f"writes are refused: the store's disk is full or nearly so on {others}, and the "
+        "quorum needs it; free space there, or start the masters that are down"
     )
 
 

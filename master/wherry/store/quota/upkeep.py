@@ -28,8 +28,8 @@ log = logging.getLogger(__name__)
 _START_STEP_S: Final = 0.02
 _LOOKS_PER_RECORD: Final = 60  # one a second
 _ALARM: Final = (
-    "the alarm NOSPACE is raised, by hand or by a leader of an older release, so writes are "
-    "refused; make room, then restart the leading master or run 'etcdctl alarm disarm'"
+    "the alarm NOSPACE is raised, manually or by a leader of an older release, so writes are "
+    "refused; free space, then restart the leader's master or run 'etcdctl alarm disarm'"
 )
 
 
@@ -102,7 +102,7 @@ class Upkeep:
         for name, check in self._problems.items():
             why = check()
             if why != said.get(name):
-                log.warning("%s", why or f"the problem with the {name} has ended")
+                log.warning("%s", why or f"the problem with the {name} is resolved")
             said[name] = why
 
     def close(self) -> None:

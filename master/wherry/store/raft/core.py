@@ -405,7 +405,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             log.info("leading", extra={"member": self._config.name, "term": standing[1]})
 
     def _resign(self) -> None:
-        log.info("no longer leading", extra={"member": self._config.name})
+        log.info("no longer the leader", extra={"member": self._config.name})
         self._transfers.clear()
         self._confirmed = {}
         self._successor = None
@@ -1156,7 +1156,9 @@ class RaftCore(SyncObjMember, Generic[R]):
                 asked.append((ReplaceMember(member.id), new_id))
         for wanted, new_id in asked:
             if isinstance(self.check_change(wanted, new_id), Configuration):
-                log.info("a disk is new", extra={"change": str(wanted), "id": f"{new_id:x}"})
+                log.info(
+                    "a member has a new disk", extra={"change": str(wanted), "id": f"{new_id:x}"}
+                )
                 self.change_members(wanted, new_id, lambda _: None)
                 return
 

@@ -45,11 +45,11 @@ def _final(doing: str, path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        remedy = _REMEDIES.get(error.errno, "See to the disk")
+        remedy = _REMEDIES.get(error.errno, "Check the disk")
         failure = DiskError(
-            f"cannot {doing} {path}: {error.strerror}; this member stops, for what it wrote may "
-            f"be lost. {remedy} and start it again: it goes by what is really there, and "
-            "takes the rest from the other members"
+            f"cannot {doing} {path}: {error.strerror}; this member stops, because what it "
+            f"wrote may be lost. {remedy} and start it again: it uses what is on the disk, and "
+            "gets the rest from the other members"
         )
         failure.errno = error.errno
         raise failure from error

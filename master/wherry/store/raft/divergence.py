@@ -46,7 +46,7 @@ def outlived(name: str, cluster: str, fellow: str, members: bytes) -> DivergedEr
     """
     return DivergedError(
         f"{name} was rolled back to a time when it was the only voter, or emptied, and "
-        f"{fellow} belongs to the cluster that went on from there",
+        f"{fellow} belongs to the cluster that continued from there",
         cluster,
         members,
     )

@@ -40,10 +40,10 @@ _BESIDE_A_LOG: Final = (".snap", ".part", ".tmp", SERVED)  # see `snapshot.py`, 
 def data_lost(finding: str) -> CorruptError:
     """Return the error for a directory that lost data, with the finding and the remedy."""
     return CorruptError(
-        f"{finding}; this member's disk lost data. The only master: restore a backup "
-        "(wherry restore FILE) or a snapshot (wherry store snapshot restore), see 'wherry docs backup'. "
-        "A member of several: while a majority of the others is up, move its data directory "
-        "(store/) aside, and it will rejoin and be given everything by the others"
+        f"{finding}; this member's disk lost data. The only master: restore a backup (wherry "
+        "restore FILE) or a snapshot (wherry store snapshot restore), see 'wherry docs "
+        "backup'. One of several members: while a quorum of the others is up, move its data "
+        "directory (store/) aside, and it will rejoin and get all data from the others"
     )
 
 

@@ -140,7 +140,9 @@ def verify(disk: Reader, name: str) -> None:
     if end < len(MAGIC) or disk.read(name, 0, len(MAGIC)) != MAGIC:
         raise CorruptError(f"{name} offset 0: not a snapshot")
     if disk.read(name, end, _DIGEST) != sha.digest():
-        raise CorruptError(f"{name}: the checksum at offset {end} does not fit what stands before")
+        raise CorruptError(
+            f"{name}: the checksum at offset {end} does not match the data before it"
+        )
 
 
 def read(disk: Reader, name: str, cluster: str) -> tuple[Header, Iterator[bytes]]:

@@ -271,7 +271,7 @@ def check_reach(wal: Wal, usable: SnapshotId | None, known: Sequence[SnapshotId]
         last = wal.entries[-1][1] if wal.entries else 1
         if wal.term_at(usable.index) != usable.term or last < known[-1].index:
             raise data_lost(
-                f"{known[-1].name} is damaged, and the log does not go on from {usable.name}"
+                f"{known[-1].name} is damaged, and the log does not continue from {usable.name}"
             )
 
 

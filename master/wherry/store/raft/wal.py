@@ -161,7 +161,10 @@ class Wal:
         if last and not self._more:
             self._check_end(name, data, position, announced=announced)
         if torn:
-            log.warning("cut torn tail", extra={"file": name, "offset": position, "bytes": torn})
+            log.warning(
+                "truncated a torn write at the end of the log",
+                extra={"file": name, "offset": position, "bytes": torn},
+            )
         return position
 
     def _check_end(self, name: str, data: bytes, position: int, *, announced: bool) -> None:

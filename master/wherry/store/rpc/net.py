@@ -157,7 +157,7 @@ class _Stream(asyncio.Protocol):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _USER_TIMEOUT_MS)
         tls = transport.get_extra_info("ssl_object")
         if self._trust is not None and tls is not None and not self._trust.admit(self, tls):
-            self.refusal = "its authority is not trusted any more"
+            self.refusal = "its CA is no longer trusted"
         elif self._dialled and self.identity and self.identity.user.startswith("system:node:"):
             # The cluster's signers give others server certificates, but only with such a subject.
             self.refusal = f"{self.identity.user!r} is not a store"

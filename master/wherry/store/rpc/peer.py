@@ -324,7 +324,7 @@ class _Outgoing:
 
     def frames(self, frames: Sequence[bytes]) -> None:
         if self.welcome.done() or len(frames) != 1:
-            raise ValueError("more than a welcome")
+            raise ValueError("unexpected data after the welcome message")
         self.welcome.set_result(_decode_answer.decode(frames[0]))
 
     def closed(self) -> None:
@@ -371,7 +371,7 @@ async def ask_to_join(network: Network, endpoint: str, name: str, address: str) 
             connection.close()
     if isinstance(answer, Welcome):
         return answer
-    return answer.why if isinstance(answer, Refused) else "that is no answer"
+    return answer.why if isinstance(answer, Refused) else "invalid response"
 
 
 def names_member(identity: Identity, member: str) -> bool:

@@ -65,7 +65,7 @@ class PeerTrust:
         self._authorities = Authorities(self._ca.read_bytes())
         for connection, chain in list(self._standing.items()):
             if not self._trusts(chain):
-                log.warning("ending a connection: its authority is not trusted any more")
+                log.warning("closing a connection: its CA is no longer trusted")
                 connection.close()
 
     def _trusts(self, chain: list[Certificate]) -> bool:

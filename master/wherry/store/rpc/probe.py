@@ -33,8 +33,8 @@ class NotFound(Enum):
     """Why probing a store returned no status."""
 
     SILENT = "nothing answers"
-    HUNG = "it accepts connections, and stays silent"
-    OTHER_AUTHORITY = "its certificate is of another authority"
+    HUNG = "it accepts connections, but does not respond"
+    OTHER_AUTHORITY = "its certificate is from another CA"
     REFUSED = "it listens, but one side does not accept the other's certificate"
 
 

@@ -145,7 +145,7 @@ async def save(path: Path, pieces: AsyncIterator[bytes]) -> None:
         temporary.replace(path)
         sync_directory(path.parent)
     except CorruptError as error:
-        raise CorruptError(f"what arrived is damaged: {error}") from error
+        raise CorruptError(f"the received snapshot is damaged: {error}") from error
     except OSError as error:
         raise ConfigError(f"cannot write {path}: {error.strerror}") from error
     finally:

@@ -137,7 +137,7 @@ def save(*, file: File, socket: Socket = SOCKET) -> None:
         endpoint, network = f"unix://{socket}", Sockets()
         if not await archive.is_current(endpoint, network, SystemRandom()):
             click.echo(
-                "warning: no majority answers: the snapshot holds what this member has applied, "
+                "warning: there is no quorum: the snapshot holds what this member has applied, "
                 "and may lack what others acknowledged",
                 err=True,
             )

@@ -14,7 +14,7 @@ class ReadOnly:
 
     def __init__(self, path: Path) -> None:
         if not path.is_dir():
-            raise ConfigError(f"{path} is no directory")
+            raise ConfigError(f"{path} is not a directory")
         self.path = path
 
     def names(self) -> list[str]:

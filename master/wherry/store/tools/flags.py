@@ -6,7 +6,7 @@ from typing import Annotated, Final, Literal
 from wherry.process.flags import FILE, Flag
 
 SOCKET: Final = Path("/run/wherry/store.sock")
-Socket = Annotated[Path, FILE, "Of a running member."]
+Socket = Annotated[Path, FILE, "Socket of a running member."]
 WriteOut = Annotated[
-    Literal["simple", "table", "json"], "Form of the output.", Flag("-w", "--write-out")
+    Literal["simple", "table", "json"], "Output format.", Flag("-w", "--write-out")
 ]

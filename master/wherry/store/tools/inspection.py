@@ -191,7 +191,9 @@ def load(disk: Reader, name: str, cluster: str | None = None) -> tuple[Header, M
     try:
         state.restore(chunks)
     except (ValueError, LookupError) as error:
-        raise CorruptError(f"{name}: the checksum fits, the state does not: {error}") from error
+        raise CorruptError(
+            f"{name}: the checksum matches, but the state is invalid: {error}"
+        ) from error
     return header, state
 
 
@@ -199,7 +201,7 @@ def _open(found: Inspection, segments: list[str], path: Path) -> None:
     """Open the log as the store does, which finds damage that no single file shows."""
     if found.meta is None:
         if segments and not any(file.damage for file in found.files):
-            found.problems.append(f"{segments[0]} offset 0: it does not say whose log this is")
+            found.problems.append(f"{segments[0]} offset 0: the log does not name its member")
         return
     try:
         segment_names(segments)

@@ -20,7 +20,7 @@ from wherry.store.rpc.net import Network, Sockets, host_port
 from wherry.store.rpc.pin import pin_file, write_pin
 from wherry.store.rpc.probe import ANSWER_S, Found, NotFound, probe
 
-FORCE_HELP: Final = "Even if a majority of the old cluster answers."
+FORCE_HELP: Final = "Even if a quorum of the old cluster answers."
 _STRANGERS: Final = (NotFound.REFUSED, NotFound.OTHER_AUTHORITY)
 """A store that shows another authority may be the old cluster after `wherry rotate ca`."""
 PATIENCE_S: Final = 30.0
@@ -45,18 +45,19 @@ def majority_in(answers: Answers, size: int, new: str = "") -> str:
         names = {one.status.name for one in stores}
         could_elect = cluster != new and len(names & voters) > len(voters) // 2
         if could_elect or any(one.status.ready for one in stores):
-            return f"cluster {cluster} still has a majority (answers: {', '.join(sorted(names))})"
+            return f"cluster {cluster} still has a quorum (answers: {', '.join(sorted(names))})"
     unknown = sorted(where for where, one in answers.items() if one in _STRANGERS)
     others = sum(one.status.cluster != new for one in found)
     if unknown and len(unknown) + others > size // 2:
         return (
-            f"the old cluster may still have a majority (something listens at {', '.join(unknown)}, "
-            "and this machine has no certificate that it accepts, as after 'wherry rotate ca')"
+            "the old cluster may still have a quorum (something listens at "
+            f"{', '.join(unknown)}, and this machine has no certificate that it accepts, as "
+            "after 'wherry rotate ca')"
         )
     hung = sorted(where for where, one in answers.items() if one is NotFound.HUNG)
     if hung and len(hung) + len(unknown) + others > size // 2:
         return (
-            f"the old cluster may still have a majority (the store at {', '.join(hung)} accepts "
+            f"the old cluster may still have a quorum (the store at {', '.join(hung)} accepts "
             "connections and does not answer, so it hangs and may come back)"
         )
     return ""
@@ -65,9 +66,10 @@ def majority_in(answers: Answers, size: int, new: str = "") -> str:
 def refusal(majority: str) -> ConfigError:
     """Return the error that refuses a restore or recovery because of the running `majority`."""
     return ConfigError(
-        f"{majority}: this would make a second cluster without the newest writes; nothing was "
-        "changed. A member that is damaged needs no restore or recovery: move its store directory "
-        "aside and start it. To go back to older data, stop all masters first. --force goes on anyway"
+        f"{majority}: this would create a second cluster without the newest writes; nothing "
+        "was changed. A member that is damaged needs no restore or recovery: move its store "
+        "directory aside and start it. To go back to older data, stop all masters first. "
+        "--force continues anyway"
     )
 
 

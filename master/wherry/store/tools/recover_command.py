@@ -25,7 +25,7 @@ _COLUMNS: Final = ("member", "term", "last entry", "committed", "revision", "key
 Bump = Annotated[
     int,
     click.IntRange(0),
-    "How far the revision jumps, past all that anybody may have seen; what is before is "
+    "How far the revision jumps, past any that a client may have seen; earlier revisions are "
     "compacted. 0: not at all.",
 ]
 
@@ -39,7 +39,10 @@ def random_id() -> str:
 def recover_command(
     *,
     directories: Annotated[
-        tuple[Path, ...], DIRECTORY, "Of a survivor; may repeat.", Flag("--data-dir")
+        tuple[Path, ...],
+        DIRECTORY,
+        "Data directory of a surviving member; may repeat.",
+        Flag("--data-dir"),
     ] = (),
     reports: Annotated[
         tuple[Path, ...],
@@ -51,12 +54,13 @@ def recover_command(
     output: Output = "text",
     initial_cluster: Annotated[
         str,
-        "All members, for those who shall come back; default: whom the survivor knows.",
+        "All members, including those that will rejoin; default: the members that the survivor "
+        "knows.",
         Flag(metavar="NAME=HOST:PORT,..."),
     ] = "",
     force: Annotated[
         bool,
-        "Even if the survivors could elect a leader, or a majority of the old cluster answers.",
+        "Even if the survivors could elect a leader, or a quorum of the old cluster answers.",
     ] = False,
     yes: Annotated[bool, "Do not ask."] = False,
     bump_revision: Bump = DEFAULT_BUMP,
@@ -95,7 +99,7 @@ def recover_command(
         if not force and (majority := old_cluster.majority_beside(best, voters)):
             raise old_cluster.refusal(majority)
         if not yes:
-            click.confirm(f"Make a cluster of one out of {best}?", abort=True)
+            click.confirm(f"Create a single-member cluster from {best}?", abort=True)
         _recover(best, choice.best.member, peers, bump_revision)
 
 
@@ -113,7 +117,7 @@ def _read_report(path: Path) -> Survivor:
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     except msgspec.MsgspecError as error:
-        raise ConfigError(f"{path} is no report of a survivor: {error}") from error
+        raise ConfigError(f"{path} is not a survivor's report: {error}") from error
 
 
 def _show(survivors: Sequence[Survivor], output: str) -> None:
@@ -146,7 +150,7 @@ def _explain(choice: Choice, *, force: bool) -> None:
         click.echo(f"  - {line}")
     if choice.majority and not force:
         click.echo(
-            "these are a majority: start them, and nothing is lost (--force to recover anyway)",
+            "these are a quorum: start them, and nothing is lost (--force to recover anyway)",
             err=True,
         )
         sys.exit(1)
@@ -155,7 +159,7 @@ def _explain(choice: Choice, *, force: bool) -> None:
 def _recover(path: Path, member: str, peers: Mapping[str, str], bump: int) -> None:
     if member not in peers:
         raise ConfigError(
-            f"say --initial-cluster, as when the members are started: {member} is not in {peers}"
+            f"give --initial-cluster, as when the members are started: {member} is not in {peers}"
         )
     cluster = random_id()
     aside = recovery.recover(path, recovery.founding_of(cluster, member, peers), bump=bump)

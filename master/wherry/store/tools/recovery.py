@@ -154,7 +154,9 @@ def choose(survivors: Sequence[Survivor]) -> Choice:
         why = "; ".join(text for one in survivors for text in one.damage)
         raise ConfigError(f"no survivor can be used: {why or 'none was given'}")
     if len({one.cluster for one in usable}) > 1:
-        raise ConfigError(f"not of one cluster: {sorted({one.cluster for one in usable})}")
+        raise ConfigError(
+            f"the survivors belong to different clusters: {sorted({one.cluster for one in usable})}"
+        )
     if len({one.member for one in usable}) < len(usable):
         raise ConfigError("a member was given twice")
     best = max(usable, key=lambda one: one.rank)
@@ -169,8 +171,8 @@ def _warnings(best: Survivor, usable: Sequence[Survivor]) -> list[str]:
     said = [
         f"entries up to {min(committed, best.last_index)} are known to have been committed: kept",
         f"{open_entries} entries after that may or may not have been acknowledged: kept",
-        "entries that only the missing members held are lost; how many there were, if any, "
-        "nobody can say: compare the last write here with when the others stopped",
+        "entries that only the missing members held are lost; their number, if any, is "
+        "unknown: compare the last write here with when the others stopped",
     ]
     if best.last_index < committed:
         said.append(
@@ -178,9 +180,7 @@ def _warnings(best: Survivor, usable: Sequence[Survivor]) -> list[str]:
             "and no usable survivor holds them"
         )
     if best.fresh:
-        said.append(
-            f"{best.member}'s disk was new: it had not been given everything when it stopped"
-        )
+        said.append(f"{best.member}'s disk was new: it had not caught up when it stopped")
     return said
 
 
@@ -212,7 +212,7 @@ def recover(path: Path, founded: Founding, *, bump: int) -> Path:
     aside = path.with_name(f"{path.name}.{ASIDE}-{founded.cluster}")
     found = inspect(path)
     if found.meta is None or not found.usable:
-        raise CorruptError("; ".join(found.damage) or f"{path} does not say whose it is")
+        raise CorruptError("; ".join(found.damage) or f"{path} does not name its member")
     index, state = state_of(found)
     origin = Origin(state, index, max(last_term(found), 1))
     build(building, origin, found.meta.member, founded, bump=bump, fresh=False)

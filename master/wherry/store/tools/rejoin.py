@@ -45,7 +45,7 @@ async def ask(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
             as_voter = as_voter or answer
     if as_voter is not None:
         return as_voter
-    raise UnavailableError(f"nobody takes {name} in: {'; '.join(said) or 'there is nobody else'}")
+    raise UnavailableError(f"no member accepts {name}: {'; '.join(said) or 'there is nobody else'}")
 
 
 def begin_anew(path: Path, name: str, welcome: Welcome, *, aside_as: str = ASIDE) -> Path | None:

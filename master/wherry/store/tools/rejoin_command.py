@@ -20,15 +20,17 @@ from wherry.store.tools.old_cluster import renew_pin
 def rejoin_command(
     *,
     name: Annotated[str, "This member; one of --initial-cluster."],
-    data_dir: Annotated[Path, DIRECTORY, "Begins anew; what is there is kept beside it."],
+    data_dir: Annotated[Path, DIRECTORY, "Starts empty; existing data is moved aside."],
     initial_cluster: Annotated[
         str,
         "All members and their peer addresses, as when the store is started.",
         Flag(metavar="NAME=HOST:PORT,..."),
     ],
     ca_file: Annotated[Path | None, FILE, "The cluster's authority."] = None,
-    cert_file: Annotated[Path | None, FILE, "Our certificate; it names --name."] = None,
-    key_file: Annotated[Path | None, FILE, "Our private key."] = None,
+    cert_file: Annotated[
+        Path | None, FILE, "This member's certificate; it must name --name."
+    ] = None,
+    key_file: Annotated[Path | None, FILE, "This member's private key."] = None,
 ) -> None:
     """Have this machine's store take its place in a cluster that was recovered elsewhere.
 
@@ -43,11 +45,11 @@ def rejoin_command(
         tls = TlsFiles(cert_file, key_file, ca_file)
         network = Sockets(client_tls=client_context(tls, check_hostname=False))
     elif ca_file or cert_file or key_file:
-        raise ConfigError("--ca-file, --cert-file and --key-file belong together")
+        raise ConfigError("--ca-file, --cert-file and --key-file must be given together")
     with held(data_dir) if data_dir.is_dir() else contextlib.nullcontext():
         welcome = asyncio.run(rejoin.ask(network, name, peers))
         aside = rejoin.begin_anew(data_dir, name, welcome)
         renew_pin(data_dir, welcome.cluster)
-    kept = f"; what was there is {aside}" if aside is not None else ""
+    kept = f"; the previous data is in {aside}" if aside is not None else ""
     click.echo(f"{data_dir} is now member {name} of cluster {welcome.cluster}{kept}")
     click.echo("Start it with the flags that it had.")

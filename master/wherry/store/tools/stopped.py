@@ -52,7 +52,7 @@ class Stopped:
             raise CorruptError(f"{path} holds no log")
         self._meta, self._wal = meta, _Places(path, meta)
         if self._wal.fresh:
-            raise CorruptError(f"{path} is new, and has not been given the cluster's state yet")
+            raise CorruptError(f"{path} is new, and has not received the cluster's state yet")
         known = snapshot.snapshots(self._disk)
         self._newest = snapshot.newest_valid(self._disk, known)
         check_reach(self._wal, self._newest, known)

@@ -104,10 +104,10 @@ def _record(kind: int, a: int, b: int, payload: bytes) -> str:
         return f"entry {a} of term {b}: {describe_command(payload)}"
     return {
         HARD: f"term {a}, vote for {payload.decode(errors='replace') or 'nobody'}, committed to {b}",
-        CUT: f"the entries from {a} on were another leader's: gone",
+        CUT: f"the entries from {a} on came from another leader: discarded",
         FIRST: f"the entries before {a} are in a snapshot: no longer needed",
-        RESET: f"a snapshot took the place of all entries up to {a} of term {b}",
-        NEXT: "the log goes on in the next segment",
+        RESET: f"a snapshot replaced all entries up to {a} of term {b}",
+        NEXT: "the log continues in the next segment",
         TIME: f"written at {format_time(a / 1000)}",
         VOTER: "it has caught up: from here on its vote counts as any other",
     }.get(kind, f"of a newer version; a={a} b={b}")
@@ -116,7 +116,7 @@ def _record(kind: int, a: int, b: int, payload: bytes) -> str:
 def describe_command(payload: bytes) -> str:
     """Describe a log entry's payload in words: a no-op, a membership change or a command."""
     if payload[:1] == NOOP:
-        return "no-op, of a leader when it begins"
+        return "no-op, written by a new leader"
     if payload[:1] == CONFIGURATION:
         return f"from here on the members are {describe_members(payload[1:])}"
     if payload[:1] != COMMAND:

@@ -64,12 +64,12 @@ class Setup:
     ] = None
     service_account: Annotated[
         str | None,
-        "The operator has this account's rights. Default: all rights.",
+        "The operator runs as this ServiceAccount. Default: all permissions.",
         Flag(metavar="NAMESPACE/NAME"),
     ] = None
     forward: Annotated[
         str | None,
-        "Lead this Service of webhooks to the operator, which gets $WHERRY_WEBHOOK_PORT and "
+        "Route this webhook Service to the operator, which gets $WHERRY_WEBHOOK_PORT and "
         "$WHERRY_WEBHOOK_CERT_DIR. Default port: a free one.",
         Flag(metavar="NAMESPACE/NAME[:PORT]"),
     ] = None
@@ -119,7 +119,7 @@ class Harness:
             raise Interrupted(ended.received)
         if ended.code:
             sys.stderr.write(self.template.report())
-            raise ConfigError(f"--prepare {path} has ended with code {ended.code}")
+            raise ConfigError(f"--prepare {path} exited with code {ended.code}")
 
     def run(
         self,
@@ -172,7 +172,7 @@ class Harness:
             return ""
         state = cluster.call("states")["operator"]
         if state["wanted"] and state["returncode"]:
-            return f"the operator has ended with code {state['returncode']}"
+            return f"the operator exited with code {state['returncode']}"
         return ""
 
 

@@ -46,7 +46,7 @@ class Flags:
         Flag(metavar="'RESOURCE PATH'"),
     ] = ()
     settle: Annotated[
-        float, _SECONDS, "The cluster is quiet after so long without a change.", _SHOWN_SECONDS
+        float, _SECONDS, "The cluster is quiet after this long without a change.", _SHOWN_SECONDS
     ] = runs.SETTLE_S
     timeout: Annotated[
         float,
@@ -60,7 +60,7 @@ class Flags:
     jobs: Annotated[
         int,
         click.IntRange(1, 64),
-        "Runs side by side. Operator and test must then use no fixed port or file.",
+        "Runs in parallel. Operator and test must then use no fixed port or file.",
         Flag("-j", "--jobs"),
     ] = 1
     verbose: Annotated[bool, "Print each run.", Flag("-v", "--verbose")] = False
@@ -92,7 +92,7 @@ def _run_test(made: Harness, program: tuple[str, ...], timeout_s: float, cluster
             return ""
         output.seek(0)
         text = output.read().decode(errors="replace")
-        why = ended.stopped or f"{program[0]} has ended with code {ended.code}"
+        why = ended.stopped or f"{program[0]} exited with code {ended.code}"
         return f"{': '.join(filter(None, (why, last_words(text))))}\n{text}"
 
 

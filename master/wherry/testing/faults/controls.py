@@ -100,7 +100,7 @@ class Faults:
         if effect is Effect.STALE_READ:
             raise ConfigError("a stale read needs a revision: use faults.stale_reads(revision)")
         if effect in SWEEP_ONLY:
-            raise ConfigError(f"only the sweep gives the fault {effect}: use --wherry-sweep-only")
+            raise ConfigError(f"only the sweep injects the fault {effect}: use --wherry-sweep-only")
         if times < 1:
             raise ConfigError(f"times must be at least 1, not {times}")
         chosen = Fault(effect, verb, self._resolve(resource), namespace, name, nth)
@@ -133,7 +133,7 @@ class Faults:
         Reads that allow old data see that revision, and watches deliver nothing newer.
         """
         if not str(revision).isdecimal() or not int(revision):
-            raise ConfigError(f"{revision!r} is no resourceVersion: use faults.revision()")
+            raise ConfigError(f"{revision!r} is not a resourceVersion: use faults.revision()")
         return self._hold(resource, revision=int(revision))
 
     @contextmanager

@@ -166,7 +166,7 @@ class Operators:
             for name, process in self._wanted().items():
                 if process.returncode is not None and process not in self._down:
                     self.exits += 1
-                    self.mark(f"{name} has ended with code {process.returncode}")
+                    self.mark(f"{name} exited with code {process.returncode}")
                     self._start(name, process)
 
     def _start(self, name: str, process: Process) -> None:

@@ -25,8 +25,8 @@ from wherry.testing.faults.verdict import complaints, remarks, restlessness
 
 EMPTY: Final = (
     "the sweep has tested nothing: no fault has happened at a write. Check that the test is "
-    "selected, that the kit has started the operator, that the test makes it write, and that the "
-    "chosen faults fit those writes"
+    "selected, that the test kit has started the operator, that the test makes it write, and "
+    "that the chosen faults fit those writes"
 )
 SETTLE_S: Final = 0.5
 TIMEOUT_S: Final = 30.0
@@ -391,7 +391,7 @@ def sweep(
                 if line := series.failed_line(run):
                     progress(line)
         while series.needs_clean_run:
-            progress("a run without a fault, to confirm the alarm")
+            progress("a run without a fault, to confirm the failure")
             series.add(perform(None))
         if faults and settings.replay is None:
             series.add(perform(None))

@@ -92,7 +92,7 @@ class Sweep:
             _rehearse(item, test, fault)
             progress(test.series.failed_line(test.run))
         while test.series.needs_clean_run:
-            progress(f"{item.name}: a run without a fault, to confirm the alarm")
+            progress(f"{item.name}: a run without a fault, to confirm the failure")
             _rehearse(item, test, None)
 
     @pytest.hookimpl(wrapper=True)
@@ -173,7 +173,7 @@ class Sweep:
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Print what the sweep tried for each test."""
         terminalreporter.section("wherry sweep")
-        for line in self._summaries or [f"no test that uses {_FIXTURE} ran to its end"]:
+        for line in self._summaries or [f"no test that uses {_FIXTURE} ran to completion"]:
             terminalreporter.write_line(line)
 
 

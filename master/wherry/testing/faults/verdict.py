@@ -44,8 +44,12 @@ def complaints(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> list[s
 
 def restlessness(run: Outcome) -> str:
     """Return the message for a run whose operator kept writing, or kept failing to run."""
-    why = f"it keeps writing: {', '.join(run.busy)}" if run.busy else "it fails to start or to stay"
-    return f"the operator does not come to rest: {why}"
+    why = (
+        f"it keeps writing: {', '.join(run.busy)}"
+        if run.busy
+        else "it fails to start or to keep running"
+    )
+    return f"the operator does not become idle: {why}"
 
 
 def remarks(clean: Sequence[Outcome], run: Outcome, effect: Effect) -> list[str]:

@@ -72,7 +72,7 @@ class NodeRegistries:
     ) -> None:
         self._file = flags.private_registry or root / FILE
         if flags.private_registry is not None and not self._file.is_file():
-            raise ConfigError(f"--private-registry: {self._file} is no file")
+            raise ConfigError(f"--private-registry: {self._file} is not a file")
         self._directory = flags.registry_config_path
         self._docker_config = root / "config.json"
         config = flags.image_credential_provider_config

@@ -71,7 +71,7 @@ class Tls(_Strict, frozen=True):
 
     def __post_init__(self) -> None:
         if bool(self.cert_file) != bool(self.key_file):
-            raise ValueError("cert_file and key_file need each other")
+            raise ValueError("cert_file and key_file must be given together")
 
 
 class HostConfig(_Strict, frozen=True):

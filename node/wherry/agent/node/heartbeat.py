@@ -271,7 +271,7 @@ class Heartbeats:
                 # Logged when it begins, not at each retry.
                 level = logging.DEBUG if name in self._silent else logging.WARNING
                 self._silent.add(name)
-                log.log(level, "heartbeat of node %s: %s; again every few seconds", name, error)
+                log.log(level, "heartbeat of node %s: %s; retrying every few seconds", name, error)
             finally:
                 self._queue.done(name)
             if len(self._nodes) > 1:
@@ -281,4 +281,4 @@ class Heartbeats:
     def _succeeded(self, name: str) -> None:
         if name in self._silent:
             self._silent.remove(name)
-            log.info("heartbeat of node %s: heard again", name)
+            log.info("heartbeat of node %s: works again", name)

@@ -45,14 +45,14 @@ class Orphans:
     async def run(self) -> None:
         """Clean up after deleted pods every minute, until cancelled."""
         await self._synced.wait()
-        trouble = Trouble(log, "orphans are removed again")
+        trouble = Trouble(log, "cleanup of orphaned pods works again")
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
                 await self.sweep()
                 trouble.succeeded()
             except (WherryError, OSError) as error:
-                trouble.failed(f"orphans: {error}; again every {PERIOD_S:.0f} s")
+                trouble.failed(f"orphans: {error}; retrying every {PERIOD_S:.0f} s")
 
     async def sweep(self) -> None:
         """Remove the cgroups, logs, directories and checkpoint files of pods that are gone.

@@ -28,7 +28,9 @@ _RESERVABLE: Final = ("cpu", "memory", STORAGE, "pid")
 class ResourceFlags:
     """The resource flags of `wherry agent`."""
 
-    system_reserved: Annotated[str, "Kept from pods: cpu=500m,memory=1Gi,pid=1000."] = ""
+    system_reserved: Annotated[
+        str, "Reserved, not available to pods: cpu=500m,memory=1Gi,pid=1000."
+    ] = ""
     kube_reserved: Annotated[str, "Added to --system-reserved."] = ""
     pod_max_pids: Annotated[int, click.IntRange(min=-1), "Threads of a pod; -1: no limit."] = -1
     single_process_oom_kill: Annotated[bool, "cgroup v2: do not kill whole containers."] = False
@@ -36,19 +38,35 @@ class ResourceFlags:
         str | None, "Replaces the defaults: memory.available<100Mi,nodefs.available<10%."
     ] = None
     eviction_soft: Annotated[str, "Thresholds that have a grace period."] = ""
-    eviction_soft_grace_period: Annotated[str, "For each of them: memory.available=1m30s."] = ""
+    eviction_soft_grace_period: Annotated[
+        str, "Grace period of each soft threshold: memory.available=1m30s."
+    ] = ""
     eviction_max_pod_grace_period: Annotated[
-        int, "Seconds for a pod's end at a soft threshold; negative: the pod's own."
+        int, "A pod's grace period in seconds at a soft threshold; negative: the pod's own."
     ] = 0
     eviction_minimum_reclaim: Annotated[str, "Freed beyond a threshold: nodefs.available=1Gi."] = ""
-    eviction_pressure_transition_period: Annotated[str, "How long a condition stays."] = "5m"
-    image_gc_high_threshold: Annotated[int, _PERCENT, "Disk usage (%) that starts it."] = 85
-    image_gc_low_threshold: Annotated[int, _PERCENT, "Disk usage (%) that ends it."] = 80
-    minimum_image_ttl_duration: Annotated[str, "An unused image is kept for so long."] = "2m"
-    image_maximum_gc_age: Annotated[str, "An image unused for so long goes; 0: never."] = "0"
-    container_log_max_size: Annotated[str, "A larger log is rotated."] = "10Mi"
-    container_log_max_files: Annotated[int, click.IntRange(min=2), "For each container."] = 5
-    log_archive_max_size: Annotated[str, "For the logs of deleted containers; 0: none."] = "1Gi"
+    eviction_pressure_transition_period: Annotated[
+        str, "How long a pressure condition stays set after the pressure ends."
+    ] = "5m"
+    image_gc_high_threshold: Annotated[
+        int, _PERCENT, "Disk usage (%) at which image garbage collection starts."
+    ] = 85
+    image_gc_low_threshold: Annotated[
+        int, _PERCENT, "Disk usage (%) at which image garbage collection stops."
+    ] = 80
+    minimum_image_ttl_duration: Annotated[
+        str, "Minimum time for which an unused image is kept."
+    ] = "2m"
+    image_maximum_gc_age: Annotated[str, "An image unused for this long is removed; 0: never."] = (
+        "0"
+    )
+    container_log_max_size: Annotated[str, "Size at which a container's log is rotated."] = "10Mi"
+    container_log_max_files: Annotated[
+        int, click.IntRange(min=2), "Log files to keep for each container."
+    ] = 5
+    log_archive_max_size: Annotated[str, "Space for the logs of deleted containers; 0: none."] = (
+        "1Gi"
+    )
     log_archive_max_age: Annotated[str, "How long such logs are kept."] = "168h"
 
     def settings(self) -> ResourceSettings:

@@ -59,7 +59,7 @@ def render(annotations: Mapping[str, str], version: int) -> str:
 def _excluded(annotations: Mapping[str, str], version: int) -> Iterator[str]:
     for port in _items(annotations, _EXCLUDED_PORTS):
         if not re.fullmatch("[0-9]{1,5}", port) or not 0 < int(port) < 65536:
-            raise ValueError(f"{_EXCLUDED_PORTS}: {port!r} is no port")
+            raise ValueError(f"{_EXCLUDED_PORTS}: {port!r} is not a port")
         yield f"-p tcp --dport {int(port)}"
     for text in _items(annotations, _EXCLUDED_RANGES):
         try:
@@ -67,7 +67,7 @@ def _excluded(annotations: Mapping[str, str], version: int) -> Iterator[str]:
                 raise ValueError(text)  # noqa: TRY301
             network = ip_network(text, strict=False)
         except ValueError:
-            raise ValueError(f"{_EXCLUDED_RANGES}: {text!r} is no address range") from None
+            raise ValueError(f"{_EXCLUDED_RANGES}: {text!r} is not an address range") from None
         if network.version == version:
             yield f"-d {network}"
 

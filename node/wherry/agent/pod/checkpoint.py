@@ -139,7 +139,7 @@ class DiskCheckpoint:
             self._mount_secrets()
         except MountError as error:
             self._keeps_secrets = False
-            log.warning("secrets are not kept over a restart of the agent: %s", error)
+            log.warning("secrets are not kept across a restart of the agent: %s", error)
         except OSError as error:  # each write of a Secret tries again
             log.debug("no tmpfs for Secrets yet: %s", error)
 
@@ -243,7 +243,7 @@ class DiskCheckpoint:
                 await asyncio.to_thread(self._write, path, data)
             except (OSError, MountError) as error:
                 if self._trouble.message is None:
-                    self._trouble.failed(f"the checkpoint is not written: {error}; trying on")
+                    self._trouble.failed(f"the checkpoint is not written: {error}; retrying")
                 return
             if self._unwritten[path] is data:
                 del self._unwritten[path]

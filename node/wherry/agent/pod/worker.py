@@ -55,11 +55,11 @@ _ORDINARY: Final = (WherryError, OSError)
 """The errors that are no bug, and are retried: no answer, a refusal, a missing file, a full
 disk."""
 _PASSES: Final = Histogram(
-    "kubelet_pod_worker_duration_seconds", "Seconds of one pass for a pod.", ["operation_type"]
+    "kubelet_pod_worker_duration_seconds", "Seconds of one sync of a pod.", ["operation_type"]
 ).labels("sync")
 _STARTS: Final = Histogram(
     "kubelet_pod_start_duration_seconds",
-    "Seconds from the first sight of a pod until it runs.",
+    "Seconds from when the agent first sees a pod until it runs.",
     buckets=(0.5, 1, 2, 3, 4, 5, 6, 8, 10, 20, 30, 45, 60, 120, 180, 300, 600, 1200, 3600),
 )
 
@@ -184,7 +184,7 @@ class PodWorker:
                     said = ""
                 except _ORDINARY as error:
                     pod, retry_s = f"{self.ref.namespace}/{self.ref.name}", backoff.next_s()
-                    line = f"pod {pod}: {error}; again in {retry_s:.0f} s"
+                    line = f"pod {pod}: {error}; retrying in {retry_s:.0f} s"
                     if line != said:  # a lasting failure is not logged at each attempt
                         said = line
                         log.warning("%s", line)

@@ -130,7 +130,7 @@ class LogRotator:
                 await self.rotate_all()
                 trouble.succeeded()
             except (WherryError, OSError) as error:
-                trouble.failed(f"log rotation: {error}; again every {PERIOD_S:.0f} s")
+                trouble.failed(f"log rotation: {error}; retrying every {PERIOD_S:.0f} s")
 
     async def rotate_all(self) -> None:
         """Rotate every log that is too large, and complete rotations that were interrupted."""

@@ -67,6 +67,6 @@ async def _pieces(client: Tunnel, left: int) -> AsyncIterator[bytes]:
         async with asyncio.timeout(IDLE_S):
             data = await client.read()
         if not data:
-            raise ConnectionResetError("the archive broke off")
+            raise ConnectionResetError("the archive upload was interrupted")
         yield data[:left]
         left -= len(data)

@@ -179,7 +179,7 @@ class VolumeFiles:
         path = Path(local_path.path_of(volume))
         ours = local_path.owner(volume.metadata.annotations) == self._node
         if not (ours and name in (path.name, path.stem)):
-            raise CopyError(f"{name} is no local-path volume of this node")
+            raise CopyError(f"{name} is not a local-path volume of this node")
         return volume
 
     async def _directory(self, transfer: _Transfer) -> Path:
@@ -203,7 +203,7 @@ class VolumeFiles:
         path = await self._directory(transfer)
         if not await transfer.call(path.exists):
             raise CopyError(
-                f"{path} is missing: no pod has used the volume, or the disk is another"
+                f"{path} is missing: no pod has used the volume, or a different disk is mounted"
             )
         reader = TreeReader(path)
         transfer.progress = Progress("copying", reader.tally)

@@ -58,7 +58,7 @@ class Incoming:
     def sync(self) -> None:
         """Flush the received files to disk; raise `OSError` if the transfer is incomplete."""
         if not self.writer.complete:
-            raise OSError(errno.EPROTO, "the tree has ended early")
+            raise OSError(errno.EPROTO, "the stream of files ended early")
         fd = os.open(self.path, DIRECTORY_FLAGS)
         try:
             _check(_libc.syncfs(fd), self.path)

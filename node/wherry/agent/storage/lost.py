@@ -88,7 +88,7 @@ async def refuse_lost(api: Api, threads: VolumeThreads, disks: Disks, request: R
         return
     restore = f"wherry volume restore {named}"
     if state == "half restored":
-        raise MountError(f"a restore of {path} has not come to its end; if none runs: {restore}")
+        raise MountError(f"a restore of {path} has not finished; if none runs: {restore}")
     own = local_path.owner(volume.metadata.annotations) == node
     gone = state == "missing" and own
     try:
@@ -99,7 +99,7 @@ async def refuse_lost(api: Api, threads: VolumeThreads, disks: Disks, request: R
     except (WherryError, TimeoutError) as error:
         if gone:
             raise MountError(
-                f"{path} is missing, and no master tells if it has a backup"
+                f"{path} is missing, and no master reports whether it has a backup"
             ) from error
     if volume.metadata.annotations.get(backup.SAVED) != ref.uid:
         return
@@ -128,7 +128,7 @@ async def refuse_lost(api: Api, threads: VolumeThreads, disks: Disks, request: R
     if disk:
         restore = f"mount the disk at {disk}. If that is lost for good: {restore}"
     raise MountError(
-        f"{path} is {state}, and claim {ref.name} has a backup: {restore}. To start without the "
+        f"{path} is {state}, and PVC {ref.name} has a backup: {restore}. To start without the "
         f"files: {without}"
     )
 

@@ -195,7 +195,7 @@ async def _run(timeout_s: float, *command: str) -> tuple[int, str]:
         async with asyncio.timeout(timeout_s):
             output, _ = await process.communicate()
     except TimeoutError as error:
-        raise MountError(f"{command[0]} did not end within {timeout_s:.0f} s") from error
+        raise MountError(f"{command[0]} did not finish within {timeout_s:.0f} s") from error
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):

@@ -134,8 +134,8 @@ def check_size(pod: Pod, sources: Sources) -> None:
         room -= size + _FILE_BYTES
         if room < 0:
             raise MountError(
-                f"the pod's configMap, secret, downwardAPI and projected volumes hold more than "
-                f"{MAX_BYTES >> 20} MiB: mount each object once, and keep large files in a claim"
+                "the pod's configMap, secret, downwardAPI and projected volumes hold more than "
+                f"{MAX_BYTES >> 20} MiB: mount each object once, and keep large files in a PVC"
             )
 
 

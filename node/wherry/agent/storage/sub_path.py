@@ -25,7 +25,7 @@ def bind_sub_path(volume: Path, sub_path: str, target: Path, mounter: Mounter) -
     """
     root, resolved = (Path(os.path.realpath(path)) for path in (volume, volume / sub_path))
     if not resolved.is_relative_to(root):
-        raise MountError("it leads out of the volume")
+        raise MountError("it points outside the volume")
     if not root.exists():
         root.mkdir(parents=True)  # a hostPath without a type, which the runtime would make too
     with contextlib.ExitStack() as held:

@@ -232,7 +232,7 @@ class Volumes:
             if volume is not None and (text := volume.metadata.annotations.get(_GID)):
                 if not re.fullmatch("[0-9]{1,10}", text) or int(text) >= 2**31:
                     raise ContainerConfigError(
-                        f"{_GID} of PV {volume.metadata.name} is no group id"
+                        f"{_GID} of PV {volume.metadata.name} is not a group id"
                     )
                 groups.append(int(text))
         return tuple(groups)

@@ -56,7 +56,7 @@ def link_for(address: IPv4Address) -> Link:
     for network, link in attached_networks():
         if network.num_addresses > 2 and network[0] < address < network[-1]:
             return link
-    raise HostError("it is no host address in a subnet of this machine")
+    raise HostError("it is not a host address in a subnet of this machine")
 
 
 def _change(action: str, link: Link, address: IPv4Address) -> None:

@@ -160,7 +160,7 @@ class Session:
                 self._changed()
                 await asyncio.sleep(PERIOD_S)
             else:
-                self.trouble.failed("the peer hears a later gateway of this cluster")
+                self.trouble.failed("the peer is connected to a newer gateway of this cluster")
                 return
 
     async def _check_device(self) -> None:

@@ -261,7 +261,7 @@ def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
             f"kubectl annotate pvc {named} {EMPTIED}-",
         )
     if why := concern(claim, now):
-        remedy = f"mend what is named, and try again: wherry volume backup {named}"
+        remedy = f"fix the reported problem, and try again: wherry volume backup {named}"
         yield Finding("NoRecentBackup", why, remedy)
     if at := notes.get(REFILLED):
         yield Finding(
@@ -274,8 +274,8 @@ def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
         yield Finding(
             "VerificationFailed",
             f"has a backup that failed its verification at {notes.get(VERIFIED)}: {failure}",
-            "mend what is named ('wherry docs backup-reference' shows how to repair a repository), "
-            f"and try again: wherry volume verify {named}",
+            "fix the reported problem ('wherry docs backup-reference' shows how to repair a "
+            f"repository), and try again: wherry volume verify {named}",
         )
     if (name := notes.get(DATABASE)) and (live := live_copy(meta, name)):
         yield live
@@ -288,7 +288,8 @@ def live_copy(claim: ObjectMeta, database: str) -> Finding | None:
         return None
     return Finding(
         "LiveDatabaseCopy",
-        f"holds files of {database} and is copied while its pod runs, so its backups may not open",
+        f"holds files of {database} and is copied while its pod runs, so its backups may be "
+        "unusable",
         f"kubectl annotate pvc {claim.name} -n {claim.namespace} {STOP}=true --overwrite (stops the "
         "pod for each copy; =false accepts the risk)",
     )

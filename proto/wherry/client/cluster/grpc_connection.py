@@ -152,7 +152,7 @@ class GrpcConnection(GrpcApi):
             raise ConfigError("cannot use a certificate or the key of the kubeconfig") from error
         if "CERTIFICATE_VERIFY_FAILED" in str(error) or "Hostname Verification" in str(error):
             raise ConfigError(
-                f"{self._config.server} shows a certificate that the kubeconfig does not trust"
+                f"{self._config.server} presents a certificate that the kubeconfig does not trust"
             ) from error
 
 

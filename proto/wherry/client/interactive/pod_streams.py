@@ -95,7 +95,7 @@ class Terminal:
         try:
             self._note(msgspec.json.decode(status, type=dict[str, Any]))
         except msgspec.DecodeError as error:
-            raise UnavailableError("the connection to the container broke off") from error
+            raise UnavailableError("the connection to the container was lost") from error
 
     def _note(self, status: Mapping[str, Any]) -> None:
         causes = (status.get("details") or {}).get("causes") or ()

@@ -152,9 +152,9 @@ async def _watched() -> AsyncIterator[None]:
         async with asyncio.timeout(SILENCE_S):
             yield
     except TimeoutError as error:
-        raise UnavailableError(f"the other side was silent for {SILENCE_S:g} s") from error
+        raise UnavailableError(f"the other side sent nothing for {SILENCE_S:g} s") from error
     except (OSError, RuntimeError) as error:  # uvloop's, for a transport that is closed
-        raise UnavailableError("the connection broke off") from error
+        raise UnavailableError("the connection was lost") from error
 
 
 @contextmanager

@@ -99,7 +99,7 @@ def _attach(
         return Problem("NotAllowedByListeners", "allowedRoutes does not include this route")
     hosts = [(each, host) for each in allowing for host in _hosts(state.route, each, gateway)]
     if not hosts:
-        return Problem("NoMatchingListenerHostname", "no listener is for one of these hostnames")
+        return Problem("NoMatchingListenerHostname", "no listener matches any of these hostnames")
     rules = state.route.spec.rules
     each_host = sum(
         max(len(r.matches), 1) * max(len(r.backend_refs), 1) * (2 if r.session_persistence else 1)

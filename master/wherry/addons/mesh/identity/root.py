@@ -54,10 +54,10 @@ class Root:
         for pem in filter(None, (self.cross, self.retired)):
             x509.load_pem_x509_certificates(pem)
         if certificate.public_key() != _private(self.key).public_key():
-            raise ValueError("the key is not that of the certificate")
+            raise ValueError("the key does not match the certificate")
         values = (each.value for each in certificate.extensions)
         if not any(isinstance(each, x509.BasicConstraints) and each.ca for each in values):
-            raise ValueError("the certificate is not that of an authority")
+            raise ValueError("the certificate is not a CA certificate")
 
     @property
     def ends_at(self) -> float:

@@ -172,7 +172,7 @@ def answer(request: CertificateRequest, root: Root, now: float) -> Json:
         return {"conditions": [{**told, "lastTransitionTime": format_time(now)}]}
 
     if spec.unverified_user_annotations:
-        text = f"{mesh.SIGNER} takes no userAnnotations"
+        text = f"{mesh.SIGNER} does not accept userAnnotations"
         return condition("Denied", "InvalidUnverifiedUserAnnotations", text)
     identity = mesh.spiffe_id(request.metadata.namespace, spec.service_account_name)
     begin, life_s = int(now) - roots.BACKDATE_S, min(spec.max_expiration_seconds, roots.LEAF_S)

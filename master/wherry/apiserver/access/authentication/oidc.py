@@ -180,7 +180,7 @@ class Oidc:
         url = f"{self.config.issuer.rstrip('/')}/.well-known/openid-configuration"
         provider = msgspec.json.decode(await self._fetch(url), type=_Provider)
         if provider.issuer != self.config.issuer:
-            raise ValueError(f"the provider calls itself {provider.issuer!r}")
+            raise ValueError(f"the provider reports its issuer as {provider.issuer!r}")
         found = msgspec.json.decode(await self._fetch(provider.jwks_uri), type=_KeySet)
         return jwt.PyJWKSet([key for key in found.keys if key.get("use", "sig") == "sig"]).keys
 
@@ -204,7 +204,7 @@ async def fetch(context: ssl.SSLContext, url: str) -> bytes:
 async def _get(context: ssl.SSLContext, url: str) -> tuple[Answer, bytes]:
     parts = urlsplit(url)
     if parts.scheme != "https" or not parts.hostname:
-        raise ValueError(f"{url!r} is no https URL")
+        raise ValueError(f"{url!r} is not an https URL")
     streams = await asyncio.open_connection(parts.hostname, parts.port or 443, ssl=context)
     target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
     headers = [("Host", parts.netloc), ("User-Agent", "wherry-apiserver"), ("Connection", "close")]

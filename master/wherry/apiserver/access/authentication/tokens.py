@@ -238,7 +238,7 @@ def _load(pem: bytes) -> ec.EllipticCurvePrivateKey:
         key = load_pem_private_key(pem, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
         raise ConfigError(
-            "the key for ServiceAccount tokens is no unencrypted private key in PEM"
+            "the key for ServiceAccount tokens is not an unencrypted private key in PEM"
         ) from error
     if not isinstance(key, ec.EllipticCurvePrivateKey) or key.curve.name != "secp256r1":
         raise ConfigError("the key for ServiceAccount tokens must be an EC P-256 key")
@@ -282,7 +282,7 @@ def _identity(claims: dict[str, Any]) -> Identity:
             named[2] if bound is not None and bound.kind == "Pod" else None,
         )
     except (TypeError, KeyError) as error:
-        raise InvalidTokenError("the token is not about a ServiceAccount") from error
+        raise InvalidTokenError("the token is not for a ServiceAccount") from error
 
 
 def _bound(kind: str, about: Any) -> BoundObject | None:

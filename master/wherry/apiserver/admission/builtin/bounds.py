@@ -85,5 +85,5 @@ class ObjectBounds(Plugin):
             count = bound.measure(attempt.object)
             if count > bound.most and (attempt.old is None or count > bound.measure(attempt.old)):
                 raise attempt.forbidden(
-                    f"it has {count} {bound.what}, and the most is {bound.most}. Divide it"
+                    f"it has {count} {bound.what}, and the maximum is {bound.most}. Split it"
                 )

@@ -65,7 +65,7 @@ def _check_namespace(attempt: Attempt) -> None:
             fields.unsupported(f"metadata.labels[{fence.LABEL}]", value, ("true", "false"))
         )
     elif value == "true" and meta["name"] == "kube-system":
-        why = "the cluster's own pods need what a fence refuses"
+        why = "the cluster's own pods need privileges that a fenced namespace forbids"
         wrong.append(fields.forbidden(f"metadata.labels[{fence.LABEL}]", why))
     text = meta.get("annotations", {}).get(MAX_BYTES)
     if text is not None and _size(text) is None:

@@ -31,7 +31,9 @@ class Scope(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=T
 
     def __post_init__(self) -> None:
         if bool(self.values) != (self.operator in ("In", "NotIn")):
-            raise ValueError("values belong to the operators In and NotIn, which need them")
+            raise ValueError(
+                "values are required with the operators In and NotIn, and forbidden with others"
+            )
 
     def __str__(self) -> str:
         return f"{{{self.scope_name} {self.operator} [{' '.join(self.values)}]}}"

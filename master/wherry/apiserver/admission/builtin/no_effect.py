@@ -36,7 +36,7 @@ _MESH: Final = Product("a service mesh", ("istio/pilot", "istio-release/pilot"))
 _ADDONS: Final = {_HELM: "wherry:helm", _MULTICLUSTER: "wherry:multicluster", _MESH: mesh.BINDING}
 """The ClusterRoleBinding that exists while an add-on is on; its definitions outlive it."""
 _K3S: Final = Product("k3s", ())
-_POOL: Final = "the one pool is the key addresses of ConfigMap kube-system/wherry-load-balancer"
+_POOL: Final = "the only pool is the key addresses of ConfigMap kube-system/wherry-load-balancer"
 _ROUTES: Final = "write an Ingress or an HTTPRoute"
 
 _GROUPS: Final = {
@@ -82,8 +82,8 @@ _OTHERS: Final = (
 )
 _K3S_PATH: Final = re.compile(r"/(var/lib/rancher/k3s|etc/rancher/k3s|(var/)?run/k3s)(/|$)")
 _K3S_RANGES: Final = {
-    "10.42.0.0/16": "k3s' range of pods",
-    "10.43.0.0/16": "k3s' range of Services",
+    "10.42.0.0/16": "k3s' pod CIDR",
+    "10.43.0.0/16": "k3s' Service CIDR",
     "10.43.0.10": "the address of k3s' DNS",
 }
 _K3S_RANGE: Final = re.compile(rf"({'|'.join(map(re.escape, _K3S_RANGES))})(?!\d)".encode())
@@ -175,7 +175,7 @@ def _of_service(spec: Object, annotations: Mapping[str, str]) -> Iterator[str]:
         if spec.get("type") != "LoadBalancer":
             yield f"metadata.annotations[{key}] has no effect unless spec.type is LoadBalancer"
         elif key.endswith(METALLB_ADDRESSES) and spec.get("loadBalancerIP"):
-            yield f"metadata.annotations[{key}] has no effect beside spec.loadBalancerIP"
+            yield f"metadata.annotations[{key}] has no effect together with spec.loadBalancerIP"
         elif name and not is_metallb_class(name) and not name.startswith("wherry.io/"):
             yield f"metadata.annotations[{key}] is left to the controller of class {name}"
 

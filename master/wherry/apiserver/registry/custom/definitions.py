@@ -141,7 +141,7 @@ class Definitions:
                 try:
                     await self._update(uid, entry)
                 except (LookupError, TypeError, AttributeError):  # written past the API
-                    log.exception("ignored: %r is no definition", entry.key)
+                    log.exception("ignored: %r is not a valid CRD", entry.key)
 
     async def _update(self, uid: str, entry: Entry) -> None:
         crd = orjson.loads(entry.object)

@@ -115,7 +115,7 @@ class Proxies:
     def _upgraded(self, answer: Answer, asked: Attributes, *, asked_for: bool) -> Reply:
         if not asked_for:
             answer.connection.writer.transport.abort()
-            raise BadGatewayError("the backend switched protocols, and was not asked to")
+            raise BadGatewayError("the backend switched protocols without an upgrade request")
 
         async def run(tunnel: Tunnel) -> None:
             self._metrics.opened("rest", asked)

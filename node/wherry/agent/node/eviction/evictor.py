@@ -126,7 +126,7 @@ class Evictor(PodPlugin):
                 if evicted:
                     continue
             except (WherryError, OSError) as error:
-                trouble.failed(f"eviction: {error}; again every {self._policy.period_s:.0f} s")
+                trouble.failed(f"eviction: {error}; retrying every {self._policy.period_s:.0f} s")
             await asyncio.sleep(self._policy.period_s)
 
     async def _pass(self) -> bool:

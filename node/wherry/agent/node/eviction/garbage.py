@@ -102,7 +102,7 @@ class GarbageCollector:
                 await self._remove_images(self._policy)
                 trouble.succeeded()
             except (WherryError, OSError) as error:
-                trouble.failed(f"garbage collection: {error}; again every {PERIOD_S:.0f} s")
+                trouble.failed(f"garbage collection: {error}; retrying every {PERIOD_S:.0f} s")
 
     async def reclaim(self) -> bool:
         """Remove all unused images and dead containers; return whether any were removed."""

@@ -42,7 +42,9 @@ class ShutdownFlags:
     shutdown_grace_period: Annotated[str, "How long a shutdown of the machine waits for pods."] = (
         "0s"
     )
-    shutdown_grace_period_critical_pods: Annotated[str, "The part of it for critical pods."] = "0s"
+    shutdown_grace_period_critical_pods: Annotated[
+        str, "The part of that period reserved for critical pods."
+    ] = "0s"
     reboot_grace_period: Annotated[
         str,
         "Without --shutdown-grace-period: how long a shutdown waits for pods, which start again "

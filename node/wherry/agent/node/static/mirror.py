@@ -87,7 +87,7 @@ class MirrorPods:
                 except (StatusError, UnavailableError) as error:
                     failed[key] = str(error)
                     if told.get(key) != failed[key]:
-                        log.warning("mirror pod %s: %s; trying on", key, error)
+                        log.warning("mirror pod %s: %s; retrying", key, error)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(RETRY_S if failed else None):
                     await self._wake.wait()

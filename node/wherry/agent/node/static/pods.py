@@ -99,7 +99,7 @@ class StaticPods:
         path = self._directory / name
         try:
             if not path.is_file():
-                return _File(None, None, ["is no regular file, or a link to a missing one"])
+                return _File(None, None, ["is not a regular file, or is a link to a missing one"])
             with path.open("rb") as file:
                 data = file.read(MAX_BYTES + 1)
         except OSError as error:

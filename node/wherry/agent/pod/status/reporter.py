@@ -21,7 +21,7 @@ from wherry.agent.spec.views import Pod, PodStatus
 
 _TERMINATED: Final = Counter(
     "kubelet_terminated_containers_total",
-    "Containers that have ended.",
+    "Containers that have terminated.",
     ["container_type", "exit_code", "reason"],
 )
 

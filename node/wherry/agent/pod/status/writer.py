@@ -151,7 +151,7 @@ class StatusWriter:
                 if entry is not None and not entry.failing:  # logged once, not at each attempt
                     entry.failing = True
                     pod = f"{entry.pod.namespace}/{entry.pod.name}"
-                    log.warning("status of pod %s not written: %s; trying on", pod, error)
+                    log.warning("status of pod %s not written: %s; retrying", pod, error)
             finally:
                 self._queue.done(uid)
 

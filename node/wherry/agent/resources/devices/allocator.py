@@ -177,7 +177,7 @@ async def _allocate(plugin: DevicePlugin, ids: list[str]) -> bytes:
     async with connect(plugin.endpoint) as channel:
         reply = await rpc.DevicePluginStub(channel).Allocate(request, timeout=CALL_TIMEOUT_S)
     if not reply.container_responses:
-        raise PluginError("an answer without containers")
+        raise PluginError("the plugin's response has no containers")
     return reply.container_responses[0].SerializeToString()
 
 

@@ -90,7 +90,7 @@ class DeviceRegistry(rpc.RegistrationServicer):
                 if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
                     raise
                 trouble.failed(
-                    f"device plugins cannot register until the disk takes writes: {error}"
+                    f"device plugins cannot register until the disk is writable: {error}"
                 )
                 await asyncio.sleep(_DISK_RETRY_S)
             else:

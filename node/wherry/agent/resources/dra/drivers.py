@@ -82,7 +82,7 @@ class Drivers:
             answer = await call(request(claims=[named]), timeout=_CALL_TIMEOUT_S)
         result = answer.claims.get(claim.uid)
         if result is None or result.error:
-            why = "the driver left it out" if result is None else result.error
+            why = "the driver's response omits it" if result is None else result.error
             raise PluginError(f"{method} failed for ResourceClaim {claim.name}: {why}")
         return result
 

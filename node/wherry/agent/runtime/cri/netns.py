@@ -31,7 +31,7 @@ class ForgottenNamespaces:
             try:
                 await self.sweep()
             except (WherryError, OSError) as error:
-                log.info("network namespaces not swept: %s", error)
+                log.info("network namespaces not cleaned up: %s", error)
 
     async def sweep(self) -> None:
         """Remove the network namespaces without a sandbox that this and the last sweep found empty.
@@ -51,7 +51,7 @@ class ForgottenNamespaces:
             if not any(path.name in text for text in details):
                 await asyncio.to_thread(self._unmount, path)
                 path.unlink(missing_ok=True)
-                log.info("removed the network namespace %s, which no sandbox has", path.name)
+                log.info("removed the network namespace %s, which no sandbox uses", path.name)
 
 
 def _unused(directory: Path) -> set[Path]:

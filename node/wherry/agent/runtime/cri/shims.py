@@ -53,7 +53,7 @@ class ForgottenShims:
             with contextlib.suppress(OSError):
                 if self._sandbox_of(pid) == sandbox:
                     os.kill(pid, signal.SIGKILL)
-                    log.info("ended the shim of sandbox %s, which is gone", sandbox)
+                    log.info("stopped the shim of sandbox %s, which is gone", sandbox)
         self._suspects = idle
 
     def _sandbox_of(self, pid: int) -> str:
