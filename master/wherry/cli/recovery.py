@@ -127,7 +127,7 @@ def check(file: File) -> None:
     found = runs(asyncio.run(snapshots(recovery.volumes)), now)
     rows = [(archive.at, archive.is_future(now), "the masters' archive")]
     for run in {run.uid: run for run in found if run.record}.values():
-        what = f"claim {run.tag('namespace')}/{run.tag('claim')}"
+        what = f"PVC {run.tag('namespace')}/{run.tag('claim')}"
         rows.append((run.at, run.future, what if run.files else f"{what} (a dump, no files)"))
     for at, future, what in rows:
         click.echo(f"{format_time(at)}   {what}{'; this date is in the future' if future else ''}")

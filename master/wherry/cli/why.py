@@ -63,11 +63,11 @@ class _Kubectl:
     as_user: Annotated[str, "As in kubectl: the user to impersonate.", Flag("--as")] = ""
     as_group: Annotated[tuple[str, ...], "As in kubectl: a group to impersonate."] = ()
     as_uid: Annotated[str, "As in kubectl: the UID to impersonate."] = ""
-    certificate_authority: Annotated[Path | None, FILE, "As kubectl's."] = None
-    client_certificate: Annotated[Path | None, FILE, "As kubectl's."] = None
-    client_key: Annotated[Path | None, FILE, "As kubectl's."] = None
-    tls_server_name: Annotated[str, "As kubectl's."] = ""
-    insecure_skip_tls_verify: Annotated[bool, "As kubectl's."] = False
+    certificate_authority: Annotated[Path | None, FILE, "As in kubectl."] = None
+    client_certificate: Annotated[Path | None, FILE, "As in kubectl."] = None
+    client_key: Annotated[Path | None, FILE, "As in kubectl."] = None
+    tls_server_name: Annotated[str, "As in kubectl."] = ""
+    insecure_skip_tls_verify: Annotated[bool, "As in kubectl."] = False
     request_timeout: Annotated[str, "How long one request may take.  [default: 1m]"] = ""
 
     def overrides(self) -> Overrides:

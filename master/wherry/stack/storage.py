@@ -92,7 +92,7 @@ def _abandoned(stack: Stack, claims: Collection[str], allowed: Collection[str]) 
 
 
 def _claim(name: str) -> str:
-    return f"the claim {name}"
+    return f"the PVC {name}"
 
 
 def _compare(before: _Mounts, after: _Mounts) -> Iterator[str]:

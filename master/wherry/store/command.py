@@ -70,7 +70,7 @@ class Flags:
     ] = ""
     listen_etcd: Annotated[str, "etcd's v3 gRPC API (mTLS), as HOST:2379."] = ""
     etcd_plaintext: Annotated[bool, "etcd's API without TLS; on a loopback address only."] = False
-    ca_file: Annotated[Path | None, FILE, "The cluster's authority."] = None
+    ca_file: Annotated[Path | None, FILE, "The cluster's CA."] = None
     cert_file: Annotated[Path | None, FILE, "This member's certificate; it must name --name."] = (
         None
     )

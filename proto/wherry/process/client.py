@@ -35,8 +35,8 @@ class ClientFlags:
         ),
         Flag(metavar="HOST:PORT", parse=_endpoints),
     ] = ("127.0.0.1:6444",)
-    ca_file: Annotated[Path, FILE, "The cluster's authority."]
-    cert_file: Annotated[Path, FILE, "Our certificate."]
+    ca_file: Annotated[Path, FILE, "The cluster's CA."]
+    cert_file: Annotated[Path, FILE, "The client's certificate."]
     key_file: Annotated[Path, FILE, "The client's private key."]
 
     def __post_init__(self) -> None:

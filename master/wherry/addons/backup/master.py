@@ -144,7 +144,7 @@ class Report:
 
     def _findings(self, *, databases: bool) -> list[str]:
         return [
-            f"claim {key} {each.cause}"
+            f"PVC {key} {each.cause}"
             + ("" if each.reason == "NoRecentBackup" else f"; {each.remedy}")
             for key, claim in sorted(self.claims.items.items())
             for each in backup.findings(claim, self._clock.now())
@@ -323,7 +323,7 @@ class Controller:
                     await self._api.create(BACKUP_TASK, orjson.dumps(body), meta.namespace)
                 keys.append((meta.namespace, name))
             except ForbiddenError as error:  # such as a quota
-                failed.append(f"claim {meta.key}: {error}")
+                failed.append(f"PVC {meta.key}: {error}")
         for number, (namespace, name) in enumerate(keys, 1):
             await work.tell(f"waiting for task {number} of {len(keys)}")
             while True:
@@ -333,7 +333,7 @@ class Controller:
                 await asyncio.sleep(1)
             work.warnings += task.status.warnings
             if task.status.phase == "Failed":
-                failed.append(f"claim {namespace}/{task.spec.claim}: {task.status.message}")
+                failed.append(f"PVC {namespace}/{task.spec.claim}: {task.status.message}")
         await work.tell("saving the masters' archive")
         failure, record = await self._run_job("archive")
         after.append(record)

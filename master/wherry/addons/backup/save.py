@@ -122,7 +122,7 @@ async def _read(work: Work, name: str) -> _Part:
     copy = "stopped" if backup.is_true(meta.annotations, backup.STOP) else "live"
     if not (world.has_files(claim) or dumping):
         why = uncovered(volume) if volume else "it has no volume yet"
-        raise TaskError(f"nothing to save: {why or f'the claim has {backup.INCLUDE}=false'}")
+        raise TaskError(f"nothing to save: {why or f'the PVC has {backup.INCLUDE}=false'}")
     return _Part(
         claim=claim,
         volume=volume if volume and not uncovered(volume) else None,
@@ -178,7 +178,7 @@ async def _note(work: Work, part: _Part) -> None:
         await work.annotate(PERSISTENT_VOLUME, part.volume.metadata, of_volume)
     await work.annotate(PERSISTENT_VOLUME_CLAIM, meta, notes)
     if database and (live := backup.live_copy(meta, database)):
-        work.warnings.append(f"claim {meta.key} {live.cause}: {live.remedy}")
+        work.warnings.append(f"PVC {meta.key} {live.cause}: {live.remedy}")
     if part.has_shrunk:
         work.warnings.append(
             f"the dump of PVC {meta.key} is less than half as large as the last one: if its "

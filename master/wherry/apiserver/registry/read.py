@@ -309,7 +309,7 @@ class Reader:
 
 
 def _away(error: UnavailableError) -> ServiceUnavailableError:
-    return ServiceUnavailableError(f"the store is unavailable: {error}", retry_after_s=1)
+    return ServiceUnavailableError(f"the store is away: {error}", retry_after_s=1)
 
 
 def _open(cache: WatchCache, selection: Selection, since: int, options: WatchOptions) -> Watcher:

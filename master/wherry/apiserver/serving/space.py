@@ -153,6 +153,4 @@ class MonitoredStore:
         try:
             return await self._explained(self._store.lease_grant(ttl_s, lease))
         except UnavailableError as error:
-            raise ServiceUnavailableError(
-                f"the store is unavailable: {error}", retry_after_s=1
-            ) from error
+            raise ServiceUnavailableError(f"the store is away: {error}", retry_after_s=1) from error

@@ -137,7 +137,7 @@ async def show(api: RestApi, namespace: str, claim: Word = "") -> None:
     """List the backups and dumps of CLAIM, or of the namespace; also those of deleted claims."""
     found = (await run_task(api, namespace, "List", claim)).status.snapshots
     if not found:
-        click.echo(f"No backups of {claim or 'any claim'} in namespace {namespace}.", err=True)
+        click.echo(f"No backups of {claim or 'any PVC'} in namespace {namespace}.", err=True)
         click.echo(
             "If the namespace was deleted and recreated, it sees its earlier backups after: "
             f"kubectl annotate namespace {namespace} {backup.INHERIT}=true",
@@ -184,7 +184,7 @@ async def restore(
     Its pods are stopped and started again. The claim's present files are kept on its node.
     """
     if not claim:
-        raise click.UsageError("name a claim")
+        raise click.UsageError("name a PVC")
     if at and snapshot:
         raise click.UsageError("give --at or --snapshot, not both")
     if empty and (at or snapshot or whole_set or accept_damage):
@@ -204,7 +204,7 @@ async def verify(api: RestApi, namespace: str, claim: Word) -> None:
     This downloads the whole backup. The claim and its pods are not touched.
     """
     if not claim:
-        raise click.UsageError("name a claim")
+        raise click.UsageError("name a PVC")
     click.echo(plain((await run_task(api, namespace, "Verify", claim)).status.message))
 
 

@@ -48,7 +48,7 @@ async def list_(
     elif old:
         say("No old directories.")
     else:
-        say("No claims." if everywhere else f"No PVCs in namespace {namespace}; -A shows all.")
+        say("No PVCs." if everywhere else f"No PVCs in namespace {namespace}; -A shows all.")
 
 
 @click.command("import", cls=Command)

@@ -145,7 +145,7 @@ class Move:
         free_bytes, needed_bytes = (await self._ask(self._to, "all", "list")).free_bytes, 0
         for name, volume in moving.items():
             used = (await self._ask(_owner(volume), volume.metadata.name, "measure")).tally
-            say(f"claim {name}: {format_size(used.size_bytes)}, {_owner(volume)} -> {self._to}")
+            say(f"PVC {name}: {format_size(used.size_bytes)}, {_owner(volume)} -> {self._to}")
             needed_bytes += used.size_bytes
         if needed_bytes > free_bytes:
             raise ConfigError(f"node {self._to} has only {format_size(free_bytes)} free")

@@ -65,7 +65,7 @@ async def _volumes(session: Session) -> None:
 
 def _show(session: Session, volumes: Sequence[_Volume], *, backups: bool) -> None:
     if not volumes:
-        state("storage", "No claims")
+        state("storage", "No PVCs")
         return
     worst_first = sorted(volumes, key=lambda volume: not volume.concern)
     head = (

@@ -172,7 +172,7 @@ async def _give_up(api: Api, node: Json) -> None:
 
 async def _succeeds(api: Api, task: backup.BackupTask, say: Callable[[str], None]) -> bool:
     meta, said = task.metadata, ""
-    claim = f"claim {meta.namespace}/{task.spec.claim}"
+    claim = f"PVC {meta.namespace}/{task.spec.claim}"
     while not task.ended:
         await asyncio.sleep(_LOOK_S)
         with suppress(UnavailableError):

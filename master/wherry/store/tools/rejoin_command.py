@@ -26,7 +26,7 @@ def rejoin_command(
         "All members and their peer addresses, as when the store is started.",
         Flag(metavar="NAME=HOST:PORT,..."),
     ],
-    ca_file: Annotated[Path | None, FILE, "The cluster's authority."] = None,
+    ca_file: Annotated[Path | None, FILE, "The cluster's CA."] = None,
     cert_file: Annotated[
         Path | None, FILE, "This member's certificate; it must name --name."
     ] = None,

@@ -86,7 +86,7 @@ class Pleg:
                     elif event.kind is not RuntimeEventKind.STARTED:
                         self.relist.set()
             except UnavailableError as error:
-                log.warning("%s; again in %.0f s", error, RECONNECT_S)
+                log.warning("%s; retrying in %.0f s", error, RECONNECT_S)
             await asyncio.sleep(RECONNECT_S)
 
     async def run(self) -> None:
